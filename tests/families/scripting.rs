@@ -336,7 +336,7 @@ tan
 -ERR user_script:1: Cannot serialise, excessive nesting (1001) script: {*}
 > EVAL "local n=0 local function f() n=n+1 return (string.gsub('a','a',f)) end pcall(f) return n > 100" 0
 :1
-> EVAL "return string.find('a',string.rep('a?',40000))" 0
+> EVAL "return string.find(string.rep('a',40000),string.rep('a?',40000))" 0
 -ERR pattern too complex
 
 # a watched key that a script changes fails the transaction

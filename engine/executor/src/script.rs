@@ -70,6 +70,8 @@ pub(super) struct RunningScript {
     /// The stopwatch when the script or its current slice began, and the ticks since then.
     since: u64,
     ticks: u64,
+    /// The answer to the last tick, with which a suspended script continues.
+    after_tick: Resume,
     /// The stopwatch when the script began.
     begun: u64,
 }
@@ -244,6 +246,7 @@ impl CommandRunner<'_> {
             is_out_of_memory: self.is_out_of_memory && is_limited,
             since: begun,
             ticks: 0,
+            after_tick: Resume::Continue,
             begun,
         };
         let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
@@ -272,6 +275,7 @@ impl CommandRunner<'_> {
         limit: u64,
         out: &mut Outbox,
     ) -> VmEnd {
+        let mut last_tick = 0;
         loop {
             let Some(step) = running.vm.resume(with) else {
                 return VmEnd::Failed;
@@ -283,10 +287,17 @@ impl CommandRunner<'_> {
                 }
                 Yield::Tick => {
                     running.ticks += 1;
-                    if self.time_of_slice(running) >= limit {
+                    let used = self.time_of_slice(running);
+                    let is_late = used.saturating_sub(last_tick) >= SLICE_NANOS;
+                    last_tick = used;
+                    running.after_tick = match is_late {
+                        true => Resume::Hurry,
+                        false => Resume::Continue,
+                    };
+                    if used >= limit {
                         return VmEnd::TimeUp;
                     }
-                    Resume::Continue
+                    running.after_tick.clone()
                 }
                 Yield::Log { level, line } => {
                     if level.is_logged_at(self.ctx.config.logging.loglevel) {
@@ -554,7 +565,7 @@ impl CommandRunner<'_> {
         let is_killed = (self.ctx.scripts.busy.as_ref()).is_some_and(|busy| busy.is_killed);
         let with = match (is_killed, suspended.running.debugging.is_some()) {
             (true, _) => Resume::Kill(KillReason::ByUser),
-            (false, false) => Resume::Continue,
+            (false, false) => suspended.running.after_tick.clone(),
             (false, true) => match self.next_debugger_step(&mut suspended) {
                 Some(step) => step,
                 None => {

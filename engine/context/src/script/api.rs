@@ -4,6 +4,7 @@ use super::convert::{self, FieldNames, truncated};
 use super::exchange::{ChangeTargets, Resume, Yield};
 use super::libraries::{JsonSettings, double, format_general};
 use super::lua_vm::{EngineLink, Environment};
+use super::pace;
 use super::raise::{self, ScriptError};
 use super::random::Random;
 use dovetail_seam::base::double::DoubleText;
@@ -170,6 +171,9 @@ impl<'a> Api<'a> {
                 OnError::Raise => Err(raised.into()),
                 OnError::Return => raise::to_lua_error(lua, Value::Error(Box::new(raised.into()))),
             };
+        }
+        if bytes.len() >= pace::LONG_BYTES {
+            self.link.hurry(lua)?;
         }
         convert::from_reply(lua, &self.fields, bytes)
     }

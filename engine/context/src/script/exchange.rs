@@ -16,7 +16,7 @@ pub enum Yield {
     Ready,
     /// Run the command in `words`, and write its reply to `reply`.
     Call,
-    /// The script has run a fixed number of instructions: the executor may suspend it here.
+    /// The script has run a number of instructions or steps: the executor may suspend it here.
     Tick,
     /// Write a line to the log.
     Log {
@@ -72,6 +72,8 @@ pub enum Resume {
     Reply,
     /// Continue.
     Continue,
+    /// Continue, and yield the next tick soon: this one came late.
+    Hurry,
     /// Whether the command is allowed; `None` if there is no such command.
     Permission(Option<bool>),
     /// The time used, in nanoseconds.
@@ -226,6 +228,12 @@ impl Words {
     #[must_use]
     pub fn len(&self) -> usize {
         self.spans.len()
+    }
+
+    /// The length of all words together.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
     }
 
     /// Whether there are no words.

@@ -10,6 +10,7 @@
 use super::api::{self, Api};
 use super::debugger::{self, Debugged, Debugger};
 use super::exchange::{KillReason, Registration, Resume, ScriptOutcome, SharedBuffers, Yield};
+use super::pace::{self, TICK};
 use super::raise::{self, ScriptError};
 use super::{convert, libraries, register};
 use corosensei::stack::DefaultStack;
@@ -29,10 +30,6 @@ const STACK_BYTES: usize = 16 << 20;
 pub const MEMORY_BYTES_MAX: usize = 1 << 30;
 /// The memory that a hook may use beyond what is in use.
 const SPARE_BYTES: usize = 1 << 20;
-/// How many instructions run between two [`Yield::Tick`].
-pub(super) const TICK_INSTRUCTIONS: u32 = 10_000;
-/// The registry name of the function that yields a tick.
-const TICK: &str = "tick";
 
 /// What a VM runs. Scripts find their keys and arguments in global variables, functions get them from their caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +116,8 @@ pub(super) struct EngineLink<'a> {
     pub(super) buffers: &'a SharedBuffers,
     killed: Rc<Cell<bool>>,
     kill_reason: Cell<KillReason>,
+    /// How many instructions run between two ticks. `None` in the debugger, which has a hook of its own.
+    interval: Cell<Option<u32>>,
 }
 
 impl EngineLink<'_> {
@@ -135,7 +134,7 @@ impl EngineLink<'_> {
     pub(super) fn kill(&self, lua: &Lua, reason: KillReason) -> mlua::Error {
         self.killed.set(true);
         self.kill_reason.set(reason);
-        match install_hook(lua, &self.killed) {
+        match install_hook(lua, &self.killed, 1) {
             Ok(()) => ScriptError::Killed.into(),
             Err(error) => error,
         }
@@ -151,6 +150,31 @@ impl EngineLink<'_> {
         self.killed.set(false);
     }
 
+    /// Yields a tick, and decides when the next one comes.
+    fn tick(&self, lua: &Lua, is_slow: bool) -> mlua::Result<()> {
+        if self.suspend(lua, Yield::Tick)? == Resume::Hurry || is_slow {
+            return self.hurry(lua);
+        }
+        match self.interval.get() {
+            // Also if the number stays: each Lua coroutine has its own, and this one may have an older one.
+            Some(every) => self.tick_every(lua, pace::INSTRUCTIONS_MAX.min(every * 2)),
+            None => Ok(()),
+        }
+    }
+
+    /// The next instructions may be slow.
+    pub(super) fn hurry(&self, lua: &Lua) -> mlua::Result<()> {
+        match self.interval.get() {
+            Some(_) => self.tick_every(lua, pace::INSTRUCTIONS_MIN),
+            None => Ok(()),
+        }
+    }
+
+    fn tick_every(&self, lua: &Lua, instructions: u32) -> mlua::Result<()> {
+        self.interval.set(Some(instructions));
+        install_hook(lua, &self.killed, instructions)
+    }
+
     /// Yields while no script runs.
     fn wait_for_work(&self, step: Yield) -> Resume {
         self.yielder.suspend(step)
@@ -161,21 +185,20 @@ impl EngineLink<'_> {
 ///
 /// A script may catch the error that should end it. So the hook raises the error again at every
 /// instruction of the script. It does not do so in the prelude, which must continue after the script.
-fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>) -> mlua::Result<()> {
-    let every = if killed.get() { 1 } else { TICK_INSTRUCTIONS };
+fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<()> {
     let killed = Rc::clone(killed);
     let triggers = HookTriggers::new().every_nth_instruction(every);
     lua.set_global_hook(triggers, move |lua, debug| {
         if killed.get() {
             // Each Lua coroutine has its own hook count, so install the hook again for this one.
-            install_hook(lua, &killed)?;
+            install_hook(lua, &killed, 1)?;
             let source = debug.source().source;
             if source.is_some_and(|name| name == raise::PRELUDE) {
                 return Ok(VmState::Continue);
             }
             return Err(ScriptError::Killed.into());
         }
-        call_from_hook(lua, TICK, ())?;
+        call_from_hook(lua, TICK, false)?;
         Ok(VmState::Continue)
     })
 }
@@ -229,6 +252,7 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
     native.raw_set("to_lua_error", to_lua_error)?;
     let install = lua.create_function(|lua, front: Table| lua.set_globals(front))?;
     native.raw_set("install", install)?;
+    native.raw_set("long_texts", libraries::long_texts(lua)?)?;
     Ok(native)
 }
 
@@ -251,6 +275,7 @@ fn run_vm(
         buffers,
         killed: Rc::new(Cell::new(false)),
         kill_reason: Cell::default(),
+        interval: Cell::default(),
     };
     let compiled = CompiledScripts::new(&lua)?;
     let api = Api::new(&lua, &link)?;
@@ -285,14 +310,13 @@ fn run_vm(
                 next
             })?;
         native.raw_set("next_script", next_script)?;
-        let tick =
-            scope.create_function(move |lua, ()| link.suspend(lua, Yield::Tick).map(drop))?;
+        let tick = scope.create_function(move |lua, is_slow| link.tick(lua, is_slow))?;
         lua.set_named_registry_value(TICK, tick)?;
         let prelude = lua.load(include_str!("prelude.lua"));
         let prelude = prelude.set_name(raise::PRELUDE);
         let serve: Function = prelude.call((native, globals, while_loading))?;
         match debugger {
-            None => install_hook(&lua, &link.killed)?,
+            None => link.tick_every(&lua, pace::INSTRUCTIONS_MAX)?,
             Some(_) => debugger::watch_lines(&lua)?,
         }
         serve.call::<()>(())
@@ -373,7 +397,7 @@ impl CompiledScripts {
         let was_library = self.loading.take().is_some();
         if link.killed.get() {
             link.killed.set(false);
-            install_hook(lua, &link.killed)?;
+            link.tick_every(lua, pace::INSTRUCTIONS_MAX)?;
             *link.buffers.text.borrow_mut() =
                 format!("ERR {}", link.kill_reason.get().text()).into_bytes();
             self.running.set(false);
@@ -497,6 +521,9 @@ impl CompiledScripts {
             return Err(raise::reply("ERR the script is not in the cache any more"));
         };
         let words = link.buffers.words.borrow();
+        if words.bytes() >= pace::LONG_BYTES {
+            link.hurry(lua)?;
+        }
         let args = words.args();
         let word = |index| pushable(args.get(index));
         debug_assert!(

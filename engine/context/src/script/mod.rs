@@ -15,6 +15,7 @@ mod exchange;
 mod functions;
 mod libraries;
 mod lua_vm;
+mod pace;
 mod raise;
 mod random;
 mod register;

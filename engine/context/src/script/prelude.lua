@@ -171,35 +171,113 @@ function globals.setmetatable(...)
   return setmetatable(...)
 end
 
--- The recursion depth of pattern matching is at most the length of the pattern.
-local PATTERN_BYTES_MAX = 65536
+-- Patterns. Lua's own functions cannot be interrupted, so they get only texts with which they are quick. The functions
+-- for long texts count their steps.
 
-local function expect_short(_, pattern)
-  if type(pattern) == 'string' and #pattern > PATTERN_BYTES_MAX then
-    error('pattern too complex', 3)
+local long_texts, next_match = native.long_texts, native.long_texts.next_match
+local sub, concat = string.sub, table.concat
+
+-- How long a text may be for Lua's own functions, for the patterns that were used last.
+local PATTERNS_MAX, PATTERN_BYTES_MAX = 256, 256
+local quick_lens, patterns = {}, 0
+
+local function is_long(text, pattern)
+  local most = quick_lens[pattern]
+  if not most then
+    if type(pattern) ~= 'string' then
+      return false
+    end
+    if patterns == PATTERNS_MAX then
+      quick_lens, patterns = {}, 0
+    end
+    most = long_texts.quick_len(pattern)
+    if #pattern <= PATTERN_BYTES_MAX then
+      quick_lens[pattern], patterns = most, patterns + 1
+    end
   end
+  local kind = type(text)
+  return kind == 'string' and #text > most or kind == 'number' and #tostring(text) > most
+end
+
+local function long_gmatch(text, pattern)
+  local from = 0
+  local function captures(before, last, ...)
+    if before then
+      from = last == before and last + 1 or last
+    end
+    return ...
+  end
+  return function()
+    return captures(next_match(text, pattern, from, false))
+  end
+end
+
+-- `gsub` with a function or a table. Rust does not call them, because their errors can be any values.
+local function replace_each(text, pattern, replacement, limit)
+  local pieces, copied, from, count = {}, 0, 0, 0
+  local is_table = type(replacement) == 'table'
+  local function replace(before, last, ...)
+    if not before then
+      return false
+    end
+    local value
+    if is_table then
+      value = replacement[...]
+    else
+      value = replacement(...)
+    end
+    if value then
+      local kind = type(value)
+      if kind ~= 'string' and kind ~= 'number' then
+        long_texts.refuse('invalid replacement value (a ' .. kind .. ')')
+      end
+      local len = #pieces
+      pieces[len + 1], pieces[len + 2], copied = sub(text, copied + 1, before), value, last
+    end
+    from, count = last == before and last + 1 or last, count + 1
+    return true
+  end
+  while count < limit and replace(next_match(text, pattern, from, true)) do
+  end
+  pieces[#pieces + 1] = sub(text, copied + 1)
+  return concat(pieces), count
 end
 
 -- Error messages contain the names of these locals: do not rename them.
 local find, gmatch, gsub, match = string.find, string.gmatch, string.gsub, string.match
 
 function string.find(...)
-  expect_short(...)
+  if is_long(...) then
+    return long_texts.find(...)
+  end
   return find(...)
 end
 
 function string.gmatch(...)
-  expect_short(...)
+  if is_long(...) then
+    return long_gmatch(...)
+  end
   return gmatch(...)
 end
 
 function string.gsub(...)
-  expect_short(...)
+  local text, pattern, replacement = ...
+  local kind = type(replacement)
+  if kind == 'function' or kind == 'table' then
+    if is_long(text, pattern) then
+      local new, count = replace_each(text, pattern, replacement, long_texts.gsub_limit(...))
+      return new, count
+    end
+  elseif is_long(text, pattern) or kind == 'string' and #replacement > PATTERN_BYTES_MAX then
+    return long_texts.gsub(...)
+  end
   return gsub(...)
 end
 
 function string.match(...)
-  expect_short(...)
+  if is_long(...) then
+    return long_texts.match(...)
+  end
   return match(...)
 end
 

@@ -77,11 +77,15 @@ pub(super) fn bad_argument(
     complaint: &str,
 ) -> mlua::Error {
     debug_assert!(!function.is_empty(), "the message names the function");
-    let function = match name_at(lua, 0) {
+    let called = called_level(lua);
+    let function = match name_at(lua, called) {
         Some(name) => name,
         None if place_of_caller(lua).is_empty() => "?".to_owned(),
         None => function.to_owned(),
     };
+    // The value before the colon of `text:rep(3)` is not counted.
+    let is_method = lua.inspect_stack(called, |debug| debug.names().name_what == Some("method"));
+    let position = position.saturating_sub(usize::from(is_method == Some(true)));
     let message = format!("bad argument #{position} to '{function}' ({complaint})");
     text(lua, &message)
 }
@@ -120,7 +124,29 @@ fn is_of_script(chunk: &str) -> bool {
 
 /// The position `name:line: ` of the calling function, if it is a Lua function of the script.
 fn place_of_caller(lua: &Lua) -> String {
-    place_at(lua, 1).unwrap_or_default()
+    let level = called_level(lua) + 1;
+    match is_tail_call(lua, level) {
+        true => nearest_place(lua),
+        false => place_at(lua, level).unwrap_or_default(),
+    }
+}
+
+/// The level of the function that the script has called: the running one, or the one of the prelude that uses it.
+fn called_level(lua: &Lua) -> usize {
+    let is_prelude = |level: &usize| {
+        let is_prelude = lua.inspect_stack(*level, |debug| {
+            debug.source().source.is_some_and(|name| name == PRELUDE)
+        });
+        is_prelude == Some(true)
+    };
+    (1..).take_while(is_prelude).count()
+}
+
+/// The position `name:line: ` of the innermost script function on the stack.
+fn nearest_place(lua: &Lua) -> String {
+    place_of_script(lua).map_or_else(String::new, |(name, line)| {
+        format!("{}:{line}: ", name.trim_start_matches(['@', '=']))
+    })
 }
 
 /// The position `name:line: ` of the function at a level of the stack, if it is a Lua function of the script.
@@ -163,12 +189,7 @@ pub(super) fn with_script_position(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
             let called_as = name_at(lua, level - 1).unwrap_or_else(|| "?".to_owned());
             Some([place.as_bytes(), &with_function_name(rest, &called_as)].concat())
         }
-        _ => {
-            let place = place_of_script(lua).map_or_else(String::new, |(name, line)| {
-                format!("{}:{line}: ", name.trim_start_matches(['@', '=']))
-            });
-            Some([place.as_bytes(), rest].concat())
-        }
+        _ => Some([nearest_place(lua).as_bytes(), rest].concat()),
     }
 }
 

@@ -26,6 +26,60 @@ fn answer(scripts: &Scripts) -> String {
     String::from_utf8(buffers.result.take().to_vec()).unwrap()
 }
 
+/// The reply of a script that calls no command, or its error.
+pub(super) fn result_of(source: &str) -> String {
+    let mut scripts = Scripts::new(1);
+    let mut step = begin(&mut scripts, source);
+    let vm = scripts.vm.as_mut().unwrap();
+    while step == Yield::Tick {
+        step = vm.resume(Resume::Continue).unwrap();
+    }
+    String::from_utf8_lossy(&vm.buffers().text.take()).into_owned() + &answer(&scripts)
+}
+
+#[test]
+fn a_script_can_be_killed_inside_a_function_that_works_long() {
+    let mut scripts = Scripts::new(1);
+    let values = "local text, list = ('a'):rep(100000), { 1 } for _ = 1, 12 do list = { list, list, list } end";
+    for call in [
+        "text:find('%d')",
+        "text:match('%d')",
+        "text:gmatch('%d')()",
+        "text:gsub('a', 'b')",
+        "text:gsub('%d', {})",
+        "text:rep(2)",
+        "cjson.encode(list)",
+        "cjson.decode('[' .. ('1,'):rep(50000) .. '1]')",
+        "cmsgpack.pack(list)",
+        "cmsgpack.unpack('\\220\\255\\255' .. text)",
+        "struct.pack('ss', text, text)",
+    ] {
+        let source = format!("{values} pcall(function() {call} end) return 1");
+        assert_eq!(begin(&mut scripts, &source), Yield::Tick, "{call}");
+        let vm = scripts.vm.as_mut().unwrap();
+        let failed = Yield::Finished(ScriptOutcome::Failed { counted: false });
+        let end = vm.resume(Resume::Kill(KillReason::ByUser));
+        assert_eq!(end, Some(failed), "{call}");
+    }
+}
+
+#[test]
+fn ticks_come_sooner_while_instructions_are_slow() {
+    let ticks = |before: &str, answer: Resume| {
+        let mut scripts = Scripts::new(1);
+        let mut step = begin(&mut scripts, &format!("{before} for _ = 1, 30000 do end"));
+        let mut ticks = 0;
+        while step == Yield::Tick {
+            step = scripts.vm.as_mut().unwrap().resume(answer.clone()).unwrap();
+            ticks += 1;
+        }
+        ticks
+    };
+    assert_eq!(ticks("", Resume::Continue), 3);
+    assert!(ticks("", Resume::Hurry) > 900);
+    assert_eq!(ticks("string.rep('a', 200000)", Resume::Continue), 11);
+}
+
 #[test]
 fn scripts_are_compiled_again_after_the_vm_has_ended() {
     let mut scripts = Scripts::new(1);

@@ -15,7 +15,8 @@ pub use transcript::Transcript;
 
 use super::api::{Api, OnError, settle};
 use super::exchange::{KillReason, Resume, Yield};
-use super::lua_vm::{EngineLink, MEMORY_BYTES_MAX, TICK_INSTRUCTIONS, call_from_hook};
+use super::lua_vm::{EngineLink, MEMORY_BYTES_MAX, call_from_hook};
+use super::pace;
 use super::raise::ScriptError;
 use bytes::Bytes;
 use listing::Listing;
@@ -455,7 +456,7 @@ impl<'a> Debugger<'a> {
 pub(super) fn watch_lines(lua: &Lua) -> mlua::Result<()> {
     let triggers = HookTriggers::new()
         .every_line()
-        .every_nth_instruction(TICK_INSTRUCTIONS);
+        .every_nth_instruction(pace::INSTRUCTIONS_MAX);
     lua.set_global_hook(triggers, |lua, debug| {
         let line = match debug.event() {
             DebugEvent::Line if debug.source().source.is_some_and(|name| name == SCRIPT) => {

@@ -2,6 +2,7 @@
 
 use super::numbers::{self, double};
 use crate::script::convert::truncated;
+use crate::script::pace::Steps;
 use crate::script::raise;
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -24,14 +25,14 @@ pub(in crate::script) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
     table.raw_set("unpack", run)?;
     let run = lua.create_function(|lua, args: MultiValue| {
         let input = numbers::string(lua, &args, 0, "unpack_one")?;
-        let offset = optional(lua, &args, 1, "unpack_one")?;
+        let offset = numbers::optional(lua, &args, 1, "unpack_one")?.map_or(0, truncated);
         unpack(lua, &input, Some(1), offset)
     })?;
     table.raw_set("unpack_one", run)?;
     let run = lua.create_function(|lua, args: MultiValue| {
         let input = numbers::string(lua, &args, 0, "unpack_limit")?;
         let limit = truncated(numbers::argument(lua, &args, 1, "unpack_limit")?);
-        let offset = optional(lua, &args, 2, "unpack_limit")?;
+        let offset = numbers::optional(lua, &args, 2, "unpack_limit")?.map_or(0, truncated);
         unpack(lua, &input, Some(limit), offset)
     })?;
     table.raw_set("unpack_limit", run)?;
@@ -42,32 +43,34 @@ pub(in crate::script) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-fn optional(lua: &Lua, args: &MultiValue, index: usize, name: &str) -> mlua::Result<i64> {
-    match args.get(index) {
-        None | Some(Value::Nil) => Ok(0),
-        Some(_) => Ok(truncated(numbers::argument(lua, args, index, name)?)),
-    }
-}
-
 fn pack(lua: &Lua, args: &MultiValue) -> mlua::Result<mlua::LuaString> {
     if args.is_empty() {
         let complaint = "MessagePack pack needs input.";
         return Err(raise::bad_argument(lua, 0, "pack", complaint));
     }
-    let mut out = Vec::new();
+    let (mut out, mut steps) = (Vec::new(), Steps::new(lua));
     for value in args {
-        write(lua, &mut out, value, 0)?;
+        write(lua, &mut out, &mut steps, value, 0)?;
     }
     lua.create_string(out)
 }
 
-fn write(lua: &Lua, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
+fn write(
+    lua: &Lua,
+    out: &mut Vec<u8>,
+    steps: &mut Steps<'_>,
+    value: &Value,
+    depth: usize,
+) -> mlua::Result<()> {
     numbers::check_output(lua, out)?;
+    steps.reach(out.len())?;
     match value {
         Value::String(text) => write_string(out, &text.as_bytes()),
         Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
         Value::Integer(_) | Value::Number(_) => write_number(out, double(value).unwrap_or(0.0)),
-        Value::Table(table) if depth < PACK_DEPTH_MAX => write_table(lua, out, table, depth + 1)?,
+        Value::Table(table) if depth < PACK_DEPTH_MAX => {
+            write_table(lua, out, steps, table, depth + 1)?
+        }
         _ => out.push(0xc0),
     }
     Ok(())
@@ -142,11 +145,17 @@ fn write_integer(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&bytes[8 - used..]);
 }
 
-fn write_table(lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result<()> {
+fn write_table(
+    lua: &Lua,
+    out: &mut Vec<u8>,
+    steps: &mut Steps<'_>,
+    table: &Table,
+    depth: usize,
+) -> mlua::Result<()> {
     if let Some(len) = array_len(table) {
         write_head(out, len, (0x90, 15), [None, Some(0xdc), Some(0xdd)]);
         for index in 1..=len {
-            write(lua, out, &table.raw_get(index)?, depth)?;
+            write(lua, out, steps, &table.raw_get(index)?, depth)?;
         }
         return Ok(());
     }
@@ -154,8 +163,8 @@ fn write_table(lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> mlu
     write_head(out, pairs, (0x80, 15), [None, Some(0xde), Some(0xdf)]);
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
-        write(lua, out, &key, depth)?;
-        write(lua, out, &value, depth)?;
+        write(lua, out, steps, &key, depth)?;
+        write(lua, out, steps, &value, depth)?;
     }
     Ok(())
 }
@@ -179,6 +188,7 @@ fn array_len(table: &Table) -> Option<usize> {
 struct Input<'a> {
     all: &'a [u8],
     at: usize,
+    steps: Steps<'a>,
 }
 
 /// Why decoding failed.
@@ -234,6 +244,7 @@ impl<'a> Input<'a> {
 
     #[expect(clippy::cast_precision_loss, reason = "Lua has no wider type")]
     fn value(&mut self, lua: &Lua, depth: usize) -> Result<Value, DecodeError> {
+        self.steps.reach(self.at)?;
         let head = self.take(1)?[0];
         let signed = |value: u64, bits: u32| {
             let shift = 64 - bits;
@@ -338,6 +349,7 @@ fn unpack(lua: &Lua, input: &[u8], limit: Option<i64>, offset: i64) -> mlua::Res
     let mut input = Input {
         all: input,
         at: from,
+        steps: Steps::new(lua),
     };
     let mut values = Vec::new();
     while input.at < input.all.len() && values.len() < most {

@@ -2,6 +2,7 @@
 
 use super::numbers::{self, double};
 use crate::script::convert::truncated;
+use crate::script::pace::Steps;
 use crate::script::raise;
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -161,8 +162,10 @@ fn pack(lua: &Lua, args: &MultiValue) -> mlua::Result<mlua::LuaString> {
     let mut format = Format::new(&text);
     let mut out: Vec<u8> = Vec::new();
     let mut arg = 1;
+    let mut steps = Steps::new(lua);
     while let Some(item) = format.next(lua)? {
         numbers::check_output(lua, &out)?;
+        steps.reach(out.len())?;
         let padding = format.padding(item, out.len());
         out.resize(out.len() + padding, 0);
         let mut number = || {

@@ -5,12 +5,14 @@ mod cjson;
 mod cmsgpack;
 mod lua_struct;
 mod numbers;
+mod strings;
 
 pub(super) use bit::bit;
 pub(super) use cjson::{Settings as JsonSettings, cjson};
 pub(super) use cmsgpack::cmsgpack;
 pub(super) use lua_struct::lua_struct;
 pub(super) use numbers::{double, format_general};
+pub(super) use strings::long_texts;
 
 use crate::script::raise;
 use mlua::{Lua, MultiValue, Table, Value};
@@ -44,6 +46,8 @@ pub(super) fn copy_base(lua: &Lua, globals: &Table) -> mlua::Result<()> {
         globals.raw_set(*name, all.raw_get::<Value>(*name)?)?;
     }
     let string: Table = all.raw_get("string")?;
+    let repeat = |lua: &Lua, args: MultiValue| strings::repeat(lua, &args);
+    string.raw_set("rep", lua.create_function(repeat)?)?;
     // Scripts must not load byte code, because it can crash the VM; so they cannot dump it either.
     let dump = |lua: &Lua, _: MultiValue| -> mlua::Result<()> {
         Err(raise::text(lua, "unable to dump given function"))

@@ -40,6 +40,19 @@ pub(super) fn argument(
     number.ok_or_else(|| raise::wrong_type(lua, index + 1, function, "number", given))
 }
 
+/// The same for an argument that may be missing, or nil.
+pub(super) fn optional(
+    lua: &Lua,
+    args: &MultiValue,
+    index: usize,
+    function: &str,
+) -> mlua::Result<Option<f64>> {
+    match args.get(index) {
+        None | Some(Value::Nil) => Ok(None),
+        Some(_) => argument(lua, args, index, function).map(Some),
+    }
+}
+
 /// Parses a number as Lua does: decimal or hexadecimal, with optional spaces around it.
 pub(super) fn parse_number(text: &str) -> Option<f64> {
     let text = text.trim_matches([' ', '\t', '\n', '\r', '\u{b}', '\u{c}']);

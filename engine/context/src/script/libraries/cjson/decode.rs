@@ -1,6 +1,7 @@
 //! Decodes JSON to Lua values.
 
 use super::{Settings, null};
+use crate::script::pace::Steps;
 use crate::script::raise;
 use mlua::{Lua, Value};
 
@@ -19,7 +20,7 @@ enum Token {
     Null,
     Colon,
     Comma,
-    ScriptOutcome,
+    End,
     /// Not a token; holds the description for the message.
     Error(&'static str),
 }
@@ -37,7 +38,7 @@ impl Token {
             Self::Null => "T_NULL",
             Self::Colon => "T_COLON",
             Self::Comma => "T_COMMA",
-            Self::ScriptOutcome => "T_END",
+            Self::End => "T_END",
             Self::Error(what) => what,
         }
     }
@@ -50,6 +51,7 @@ struct Reader<'a> {
     at: usize,
     /// Position of the last token, or of the error in it.
     token_at: usize,
+    steps: Steps<'a>,
 }
 
 pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
@@ -63,11 +65,12 @@ pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
         text,
         at: 0,
         token_at: 0,
+        steps: Steps::new(lua),
     };
     let first = reader.token();
     let value = reader.value(first, 0)?;
     match reader.token() {
-        Token::ScriptOutcome => Ok(value),
+        Token::End => Ok(value),
         other => Err(reader.unexpected("the end", &other)),
     }
 }
@@ -96,7 +99,7 @@ impl Reader<'_> {
             b']' => Token::ArrayEnd,
             b':' => Token::Colon,
             b',' => Token::Comma,
-            0 => return Token::ScriptOutcome,
+            0 => return Token::End,
             b'"' => return self.string(),
             first => return self.word_or_number(first),
         };
@@ -219,6 +222,7 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, token: Token, depth: i64) -> mlua::Result<Value> {
+        self.steps.reach(self.at)?;
         Ok(match token {
             Token::String(text) => Value::String(self.lua.create_string(text)?),
             Token::Number(value) => Value::Number(value),

@@ -2,6 +2,7 @@
 
 use super::{Invalid, Settings, as_number};
 use crate::script::libraries::numbers::{check_output, format_general};
+use crate::script::pace::Steps;
 use crate::script::raise;
 use mlua::{Lua, LuaString, Table, Value};
 
@@ -15,6 +16,7 @@ struct Writer<'a> {
     lua: &'a Lua,
     settings: &'a Settings,
     out: Vec<u8>,
+    steps: Steps<'a>,
 }
 
 pub(super) fn encode(lua: &Lua, settings: &Settings, value: &Value) -> mlua::Result<LuaString> {
@@ -22,6 +24,7 @@ pub(super) fn encode(lua: &Lua, settings: &Settings, value: &Value) -> mlua::Res
         lua,
         settings,
         out: Vec::new(),
+        steps: Steps::new(lua),
     };
     writer.value(value, 0)?;
     lua.create_string(writer.out)
@@ -34,6 +37,7 @@ impl Writer<'_> {
 
     fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
         check_output(self.lua, &self.out)?;
+        self.steps.reach(self.out.len())?;
         match value {
             Value::Nil => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),

@@ -1,0 +1,360 @@
+//! Matches the patterns of Lua 5.1, and counts the steps.
+//!
+//! A pattern has no alternatives, so a match walks through it from left to right. At each item that may take more or
+//! fewer bytes it notes a [`Choice`]; after a mismatch it goes back to the last one. As in Lua, an error in a pattern is
+//! found only when a match gets there, and a pattern ends at its first zero byte.
+
+use crate::script::pace::Steps;
+use crate::script::raise;
+use mlua::Lua;
+use std::ops::Range;
+
+/// How many captures a pattern may have.
+const CAPTURES_MAX: usize = 32;
+/// How many choices may be open at a time.
+const CHOICES_MAX: usize = 32 * 1024;
+
+/// What a pair of parentheses has captured.
+pub(super) enum Capture<'a> {
+    Text(&'a [u8]),
+    /// The position of `()`, counted from 1.
+    Position(usize),
+}
+
+/// How far a match has come.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    /// The next byte of the text.
+    at: usize,
+    /// The next item of the pattern.
+    item: usize,
+    /// How many captures have begun.
+    captures: usize,
+    /// A bit for each capture that has not ended.
+    open: u32,
+}
+
+/// Another way to go on. `place` is behind the item that has the choice.
+struct Choice {
+    place: Place,
+    change: Change,
+}
+
+enum Change {
+    /// Give back a byte, if the text then does not end before this position.
+    Fewer(usize),
+    /// Take another byte, if it is in the class at this range of the pattern.
+    More(Range<usize>),
+}
+
+/// Searches one text for one pattern.
+pub(super) struct Matcher<'a> {
+    lua: &'a Lua,
+    text: &'a [u8],
+    pattern: &'a [u8],
+    /// The pattern matches only where the search begins.
+    is_anchored: bool,
+    /// The beginning of each capture, and its end. `()` has none.
+    spans: [(usize, Option<usize>); CAPTURES_MAX],
+    /// The end of the last match.
+    last: Place,
+    choices: Vec<Choice>,
+    steps: Steps<'a>,
+    done: usize,
+}
+
+impl<'a> Matcher<'a> {
+    /// `may_anchor` says whether a `^` at the beginning is an anchor; for `gmatch` it is an ordinary byte.
+    pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], may_anchor: bool) -> Self {
+        let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
+        let is_anchored = may_anchor && pattern.starts_with(b"^");
+        Self {
+            lua,
+            text,
+            pattern: &pattern[usize::from(is_anchored)..],
+            is_anchored,
+            spans: [(0, None); CAPTURES_MAX],
+            last: Place::default(),
+            choices: Vec::new(),
+            steps: Steps::new(lua),
+            done: 0,
+        }
+    }
+
+    /// Whether there is one match at most.
+    pub(super) const fn is_anchored(&self) -> bool {
+        self.is_anchored
+    }
+
+    /// The first match that begins at `from` or later.
+    pub(super) fn search(&mut self, from: usize) -> mlua::Result<Option<Range<usize>>> {
+        for at in from..=self.text.len() {
+            if self.matches_at(at)? {
+                return Ok(Some(at..self.last.at));
+            }
+            if self.is_anchored {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// How many captures the last match has.
+    pub(super) const fn captures(&self) -> usize {
+        self.last.captures
+    }
+
+    /// A capture of the last match, which is `whole`. If the pattern has none, the whole match is the first one.
+    pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> mlua::Result<Capture<'a>> {
+        if index >= self.last.captures {
+            return match index {
+                0 => Ok(Capture::Text(&self.text[whole.clone()])),
+                _ => Err(self.error("invalid capture index")),
+            };
+        }
+        if self.last.open & 1 << index != 0 {
+            return Err(self.error("unfinished capture"));
+        }
+        Ok(match self.spans[index] {
+            (start, Some(end)) => Capture::Text(&self.text[start..end]),
+            (start, None) => Capture::Position(start + 1),
+        })
+    }
+
+    /// Counts work. An error if the script is killed.
+    #[inline]
+    pub(super) fn count(&mut self, steps: usize) -> mlua::Result<()> {
+        self.done += steps;
+        self.steps.reach(self.done)
+    }
+
+    fn error(&self, text: &str) -> mlua::Error {
+        raise::text(self.lua, text)
+    }
+
+    fn matches_at(&mut self, at: usize) -> mlua::Result<bool> {
+        let mut place = Place {
+            at,
+            ..Place::default()
+        };
+        self.choices.clear();
+        while place.item < self.pattern.len() {
+            self.count(1)?;
+            if !self.advance(&mut place)? {
+                match self.go_back()? {
+                    Some(earlier) => place = earlier,
+                    None => return Ok(false),
+                }
+            }
+        }
+        self.last = place;
+        Ok(true)
+    }
+
+    /// Takes the other way of the last choice that has one.
+    fn go_back(&mut self) -> mlua::Result<Option<Place>> {
+        while let Some(Choice { mut place, change }) = self.choices.pop() {
+            match &change {
+                Change::Fewer(least) if place.at > *least => place.at -= 1,
+                Change::More(class) if self.has_class(place.at, class.clone())? => place.at += 1,
+                _ => continue,
+            }
+            self.choices.push(Choice { place, change });
+            return Ok(Some(place));
+        }
+        Ok(None)
+    }
+
+    /// Passes one item of the pattern. False if the text does not match it.
+    #[inline]
+    fn advance(&mut self, place: &mut Place) -> mlua::Result<bool> {
+        let (len, end) = match self.pattern[place.item..] {
+            [b'(', b')', ..] => (2, self.begin_capture(place, false)?),
+            [b'(', ..] => (1, self.begin_capture(place, true)?),
+            [b')', ..] => (1, self.end_capture(place)?),
+            [b'$'] => (1, (place.at == self.text.len()).then_some(place.at)),
+            [b'%', b'b', first, last, ..] => (4, self.balanced(place.at, first, last)?),
+            [b'%', b'b', ..] => return Err(self.error("unbalanced pattern")),
+            [b'%', b'f', b'[', ..] => {
+                let set = self.class_at(place.item + 2)?;
+                self.count(set.len())?;
+                (2 + set.len(), self.frontier(place.at, set))
+            }
+            [b'%', b'f', ..] => return Err(self.error("missing '[' after '%f' in pattern")),
+            [b'%', digit @ b'0'..=b'9', ..] => (2, self.again(place, digit)?),
+            _ => return self.repeat(place),
+        };
+        place.item += len;
+        place.at = end.unwrap_or(place.at);
+        Ok(end.is_some())
+    }
+
+    /// Passes a class of bytes, with the sign that says how many of them there may be.
+    #[inline]
+    fn repeat(&mut self, place: &mut Place) -> mlua::Result<bool> {
+        let class = self.class_at(place.item)?;
+        place.item = class.end;
+        let (least, most) = match self.pattern.get(class.end) {
+            Some(b'?') => (0, 1),
+            Some(b'*') => (0, usize::MAX),
+            Some(b'+') => (1, usize::MAX),
+            Some(b'-') => {
+                place.item += 1;
+                return self.choose(*place, Change::More(class));
+            }
+            _ => {
+                place.at += 1;
+                return self.has_class(place.at - 1, class);
+            }
+        };
+        place.item += 1;
+        let start = place.at;
+        while place.at - start < most && self.has_class(place.at, class.clone())? {
+            place.at += 1;
+        }
+        match place.at > start + least {
+            true => self.choose(*place, Change::Fewer(start + least)),
+            false => Ok(place.at == start + least),
+        }
+    }
+
+    fn choose(&mut self, place: Place, change: Change) -> mlua::Result<bool> {
+        if self.choices.len() == CHOICES_MAX {
+            return Err(self.error("pattern too complex"));
+        }
+        self.choices.push(Choice { place, change });
+        Ok(true)
+    }
+
+    /// The range of the class that begins at `start`: a byte, `%` with a byte, or a set.
+    #[inline]
+    fn class_at(&self, start: usize) -> mlua::Result<Range<usize>> {
+        let mut end = match self.pattern[start..] {
+            [b'%'] => return Err(self.error("malformed pattern (ends with '%')")),
+            [b'%', ..] => return Ok(start..start + 2),
+            [b'[', b'^', ..] => start + 2,
+            [b'[', ..] => start + 1,
+            _ => return Ok(start..start + 1),
+        };
+        // The first byte of a set does not end it.
+        while let Some(byte) = self.pattern.get(end) {
+            end += 1 + usize::from(*byte == b'%');
+            if self.pattern.get(end) == Some(&b']') {
+                return Ok(start..end + 1);
+            }
+        }
+        Err(self.error("malformed pattern (missing ']')"))
+    }
+
+    /// Whether the text has a byte of this class at a position.
+    #[inline]
+    fn has_class(&mut self, at: usize, class: Range<usize>) -> mlua::Result<bool> {
+        self.count(class.len())?;
+        let class = &self.pattern[class];
+        Ok(self.text.get(at).is_some_and(|byte| is_in(class, *byte)))
+    }
+
+    fn begin_capture(&mut self, place: &mut Place, is_open: bool) -> mlua::Result<Option<usize>> {
+        if place.captures == CAPTURES_MAX {
+            return Err(self.error("too many captures"));
+        }
+        self.spans[place.captures] = (place.at, None);
+        place.open |= u32::from(is_open) << place.captures;
+        place.captures += 1;
+        Ok(Some(place.at))
+    }
+
+    fn end_capture(&mut self, place: &mut Place) -> mlua::Result<Option<usize>> {
+        let Some(innermost) = place.open.checked_ilog2() else {
+            return Err(self.error("invalid pattern capture"));
+        };
+        place.open &= !(1 << innermost);
+        self.spans[innermost as usize].1 = Some(place.at);
+        Ok(Some(place.at))
+    }
+
+    /// `%1` to `%9`: the end of the text of that capture, if it comes again.
+    fn again(&mut self, place: &Place, digit: u8) -> mlua::Result<Option<usize>> {
+        let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
+        if index >= place.captures || place.open & 1 << index != 0 {
+            return Err(self.error("invalid capture index"));
+        }
+        let (start, Some(end)) = self.spans[index] else {
+            return Ok(None);
+        };
+        self.count(end - start)?;
+        let is_there = self.text[place.at..].starts_with(&self.text[start..end]);
+        Ok(is_there.then_some(place.at + end - start))
+    }
+
+    /// `%b`: the end of a text that begins with `first`, and has as many of `last`.
+    fn balanced(&mut self, at: usize, first: u8, last: u8) -> mlua::Result<Option<usize>> {
+        if self.text.get(at) != Some(&first) {
+            return Ok(None);
+        }
+        let mut depth = 1_usize;
+        for end in at + 1..self.text.len() {
+            self.count(1)?;
+            match self.text[end] {
+                byte if byte == last && depth == 1 => return Ok(Some(end + 1)),
+                byte if byte == last => depth -= 1,
+                byte if byte == first => depth += 1,
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// `%f`: the position, if a run of bytes of the set begins there. Zero bytes stand around the text.
+    fn frontier(&self, at: usize, set: Range<usize>) -> Option<usize> {
+        let is_in_set = |at| is_in(&self.pattern[set.clone()], *self.text.get(at).unwrap_or(&0));
+        (!is_in_set(at.wrapping_sub(1)) && is_in_set(at)).then_some(at)
+    }
+}
+
+#[inline]
+fn is_in(class: &[u8], byte: u8) -> bool {
+    match class {
+        [b'.'] => true,
+        [b'%', name] => is_named(*name, byte),
+        [b'[', b'^', set @ ..] => !is_in_set(set, byte),
+        [b'[', set @ ..] => is_in_set(set, byte),
+        _ => class[0] == byte,
+    }
+}
+
+/// `set` ends with its `]`.
+#[inline]
+fn is_in_set(mut set: &[u8], byte: u8) -> bool {
+    loop {
+        let (is_member, len) = match *set {
+            [] | [_] => return false,
+            [b'%', name, ..] => (is_named(name, byte), 2),
+            [low, b'-', high, _, ..] => ((low..=high).contains(&byte), 3),
+            [member, ..] => (member == byte, 1),
+        };
+        if is_member {
+            return true;
+        }
+        set = &set[len..];
+    }
+}
+
+/// Whether a byte is in the class `%name`. A capital letter names all other bytes.
+#[inline]
+fn is_named(name: u8, byte: u8) -> bool {
+    let is_member = match name.to_ascii_lowercase() {
+        b'a' => byte.is_ascii_alphabetic(),
+        b'c' => byte.is_ascii_control(),
+        b'd' => byte.is_ascii_digit(),
+        b'l' => byte.is_ascii_lowercase(),
+        b'p' => byte.is_ascii_punctuation(),
+        b's' => matches!(byte, b' ' | b'\t'..=b'\r'),
+        b'u' => byte.is_ascii_uppercase(),
+        b'w' => byte.is_ascii_alphanumeric(),
+        b'x' => byte.is_ascii_hexdigit(),
+        b'z' => byte == 0,
+        _ => return name == byte,
+    };
+    is_member != name.is_ascii_uppercase()
+}
