@@ -55,7 +55,7 @@ impl Client {
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     pub(crate) by_id: BTreeMap<ConnId, Client>,
-    clients_max: usize,
+    pub(crate) clients_max: usize,
     /// Whether clients of other machines are refused while there is no password.
     protected_mode: bool,
     /// Clients accepted and commands run since the start.

@@ -424,7 +424,11 @@ impl Sentinel {
         let has_told = |failover: &Failover| failover.is_primary_told;
         let is_primary_left =
             primary.node.sdown_since.is_none() && !primary.failover.as_ref().is_some_and(has_told);
-        let is_over = left.count() == 0 && !is_primary_left;
+        // If the new primary is down, too, this sentinel must be free to vote for the next failover.
+        let is_lost = primary
+            .promoted_replica()
+            .is_some_and(|it| it.node.sdown_since.is_some());
+        let is_over = (left.count() == 0 && !is_primary_left) || is_lost;
         let not_reconfigured = others.filter(|(_, replica)| replica.reconf == Reconf::NotSent);
         let not_reconfigured: Vec<ReplicaId> = not_reconfigured.map(|(other, _)| *other).collect();
         let at_a_time = usize::try_from(primary.settings.parallel_syncs).unwrap_or(usize::MAX);

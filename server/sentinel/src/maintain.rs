@@ -42,15 +42,15 @@ impl Sentinel {
     /// Closes connections that have gone silent, so that new ones replace them.
     fn close_silent_connections(&mut self, node_id: NodeId) {
         let (now, down_after) = (self.time(), self.silence_limit(node_id));
+        let is_connected = self.is_connected(node_id);
         let (min_age, hello_period) = (self.timers.reconnect_min_age, self.timers.publish_period);
         let Some(node) = self.node(node_id) else {
             return;
         };
         let (command_connection, pubsub_connection) =
             (node.command_connection, node.pubsub_connection);
-        let is_reply_late = node
-            .unanswered_since
-            .is_some_and(|since| now.minus(since).0 > down_after.0 / 2);
+        // Also while a connection is being opened: the system would try for minutes, with longer and longer pauses.
+        let is_reply_late = node.unanswered_for(now, is_connected).0 > down_after.0 / 2;
         let is_old = |started_at| now.minus(started_at) > min_age;
         let silent_command = self
             .connections
@@ -393,6 +393,7 @@ impl Sentinel {
             return;
         };
         node.last_reply_at = now;
+        node.is_login_refused = matches!(value, Value::Error(why) if why.starts_with(b"NOAUTH"));
         if is_well {
             (node.last_valid_reply_at, node.unanswered_since) = (now, None);
         }

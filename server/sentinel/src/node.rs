@@ -62,6 +62,10 @@ pub(crate) struct Node {
     pub(crate) sdown_since: Option<Micros>,
     /// SCRIPT KILL was sent, because a script keeps the node busy.
     pub(crate) is_script_kill_sent: bool,
+    /// Its last reply to PING asks for a password.
+    pub(crate) is_login_refused: bool,
+    /// It has reported the role of a primary at least once.
+    pub(crate) was_primary: bool,
 }
 
 impl Node {
@@ -86,6 +90,8 @@ impl Node {
             unchanged_since: now,
             sdown_since: None,
             is_script_kill_sent: false,
+            is_login_refused: false,
+            was_primary: false,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Bugs that random simulations have found, as tests without randomness.
 
 use super::group::{Group, SOON, Topology, replication_state};
-use super::monitored_group::MonitoredGroup;
+use super::monitored_group::{MonitoredGroup, NAME};
 use dovetail_seam::base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::Traffic;
@@ -202,4 +202,64 @@ fn a_replica_whose_sentinel_crashed_while_promoting_it_does_not_lose_to_one_with
     let agreed = monitored.await_primary(&mut cluster, limit, &|primary| primary == ahead);
     assert_eq!(agreed, Ok(()), "{}", cluster.event_log());
     assert_eq!(monitored.settle(&mut cluster), Ok(Vec::new()));
+}
+
+#[test]
+fn sentinels_that_were_told_a_replica_watch_its_primary() {
+    let mut cluster = Cluster::new(1);
+    let monitored = MonitoredGroup::without_clients(&mut cluster, 3, &SOON);
+    let servers = &monitored.group.servers;
+    for (sentinel, server) in monitored.sentinels.iter().zip(servers) {
+        let address = cluster.address(*server);
+        let (ip, port) = (address.ip().to_string(), address.port().to_string());
+        cluster.ask(*sentinel, &["SENTINEL", "REMOVE", NAME]);
+        cluster.ask(*sentinel, &["SENTINEL", "MONITOR", NAME, &ip, &port, "2"]);
+    }
+    let agreed =
+        monitored.await_primary(&mut cluster, Micros::from_secs(5), &|it| it == servers[0]);
+    assert_eq!(agreed, Ok(()));
+}
+
+#[test]
+fn a_sentinel_gives_up_an_attempt_to_connect_to_a_silent_address() {
+    let mut cluster = Cluster::new(1);
+    let monitored = MonitoredGroup::without_clients(&mut cluster, 2, &SOON);
+    let (sentinel, replica) = (monitored.sentinels[0], monitored.group.servers[1]);
+    cluster.kill(replica, CrashKind::Process);
+    cluster.run_for(SECOND);
+    cluster.set_traffic(sentinel, replica, Traffic::Held);
+    cluster.run_for(Micros::from_secs(18));
+    assert!(cluster.event_log().contains("-cmd-link-reconnection"));
+}
+
+#[test]
+fn a_failover_ends_when_its_new_primary_is_down_too() {
+    let mut cluster = Cluster::new(1);
+    let monitored = MonitoredGroup::without_clients(&mut cluster, 3, &SOON);
+    let servers = &monitored.group.servers;
+    // The other replica never reaches the new primary.
+    cluster.partition(&servers[1..2], &servers[2..], Traffic::Held);
+    cluster.kill(servers[0], CrashKind::Power);
+    let mut leader = None;
+    let is_waiting = |cluster: &mut Cluster, sentinel| {
+        MonitoredGroup::field(cluster, sentinel, "failover-state")
+            .is_some_and(|it| it == "reconf_slaves")
+    };
+    cluster.run_until(
+        Micros::from_secs(60),
+        Micros::from_millis(50),
+        &mut |cluster| {
+            let mut sentinels = monitored.sentinels.iter().copied();
+            leader = sentinels.find(|it| is_waiting(cluster, *it));
+            leader.is_some()
+        },
+    );
+    let leader = leader.expect("a failover");
+    let named = MonitoredGroup::named(&mut cluster, leader);
+    let promoted = servers
+        .iter()
+        .find(|it| Some(cluster.address(**it).to_string()) == named);
+    cluster.kill(*promoted.expect("a server"), CrashKind::Power);
+    cluster.run_for(Micros::from_secs(3));
+    assert!(!is_waiting(&mut cluster, leader));
 }

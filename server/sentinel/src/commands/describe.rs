@@ -98,13 +98,12 @@ impl Sentinel {
         let node = promoted.map_or(&primary.node, |replica| &replica.node);
         let odown_since = primary.odown_since.filter(|_| promoted.is_none());
         let settings = &primary.settings;
-        let is_connected = self.connections.is_open(node.command_connection);
         let cause = primary.failover.as_ref().map(|it| it.cause);
         let words = flags(&[
             (node.sdown_since.is_some(), "s_down"),
             (odown_since.is_some(), "o_down"),
             (true, "master"),
-            (!is_connected, "disconnected"),
+            (self.is_disconnected(node), "disconnected"),
             (primary.failover.is_some(), "failover_in_progress"),
             (cause == Some(Cause::Request), "force_failover"),
             (
@@ -152,10 +151,7 @@ impl Sentinel {
         let words = flags(&[
             (node.sdown_since.is_some(), "s_down"),
             (true, "slave"),
-            (
-                !self.connections.is_open(node.command_connection),
-                "disconnected",
-            ),
+            (self.is_disconnected(node), "disconnected"),
             (is_chosen, "promoted"),
             (matches!(replica.reconf, Reconf::Sent(_)), "reconf_sent"),
             (
@@ -197,6 +193,11 @@ impl Sentinel {
         fields
     }
 
+    /// Whether this sentinel cannot give commands to a node.
+    fn is_disconnected(&self, node: &Node) -> bool {
+        node.is_login_refused || !self.connections.is_open(node.command_connection)
+    }
+
     pub(super) fn peer_fields(&self, id: PrimaryId, peer: PeerId) -> Option<Fields> {
         let primary = self.primaries.get(&id)?;
         let (known, view) = (self.peers.get(&peer)?, primary.peer_views.get(&peer)?);
@@ -204,10 +205,7 @@ impl Sentinel {
         let words = flags(&[
             (view.sdown_since.is_some(), "s_down"),
             (true, "sentinel"),
-            (
-                !self.connections.is_open(node.command_connection),
-                "disconnected",
-            ),
+            (self.is_disconnected(node), "disconnected"),
             (
                 view.down_report.is_some_and(|report| report.is_down),
                 "master_down",

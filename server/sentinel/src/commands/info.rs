@@ -70,7 +70,8 @@ impl Sentinel {
 
     fn write_clients(&mut self, out: &mut String) {
         let count = self.clients.by_id.len().to_string();
-        lines(out, &[("connected_clients", count)]);
+        let most = self.clients.clients_max.to_string();
+        lines(out, &[("connected_clients", count), ("maxclients", most)]);
     }
 
     fn write_stats(&mut self, out: &mut String) {
