@@ -28,9 +28,9 @@ const fn id(ms: u64, seq: u64) -> StreamId {
 /// What the stream in the payload remembers.
 pub(super) fn remembered() -> Producers {
     let mut producers = Producers::new(Retention { secs: 5, ids: 9 });
-    producers.remember(b"p", b"i", id(1, 1), 0);
-    producers.remember(b"p", b"7", id(2, 0), 0);
-    producers.remember(b"q", b"i", id(2, 0), 0);
+    producers.restore(b"p", b"i", id(1, 1));
+    producers.restore(b"p", b"7", id(2, 0));
+    producers.restore(b"q", b"i", id(2, 0));
     producers
 }
 

@@ -132,7 +132,7 @@ pub(in crate::rdb) fn producers<S: Source>(
             if is_known || name.is_empty() || text.is_empty() {
                 return Err(InvalidValue::StreamProducer.into());
             }
-            producers.remember(&name, &text, entry, 0);
+            producers.restore(&name, &text, entry);
         }
     }
     producers.added = input.length()?;

@@ -1,7 +1,8 @@
 //! Idempotent producers: which entries they have added lately, so that one that is sent again is not added twice.
 //!
 //! A producer names each entry with an idempotent id. The stream remembers the newest of these ids, for a time that
-//! begins with the time in the id of the entry: files then need no other time.
+//! begins with the time in the id of the entry: files then need no other time. If that is ahead of the clock, the time
+//! begins when the stream first notices it.
 //! Cost: logarithmic. Producers and ids are in the order of their entries, so what has expired comes first.
 
 use super::{Stream, StreamId};
@@ -30,10 +31,17 @@ impl Retention {
         ids: 100,
     };
 
-    /// Whether an entry with this id is too old to be remembered.
-    fn has_expired(self, id: StreamId, now_ms: u64) -> bool {
-        id.ms.saturating_add(u64::from(self.secs) * 1000) <= now_ms
+    /// Whether an entry is too old to be remembered.
+    fn has_expired(self, added: Added, now_ms: u64) -> bool {
+        added.ms.saturating_add(u64::from(self.secs) * 1000) <= now_ms
     }
+}
+
+/// An entry, and the unix time from which its age counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Added {
+    ms: u64,
+    entry: StreamId,
 }
 
 /// The idempotent ids that a stream remembers, by producer.
@@ -42,7 +50,7 @@ pub struct Producers {
     retention: Retention,
     by_name: BTreeMap<Arc<[u8]>, Producer>,
     /// Each producer with its newest entry.
-    by_age: BTreeSet<(StreamId, Arc<[u8]>)>,
+    by_age: BTreeSet<(Added, Arc<[u8]>)>,
     /// The number of ids of all producers.
     ids: usize,
     /// How many ids were ever remembered.
@@ -54,28 +62,37 @@ pub struct Producers {
 /// The ids of a producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Producer {
-    entries: BTreeMap<Arc<[u8]>, StreamId>,
-    by_age: BTreeSet<(StreamId, Arc<[u8]>)>,
+    entries: BTreeMap<Arc<[u8]>, Added>,
+    by_age: BTreeSet<(Added, Arc<[u8]>)>,
 }
 
 /// A producer with its idempotent ids and their entries, the oldest first.
 pub type Remembered<'a> = (&'a [u8], Vec<(&'a [u8], StreamId)>);
 
 impl Producer {
-    fn newest(&self) -> Option<StreamId> {
+    fn newest(&self) -> Option<Added> {
         self.by_age.last().map(|(entry, _)| *entry)
     }
 
-    fn remember(&mut self, id: &[u8], entry: StreamId) {
-        let id: Arc<[u8]> = id.into();
+    fn remember(&mut self, id: Arc<[u8]>, entry: Added) {
         if let Some(former) = self.entries.insert(Arc::clone(&id), entry) {
             self.by_age.remove(&(former, Arc::clone(&id)));
         }
         self.by_age.insert((entry, id));
     }
 
-    /// Forgets the ids that are too old or too many.
+    /// Forgets the ids that are too old or too many. The age of those that are ahead of the clock counts from now.
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
+        while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
+        {
+            self.remember(
+                id,
+                Added {
+                    ms: now_ms,
+                    ..newest
+                },
+            );
+        }
         while let Some((oldest, _)) = self.by_age.first()
             && (self.by_age.len() > retention.ids as usize
                 || retention.has_expired(*oldest, now_ms))
@@ -143,33 +160,54 @@ impl Producers {
     #[must_use]
     pub fn find(&self, producer: &[u8], id: &[u8], now_ms: u64) -> Option<StreamId> {
         let entry = self.by_name.get(producer)?.entries.get(id)?;
-        (!self.retention.has_expired(*entry, now_ms)).then_some(*entry)
+        (!self.retention.has_expired(*entry, now_ms)).then_some(entry.entry)
     }
 
     /// Remembers that a producer has added `entry` with the idempotent id `id`.
     pub fn remember(&mut self, producer: &[u8], id: &[u8], entry: StreamId, now_ms: u64) {
         self.forget_expired(now_ms);
-        let known = self.by_name.get_key_value(producer);
-        let name: Arc<[u8]> = known.map_or_else(|| producer.into(), |(name, _)| Arc::clone(name));
+        self.restore(producer, id, entry);
+        self.shrink(producer, now_ms);
+    }
+
+    /// The same for an id of a snapshot, whose reader does not know the time.
+    pub fn restore(&mut self, producer: &[u8], id: &[u8], entry: StreamId) {
+        let added = Added {
+            ms: entry.ms,
+            entry,
+        };
+        self.edit(producer, |producer| producer.remember(id.into(), added));
+        self.added += 1;
+    }
+
+    fn shrink(&mut self, producer: &[u8], now_ms: u64) {
+        let retention = self.retention;
+        self.edit(producer, |producer| producer.shrink(retention, now_ms));
+    }
+
+    /// Changes the ids of a producer, which may be a new one. A producer without ids is forgotten.
+    fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
+        let known = self.by_name.get_key_value(name);
+        let name: Arc<[u8]> = known.map_or_else(|| name.into(), |(name, _)| Arc::clone(name));
         let producer = self.by_name.entry(Arc::clone(&name)).or_default();
         self.ids -= producer.entries.len();
         if let Some(newest) = producer.newest() {
             self.by_age.remove(&(newest, Arc::clone(&name)));
         }
-        producer.remember(id, entry);
-        producer.shrink(self.retention, now_ms);
+        change(producer);
         self.ids += producer.entries.len();
         if let Some(newest) = producer.newest() {
             self.by_age.insert((newest, name));
         } else {
-            // The entry itself is too old: the command comes from a log.
             self.by_name.remove(&name);
         }
-        self.added += 1;
     }
 
     /// Forgets the producers whose entries are all too old. A producer that goes on forgets its own old ones.
     pub fn forget_expired(&mut self, now_ms: u64) {
+        while let Some((_, name)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned() {
+            self.shrink(&name, now_ms);
+        }
         while let Some((newest, _)) = self.by_age.first()
             && self.retention.has_expired(*newest, now_ms)
         {
@@ -185,7 +223,10 @@ impl Producers {
         let producers = self.by_name.iter().map(|(name, producer)| {
             let by_age = producer.by_age.iter();
             let live = by_age.filter(|(entry, _)| !self.retention.has_expired(*entry, now_ms));
-            (&**name, live.map(|(entry, id)| (&**id, *entry)).collect())
+            (
+                &**name,
+                live.map(|(entry, id)| (&**id, entry.entry)).collect(),
+            )
         });
         producers
             .filter(|(_, ids): &Remembered<'_>| !ids.is_empty())
@@ -203,7 +244,7 @@ impl Producers {
     pub(super) fn memory(&self) -> usize {
         // Each text has two counters in front of it, and stands in two trees that are about two thirds full.
         let text = |text: &Arc<[u8]>| heap_bytes(text.len() + 2 * size_of::<usize>());
-        let in_trees = 2 * size_of::<(StreamId, Arc<[u8]>)>() * 3 / 2;
+        let in_trees = 2 * size_of::<(Added, Arc<[u8]>)>() * 3 / 2;
         let producers = self.by_name.iter().map(|(name, producer)| {
             let ids = producer.entries.keys();
             text(name)
@@ -292,6 +333,18 @@ mod tests {
 
     fn producers(secs: u32, ids: u32) -> Producers {
         Producers::new(Retention { secs, ids })
+    }
+
+    #[test]
+    fn an_id_whose_entry_is_ahead_of_the_clock_is_forgotten_in_time() {
+        let mut producers = producers(2, 10);
+        producers.restore(b"loaded", b"a", id(90_000));
+        producers.remember(b"p", b"a", id(90_001), 5000);
+        producers.check();
+        for name in [b"loaded".as_slice(), b"p"] {
+            assert!(producers.find(name, b"a", 6999).is_some());
+            assert_eq!(producers.find(name, b"a", 7000), None);
+        }
     }
 
     #[test]
