@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::dataset;
+use dovetail_tests::durable::await_field;
 use dovetail_tests::load::Load;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
@@ -49,7 +50,10 @@ fn changes_wait_while_the_log_is_gone() -> Result<()> {
     let primary = launch(&log)?.start()?;
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&primary, &copy])?;
+    // The follower has asked for a snapshot while the first one was on its way.
+    await_field(&mut primary.client()?, "sync_full", "1")?;
     log.kill(0);
+    await_field(&mut copy.client()?, "master_link_status", "down")?;
     await_state(&primary, "waiting")?;
     let load = Load::on(&primary);
     primary.client()?.expect("SET while:gone 1", "+OK\r\n")?;

@@ -11,16 +11,19 @@ use crate::message::{Announcement, Message, Position};
 use crate::pipe::TaskEnd;
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::Client;
+use async_nats::connection::State;
 use dovetail_context::replication::ReplicationId;
 use dovetail_seam::aof::{LogItem, Reader};
 use dovetail_seam::base::number::parse_u64;
 use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// If there is no message for so long, the log is asked whether it is still the same, and whether it has more.
 const SILENCE: Duration = Duration::from_secs(5);
+/// The time between two looks at the connection with the log.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes of a snapshot that are sent to the engine at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -112,6 +115,19 @@ async fn follow(
     tokio::select! {
         ended = send_changes(control, &log, pipe, start, offset, gap) => ended,
         ended = skip_acknowledgements(pipe) => ended,
+        () = until_cut_off(client) => bail!("its servers cannot be reached"),
+    }
+}
+
+/// Returns when there is no connection with a server of the log, and no other one was found at once.
+async fn until_cut_off(client: &Client) {
+    let mut looks = 0;
+    while looks < 2 {
+        sleep(LOOK_INTERVAL).await;
+        looks = match client.connection_state() {
+            State::Connected => 0,
+            State::Pending | State::Disconnected => looks + 1,
+        };
     }
 }
 

@@ -178,6 +178,8 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
             control.note(format!("Writing a snapshot of {position} to the log"));
             let object = source.store_snapshot(&log, position, snapshot_end).await?;
             let beginning = begin_with_snapshot(&log, &end, position, object).await?;
+            // Followers that have asked for a snapshot meanwhile can use this one.
+            requests.wants_snapshot.store(false, Ordering::Relaxed);
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
                 // The engine sends changes only when it knows that the snapshot has arrived.
                 source.acknowledge(position.offset).await?;
