@@ -189,6 +189,12 @@ impl Child {
         (facts, Some(end))
     }
 
+    /// Whether this is the process id of the child.
+    #[must_use]
+    pub fn has(&self, pid: u32) -> bool {
+        self.running.as_ref().is_some_and(|it| it.pid == pid)
+    }
+
     /// Kills the child, if one is running, and waits for its end.
     pub fn kill(&mut self) {
         if let Some(running) = self.running.take()

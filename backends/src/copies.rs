@@ -55,6 +55,12 @@ impl RunningCopy {
 }
 
 impl Copies {
+    /// Whether this is the process id of a copy.
+    #[must_use]
+    pub fn has(&self, pid: u32) -> bool {
+        self.running.iter().any(|it| it.pid == pid)
+    }
+
     /// Starts without a copy. `wake` wakes the event loop when a copy has sent something.
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>) -> Self {

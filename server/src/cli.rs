@@ -146,12 +146,14 @@ pub(crate) fn help() -> String {
     command_line::server::command().render_help().to_string()
 }
 
-/// The output of `--version`, in the format of Redis, which tools parse.
+/// The output of `--version`, in the format of Redis, which tools parse. They compare `v=` with versions of Redis.
 pub(crate) fn version_line() -> String {
     format!(
-        "Dovetail server v={} (Redis {} compatible) sha=00000000:0 malloc={} bits={}",
+        "Dovetail {} server v={} sha=00000000:0 malloc={} bits={}",
         env!("CARGO_PKG_VERSION"),
-        dovetail_seam::config::REDIS_VERSION,
+        dovetail_seam::config::Config::default()
+            .process
+            .redis_version,
         dovetail_backends::sys::alloc::name(),
         usize::BITS
     )
@@ -253,7 +255,11 @@ mod tests {
     fn version_line_has_the_fields_that_tools_parse() {
         let line = version_line();
         assert!(
-            line.contains(concat!(" v=", env!("CARGO_PKG_VERSION"), " ")),
+            line.starts_with(concat!(
+                "Dovetail ",
+                env!("CARGO_PKG_VERSION"),
+                " server v=7.4.2 sha="
+            )),
             "{line}"
         );
         assert!(line.contains(" malloc=jemalloc-5"), "{line}");

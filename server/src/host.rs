@@ -176,11 +176,12 @@ pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
     if arrived.hangups > 0 {
         log.reopen();
     }
-    if *interrupted && arrived.interrupts > 0 {
-        log.line(log_event::STOP_REQUESTED, "You insist... exiting now.");
-        std::process::exit(1);
+    if arrived.interrupts > 0 {
+        if std::mem::replace(interrupted, true) {
+            exit_at_once(log);
+        }
+        await_second_interrupt(log.for_thread());
     }
-    *interrupted |= arrived.interrupts > 0;
     let mut received = Vec::new();
     if arrived.terminates > 0 {
         received.push(StopSignal::Terminate);
@@ -189,6 +190,23 @@ pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
         received.push(StopSignal::Interrupt);
     }
     received
+}
+
+/// Looks for the second SIGINT in a thread, because the event loop may save the dataset for minutes.
+fn await_second_interrupt(log: Log) {
+    let thread = std::thread::Builder::new().name("interrupt".to_owned());
+    // Without the thread, the third signal ends the process.
+    drop(thread.spawn(move || {
+        while !signal::has_interrupt() {
+            clock::sleep_for(Micros::from_millis(50));
+        }
+        exit_at_once(&log);
+    }));
+}
+
+fn exit_at_once(log: &Log) -> ! {
+    log.line(log_event::STOP_REQUESTED, "You insist... exiting now.");
+    std::process::exit(1)
 }
 
 impl Host for ServerHost {
@@ -396,6 +414,14 @@ impl Host for ServerHost {
 
     fn allocator_report(&mut self) -> String {
         alloc::report()
+    }
+
+    fn tidy_up(&mut self) {
+        self.log.follow_rotation();
+        // Inside another program, the children are its business.
+        if matches!(self.stop_source, StopSource::Signals { .. }) {
+            system::reap_others(&|pid| self.child.has(pid) || self.copies.has(pid));
+        }
     }
 
     fn time_without_core(&mut self) -> Micros {

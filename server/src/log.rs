@@ -8,7 +8,6 @@ use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
 use dovetail_seam::config::{self, Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
-use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
@@ -88,7 +87,8 @@ struct Present {
 pub(crate) struct Log {
     /// Path from the directive `logfile`; `None` is standard output.
     path: Option<PathBuf>,
-    file: RefCell<Option<LogFile>>,
+    /// The logs of all threads share it, so that none of them keeps a deleted file open.
+    file: Arc<Mutex<Option<Arc<LogFile>>>>,
     /// The log of the system, which gets all lines, too.
     syslog: Option<Arc<Syslog>>,
     present: Arc<Mutex<Present>>,
@@ -133,7 +133,7 @@ impl Log {
         let file = path.as_deref().map(LogFile::open).transpose()?;
         let log = Self {
             path,
-            file: RefCell::new(file),
+            file: Arc::new(Mutex::new(file.map(Arc::new))),
             syslog: Syslog::open(config)?.map(Arc::new),
             present: Arc::new(Mutex::new(Present {
                 level: config::LogLevel::Notice,
@@ -164,13 +164,16 @@ impl Log {
         self.present.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Locked only for a moment, too.
+    fn file(&self) -> MutexGuard<'_, Option<Arc<LogFile>>> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The same log for another thread. Its lines follow all later changes of level, format and role.
     pub(crate) fn for_thread(&self) -> Self {
-        let file = self.path.as_deref().map(LogFile::open);
         Self {
             path: self.path.clone(),
-            // Without a file, lines go to standard output.
-            file: RefCell::new(file.and_then(Result::ok)),
+            file: Arc::clone(&self.file),
             syslog: self.syslog.clone(),
             present: Arc::clone(&self.present),
         }
@@ -193,7 +196,7 @@ impl Log {
 
     /// Calls `work` with the descriptor of the log file; `None` for standard output.
     pub(crate) fn with_file<T>(&self, work: impl FnOnce(Option<BorrowedFd<'_>>) -> T) -> T {
-        let open = self.file.borrow();
+        let open = self.file().clone();
         work(open.as_ref().map(|open| open.file.as_fd()))
     }
 
@@ -201,7 +204,7 @@ impl Log {
     pub(crate) fn reopen(&self) {
         let Some(path) = &self.path else { return };
         match LogFile::open(path) {
-            Ok(file) => *self.file.borrow_mut() = Some(file),
+            Ok(file) => *self.file() = Some(Arc::new(file)),
             Err(error) => {
                 self.line(
                     log_event::LOG_FILE_FAILED,
@@ -246,20 +249,24 @@ impl Log {
         }
     }
 
-    /// Writes text and ignores errors: a full disk or a closed pipe must not stop the server.
-    ///
-    /// Log rotation may have renamed or deleted the file, and usually sends no signal: then the text begins a new
-    /// file. If that fails, it goes to the old one.
-    fn write(&self, text: &str) {
-        let mut place = self.file.borrow_mut();
-        if let (Some(open), Some(path)) = (&mut *place, &self.path)
+    /// Begins a new file if log rotation has renamed or deleted the open one: it usually sends no signal. If that fails,
+    /// lines go to the old one.
+    pub(crate) fn follow_rotation(&self) {
+        let open = self.file().clone();
+        if let (Some(open), Some(path)) = (open, &self.path)
             && !open.is_at(path)
             && let Ok(new) = LogFile::open(path)
         {
-            *open = new;
+            *self.file() = Some(Arc::new(new));
         }
-        let _ignored = match &mut *place {
-            Some(open) => open.file.write_all(text.as_bytes()),
+    }
+
+    /// Writes text and ignores errors: a full disk or a closed pipe must not stop the server.
+    fn write(&self, text: &str) {
+        self.follow_rotation();
+        let open = self.file().clone();
+        let _ignored = match open {
+            Some(open) => (&open.file).write_all(text.as_bytes()),
             None => write_out(text),
         };
     }

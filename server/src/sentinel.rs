@@ -51,15 +51,18 @@ pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
     let mut config = Config::default();
     config.network.port = DEFAULT_PORT;
     config.network.protected_mode = false;
-    let mut sentinel_config = SentinelConfig::default();
+    let mut all_lines = Vec::new();
     let loaded = config_file::load_into(config, sources, catalog(), &mut |lines| {
-        sentinel_config = SentinelConfig::read(lines, &mut is_executable).map_err(|error| {
-            let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***");
-            anyhow!("\n{headline}\n{error}")
-        })?;
+        all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
         Ok(())
     })?;
+    // Only now `dir` is the working directory, to which the paths of scripts refer.
+    let sentinel_config =
+        SentinelConfig::read(&all_lines, &mut is_executable).map_err(|error| {
+            let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***");
+            anyhow!("\n{headline}\n{error}")
+        })?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
         let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***");
         return Err(anyhow!(
@@ -229,6 +232,8 @@ impl SentinelHost for HostProcess {
     }
 
     fn notices(&mut self) -> Vec<StopSignal> {
+        self.log.follow_rotation();
+        system::reap_others(&|pid| self.scripts.iter().any(|script| script.id() == pid));
         signals(&self.log, &mut self.interrupted)
     }
 

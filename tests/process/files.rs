@@ -70,7 +70,14 @@ fn a_renamed_log_file_is_continued_in_a_new_one(setup: &Setup) -> Result<()> {
     fs::remove_file(&file)?;
     client.expect("DEBUG LOG after-removal", "+OK\r\n")?;
     ensure!(fs::read_to_string(&file)?.contains("after-removal"));
-    Ok(())
+    fs::remove_file(&file)?;
+    until("no deleted log takes room", || {
+        let open = fs::read_dir(format!("/proc/{}/fd", server.pid()))?;
+        let mut paths = open.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+        let is_kept = paths
+            .any(|path| path.to_string_lossy().contains("own.log") && !path.ends_with("own.log"));
+        Ok((!is_kept).then_some(()))
+    })
 }
 
 fn the_watchdog_logs_what_has_blocked_the_server(setup: &Setup) -> Result<()> {

@@ -1,9 +1,15 @@
 //! Tests of stopping the server with signals and with SHUTDOWN.
 
 use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::{Setup, each_poller, until};
+use dovetail_tests::durable::children;
+use dovetail_tests::process::TempDir;
+use dovetail_tests::programs::write_script;
+use dovetail_tests::setup::subject;
+use dovetail_tests::{Launch, Setup, each_poller, until};
 
 fn sigterm_and_sigint_shut_the_server_down(setup: &Setup) -> Result<()> {
     for name in ["TERM", "INT"] {
@@ -25,13 +31,43 @@ fn sigterm_and_sigint_shut_the_server_down(setup: &Setup) -> Result<()> {
 
 /// The second signal does not wait for the shutdown to finish.
 fn a_second_sigint_ends_the_server_at_once(setup: &Setup) -> Result<()> {
-    let mut server = setup.start()?;
+    let launch = setup.launch().option("save", "3600 1000000");
+    // The last snapshot takes ten minutes for each key.
+    let mut server = launch.option("rdb-key-save-delay", "600000000").start()?;
+    // A signal ends the pause after one key.
+    server.client()?.expect("MSET a 1 b 2 c 3", "+OK\r\n")?;
     server.signal("INT")?;
-    // The process may have ended already.
-    server.signal("INT").unwrap_or_default();
+    server.wait_log("Saving the final RDB snapshot")?;
+    server.signal("INT")?;
     let code = server.wait_exit()?;
-    ensure!(code == 0 || code == 1, "exit code {code}\n{}", server.log());
+    let log = server.log();
+    ensure!(
+        code == 1 && log.contains("You insist"),
+        "exit code {code}\n{log}"
+    );
     Ok(())
+}
+
+/// The first process of a container inherits them, from health checks for example.
+#[test]
+fn children_that_the_server_has_not_started_are_collected() -> Result<()> {
+    let dir = TempDir::new()?;
+    let script = dir.path().join("start");
+    let body = format!("sleep 600 & exec '{}' \"$@\"", subject()?.display());
+    write_script(&script, &body)?;
+    let server = Launch::new(&script).start()?;
+    let inherited = children(server.pid())?;
+    ensure!(inherited.len() == 1, "{inherited:?}");
+    let pid = inherited[0].to_string();
+    ensure!(
+        Command::new("sh")
+            .args(["-c", "kill $0", &pid])
+            .status()?
+            .success()
+    );
+    until("the child is collected", || {
+        Ok((!Path::new("/proc").join(&pid).exists()).then_some(()))
+    })
 }
 
 /// Suites of Redis stop periodic work first, so that the server is still there for SHUTDOWN ABORT.

@@ -3,7 +3,7 @@
 use crate::group::{Make, field, restart_sentinel, start_sentinel};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::oracle::redis7;
-use dovetail_tests::process::free_port;
+use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::write_script;
 use dovetail_tests::{Launch, Server, until};
 use std::fs;
@@ -218,5 +218,40 @@ fn hostnames_stay_in_the_file_and_an_unknown_one_counts_as_down() -> Result<()> 
     client.expect("SENTINEL FLUSHCONFIG", "+OK\r\n")?;
     let text = fs::read_to_string(sentinel.dir().join("server.conf")).context("its file")?;
     ensure!(text.contains("sentinel monitor here localhost "), "{text}");
+    Ok(())
+}
+
+#[test]
+fn the_path_of_a_script_refers_to_dir() -> Result<()> {
+    let dir = TempDir::new()?;
+    write_script(&dir.path().join("notify.sh"), "exit 0")?;
+    let file = format!(
+        "dir {}\n{MONITOR}\nsentinel notification-script a notify.sh",
+        dir.path().display()
+    );
+    let launch = Launch::bare(&Make::Dovetail.program()?)
+        .config(&file)
+        .flag("sentinel");
+    let launch = launch.option("dir", &dir.path().to_string_lossy());
+    launch.spawn(free_port()?)?.wait_log("+monitor")
+}
+
+#[test]
+fn a_server_that_wants_another_password_is_disconnected() -> Result<()> {
+    let server = Make::Dovetail
+        .launch()?
+        .option("requirepass", "secret")
+        .start()?;
+    let file = format!("sentinel monitor a 127.0.0.1 {} 1", server.port());
+    let sentinel = start_sentinel(Make::Dovetail, &file)?;
+    let mut client = sentinel.client()?;
+    let mut watched = server.client()?;
+    watched.expect("AUTH secret", "+OK\r\n")?;
+    until("the sentinel is refused", || {
+        let is_refused = watched.say("INFO errorstats")?.text().contains("NOAUTH");
+        let flags = field(&client.say("SENTINEL MASTER a")?, "flags").unwrap_or_default();
+        Ok((is_refused && flags.contains("disconnected")).then_some(()))
+    })?;
+    ensure!(client.say("INFO clients")?.text().contains("maxclients:"));
     Ok(())
 }

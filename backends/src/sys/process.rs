@@ -388,6 +388,27 @@ pub fn reap(pid: u32) -> Result<Option<Exit>, SystemError> {
     Ok(Some(exit_of(status)))
 }
 
+/// Collects the children that have ended and that this program has not started. The first process of a container inherits
+/// all whose parents have ended, such as health checks, and each of them keeps its process id until it is collected.
+pub fn reap_others(is_own: &dyn Fn(u32) -> bool) {
+    while let Some(pid) = ended_child().filter(|pid| !is_own(*pid))
+        && reap(pid).is_ok()
+    {}
+}
+
+/// A child that has ended. It is not collected.
+fn ended_child() -> Option<u32> {
+    // SAFETY: all-zero bytes are a valid value of this plain structure.
+    let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
+    let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: the pointer refers to the structure above.
+    let done = unsafe { libc::waitid(libc::P_ALL, 0, &raw mut info, options) };
+    checked("waitid", done).ok()?;
+    // SAFETY: the structure is about a child, or is still zero.
+    let pid = unsafe { info.si_pid() };
+    u32::try_from(pid).ok().filter(|pid| *pid > 0)
+}
+
 const fn exit_of(status: i32) -> Exit {
     if libc::WIFSIGNALED(status) {
         Exit::Signal(libc::WTERMSIG(status))

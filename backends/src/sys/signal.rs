@@ -111,6 +111,12 @@ pub fn arrived() -> Arrived {
     }
 }
 
+/// Whether the next call of [`arrived`] would report a SIGINT.
+#[must_use]
+pub fn has_interrupt() -> bool {
+    INTERRUPTS.load(Ordering::SeqCst) > 0
+}
+
 /// Sends `signal` to the calling process, as DEBUG SEGFAULT does.
 ///
 /// # Errors

@@ -127,6 +127,7 @@ impl Engine {
         self.observed.stats.peak_memory = self.observed.stats.peak_memory.max(used);
         if self.observed.conditions.is_due(now.monotonic) {
             self.as_internal(now, |runner| conditions::look(&mut runner.ctx, used));
+            self.host.tidy_up();
         }
         self.sample_rates(now);
         self.check_some_clients(now.monotonic);

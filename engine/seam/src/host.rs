@@ -346,6 +346,8 @@ pub trait Host {
     fn sleep(&mut self, micros: u64);
     /// Tells the allocator to return unused memory to the system.
     fn purge_memory(&mut self);
+    /// Periodic work of the process, about once a second.
+    fn tidy_up(&mut self) {}
     /// How long the engine's thread was ready to work so far, and had no processor core.
     fn time_without_core(&mut self) -> Micros {
         Micros(0)
