@@ -1,7 +1,6 @@
 //! Clients that connect and disconnect, and the limits on their input and output.
 
 use super::Engine;
-use dovetail_context::command::modes::stop_tracking;
 use dovetail_context::conn::{Clients, Conn, SessionFlags};
 use dovetail_context::pubsub::{Pubsub, Topic};
 use dovetail_seam::acl::{Denied, DeniedFor, DeniedIn};
@@ -186,7 +185,7 @@ impl Engine {
             self.keyspace.db(watched.db).unwatch(&watched.key, id);
         }
         if conn.session.flags.intersects(SessionFlags::TRACKING) {
-            self.as_internal(now, |runner| stop_tracking(&mut runner.ctx, id));
+            self.as_internal(now, |runner| runner.forget_caching_client(id));
         }
         if self.is_level_logged(LogLevel::Verbose) {
             let peer = &conn.session.socket_info.peer;

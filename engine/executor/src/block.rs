@@ -126,7 +126,9 @@ impl Blocked {
         self.tickets += 1;
         waiting.ticket = self.tickets;
         for key in waiting.keys() {
-            keyspace.db(waiting.db).wait_for(key, waiting.ticket, conn);
+            keyspace
+                .db(waiting.db)
+                .wait_for(key, waiting.ticket, conn, waiting.waits_for_group());
         }
         self.deadlines
             .insert((waiting.deadline, waiting.ticket, conn));

@@ -8,6 +8,7 @@
 use super::deliver::EncodedMessage;
 use super::{CommandRunner, Engine, Flow};
 use dovetail_context::command::keys::keys_of;
+use dovetail_context::command::modes::stop_tracking;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Find, Traits};
 use dovetail_context::command::{CommandId, Flags, KeyFlags, Spec};
@@ -224,6 +225,20 @@ impl CommandRunner<'_> {
     pub(super) fn announce_replaced(&mut self, dbs: &[DbIndex]) {
         let readers = self.ctx.tracking.take_readers_of_dbs(dbs);
         self.send_changed_keys(&readers, None);
+    }
+
+    /// A client that keeps copies has disconnected. No more changes are reported for it, so the connection that it has
+    /// chosen with REDIRECT must give up its copies.
+    pub(super) fn forget_caching_client(&mut self, conn: ConnId) {
+        if self
+            .ctx
+            .tracking
+            .get(conn)
+            .is_some_and(|it| it.has_copies())
+        {
+            self.send_changed_keys(&[conn], None);
+        }
+        stop_tracking(&mut self.ctx, conn);
     }
 
     /// Tells the clients in broadcast mode which keys have changed in this turn.

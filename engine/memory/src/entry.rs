@@ -246,6 +246,13 @@ impl<'a, T> EntryMut<'a, T> {
         unsafe { Record::new(self.at) }
     }
 
+    /// Call before the entry gets another tag.
+    #[inline]
+    fn count_tag(&mut self, tag: u8) {
+        let old = self.tag();
+        self.store.inner_deadlines.count(old, tag);
+    }
+
     #[inline]
     fn record_mut(&mut self) -> RecordMut<'_> {
         // SAFETY: the store is exclusively ours and so are its records.
@@ -309,6 +316,7 @@ impl<'a, T> EntryMut<'a, T> {
     /// Sets the low four bits of `tag`.
     #[inline]
     pub fn set_tag(&mut self, tag: u8) {
+        self.count_tag(tag);
         self.record_mut().set_tag(tag);
     }
 
@@ -321,6 +329,7 @@ impl<'a, T> EntryMut<'a, T> {
     /// Replaces tag and body; the deadline stays. Returns the object it held, if any.
     #[inline]
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
+        self.count_tag(tag);
         let old = self.record().plan();
         let new = Plan::new(old.key_len, old.has_deadline(), &body);
         if old == new && old.kind() != Kind::Object {

@@ -54,9 +54,20 @@ pub(crate) struct InnerDeadlines {
     mark: u8,
     /// The number of items after the last rebuild.
     rebuilt_len: usize,
+    /// The number of entries with a tag from [`INNER_TAGS`] on.
+    entries: usize,
 }
 
 impl InnerDeadlines {
+    /// The tag of an entry changes. An entry that does not exist has the tag 0.
+    #[inline]
+    pub(crate) fn count(&mut self, old_tag: u8, new_tag: u8) {
+        if old_tag.max(new_tag) >= INNER_TAGS {
+            self.entries += usize::from(new_tag >= INNER_TAGS);
+            self.entries -= usize::from(old_tag >= INNER_TAGS);
+        }
+    }
+
     pub(crate) fn memory(&self) -> usize {
         self.queue.memory() + self.old_queue.memory()
     }
@@ -70,6 +81,12 @@ impl InnerDeadlines {
 }
 
 impl<T> Store<T> {
+    /// The number of entries that have deadlines inside, according to their tags.
+    #[must_use]
+    pub const fn with_deadlines_inside(&self) -> usize {
+        self.inner_deadlines.entries
+    }
+
     /// Adds an item for the entry at `locator`, whose earliest deadline inside is `at`. The entry must have the
     /// mark of [`Self::inner_tag`] already.
     pub(crate) fn note_inside(&mut self, locator: Locator, at: u64, earliest: Earliest<T>) {
@@ -247,11 +264,12 @@ impl<T> Store<T> {
         };
         inner.queue.each(&mut note);
         inner.old_queue.each(&mut note);
-        let mut prefix = 0;
+        let (mut prefix, mut entries) = (0, 0);
         while let Some((segment, end)) = self.directory.at(prefix)
             && prefix < crate::hash::PREFIX_END
         {
             segment.each(|place| {
+                entries += usize::from(self.record(segment.slot(place).id()).tag() >= INNER_TAGS);
                 if let Some(at) = self.earliest_inside(segment, place, earliest) {
                     let bound = items.get(&segment.locator(place));
                     assert!(
@@ -262,5 +280,6 @@ impl<T> Store<T> {
             });
             prefix = end;
         }
+        assert_eq!(entries, inner.entries, "entries with deadlines inside");
     }
 }

@@ -268,6 +268,7 @@ impl<T> Store<T> {
         record.write_key(&plan, key);
         record.write_body(&plan, body);
         self.len += 1;
+        self.inner_deadlines.count(0, tag);
         self.requested += plan.bytes();
         self.objects += usize::from(plan.kind() == Kind::Object);
         let placed = self.place(probe, id);
@@ -447,7 +448,7 @@ impl<T> Store<T> {
     /// then remove its slot.
     pub(crate) fn free_record(&mut self, id: EntryId) -> Option<Box<T>> {
         let record = self.record(id);
-        let plan = record.plan();
+        let (plan, tag) = (record.plan(), record.tag());
         let object = (plan.kind() == Kind::Object).then(|| {
             // SAFETY: the kind says that there is an object, and all objects are `T`s.
             let pointer = unsafe { record.object::<T>(&plan) };
@@ -457,6 +458,7 @@ impl<T> Store<T> {
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
         self.deadlines.forget(plan.has_deadline());
+        self.inner_deadlines.count(tag, 0);
         // SAFETY: a slot named the record, and the caller clears the slot.
         unsafe { self.slab.free(id) }
         object

@@ -146,7 +146,9 @@ fn start(ctx: &mut Ctx<'_>, mode: Mode, request: &Request<'_>) {
     let flag = SessionFlags::TRACKING_BROADCAST;
     session.flags.put(flag, is_broadcast);
     let client_id = session.client_id;
-    ctx.tracking.start(conn, client_id, options, prefixes);
+    let memory = ctx.tracking.start(conn, client_id, options, prefixes);
+    ctx.session().prefixes_bytes += memory;
+    ctx.clients.update_memory(conn);
     update_tracking(ctx);
 }
 

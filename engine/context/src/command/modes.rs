@@ -103,7 +103,9 @@ pub fn stop_tracking(ctx: &mut Ctx<'_>, conn: ConnId) {
     ctx.tracking.stop(conn);
     if let Some(conn) = ctx.clients.get_mut(conn) {
         conn.session.flags.clear(SessionFlags::TRACKING_STATE);
+        conn.session.prefixes_bytes = 0;
     }
+    ctx.clients.update_memory(conn);
     update_tracking(ctx);
 }
 

@@ -248,6 +248,8 @@ pub struct Session {
     pub watched_bytes: usize,
     /// Memory for the arguments of a blocking command.
     pub blocked_args_bytes: usize,
+    /// Memory for the prefixes of CLIENT TRACKING.
+    pub prefixes_bytes: usize,
     /// The subscriptions of the client.
     pub subscriptions: Option<Box<Subscriptions>>,
     /// When the connection was accepted.
@@ -284,6 +286,7 @@ impl Session {
             watched: Vec::new(),
             watched_bytes: 0,
             blocked_args_bytes: 0,
+            prefixes_bytes: 0,
             subscriptions: None,
             created: now,
             socket_info,
@@ -323,8 +326,8 @@ impl Session {
         }
     }
 
-    /// Memory in bytes: the transaction, subscriptions, watched keys, names, and arguments of a blocking
-    /// command.
+    /// Memory in bytes: the transaction, subscriptions, watched keys, names, tracked prefixes, and arguments of a
+    /// blocking command.
     #[must_use]
     pub fn memory(&self) -> usize {
         let multi = self.multi.as_ref().map_or(0, |multi| multi.memory());
@@ -335,7 +338,7 @@ impl Session {
         );
         let watched = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
         let names = self.name.len() + self.lib_name.len() + self.lib_ver.len();
-        multi + subscriptions + watched + names + self.blocked_args_bytes
+        multi + subscriptions + watched + names + self.blocked_args_bytes + self.prefixes_bytes
     }
 
     /// Whether this is the internal connection of the current primary.

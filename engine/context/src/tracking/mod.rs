@@ -23,6 +23,9 @@ use std::rc::Rc;
 /// The channel of messages for RESP2 connections.
 pub const CHANNEL: &str = "__redis__:invalidate";
 
+/// The memory of a prefix beside its two texts: its places in two trees, and the tree of its clients.
+const PREFIX_BYTES: usize = 320;
+
 /// Of which keys a client is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -76,6 +79,16 @@ impl CachingClient {
     /// The prefixes of broadcast mode, sorted.
     pub fn prefixes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.prefixes.iter().map(AsRef::as_ref)
+    }
+
+    fn is_broadcast(&self) -> bool {
+        self.options.mode == Mode::Broadcast
+    }
+
+    /// Whether the client may have a copy of any key.
+    #[must_use]
+    pub fn has_copies(&self) -> bool {
+        self.is_broadcast() || !self.dbs.is_empty()
     }
 
     /// Whether CLIENT CACHING still has an effect.
@@ -171,8 +184,14 @@ impl Tracking {
     }
 
     /// CLIENT TRACKING ON: begins to track a client, or replaces its options. Its prefixes are added to those that it
-    /// has.
-    pub fn start(&mut self, conn: ConnId, client_id: u64, options: Options, prefixes: &[&[u8]]) {
+    /// has. Returns the memory of the new ones in bytes.
+    pub fn start(
+        &mut self,
+        conn: ConnId,
+        client_id: u64,
+        options: Options,
+        prefixes: &[&[u8]],
+    ) -> usize {
         let by_number = &mut self.by_number;
         let client = self.clients.entry(conn).or_insert_with(|| CachingClient {
             options,
@@ -183,15 +202,19 @@ impl Tracking {
             dbs: Vec::new(),
         });
         debug_assert_eq!(
-            client.options.mode == Mode::Broadcast,
+            client.is_broadcast(),
             options.mode == Mode::Broadcast,
             "keys that the client has read would stay in the table"
         );
         client.options = options;
+        let mut memory = 0;
         for prefix in prefixes {
-            client.prefixes.insert((*prefix).into());
-            self.broadcasts.add(prefix, client_id, conn);
+            if client.prefixes.insert((*prefix).into()) {
+                memory += PREFIX_BYTES + 2 * prefix.len();
+                self.broadcasts.add(prefix, client_id, conn);
+            }
         }
+        memory
     }
 
     /// Ends tracking for a client. The keys that it has read stay in the table until they change, unless it was the
@@ -230,7 +253,9 @@ impl Tracking {
         let staying = staying.map(|client| client.number);
         let readers = self.read_keys.take(db, key, staying);
         let conns = readers.iter().filter_map(|it| self.by_number.get(it));
-        conns.copied().collect()
+        // A client that has changed to broadcast mode has given up what it has read before.
+        let reads = |conn: &ConnId| self.get(*conn).is_some_and(|it| !it.is_broadcast());
+        conns.copied().filter(reads).collect()
     }
 
     /// Forgets all keys of these databases, and returns the clients that may have copies of some, by CLIENT ID. A

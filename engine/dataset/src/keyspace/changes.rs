@@ -354,7 +354,7 @@ mod tests {
     fn keys_of_blocked_clients_stay_until_they_are_taken() {
         let mut keyspace = keyspace();
         for (ticket, word) in [(1, b"a"), (2, b"b")] {
-            keyspace.db(DB).wait_for(word, ticket, CLIENT);
+            keyspace.db(DB).wait_for(word, ticket, CLIENT, false);
         }
         for word in [b"b", b"a", b"b"] {
             set(&mut keyspace, DB, word, Deadline::Clear);

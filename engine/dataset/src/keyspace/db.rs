@@ -562,8 +562,11 @@ impl Db {
     }
 
     /// Queues the blocked client `conn` for `key`. The client with the lowest ticket is served first.
-    pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId) {
-        self.observers.waiters.add(key, ticket, conn);
+    /// `watches_removal`: the removal of the key ends its wait, too.
+    pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
+        self.observers
+            .waiters
+            .add(key, ticket, conn, watches_removal);
         self.observers.update();
     }
 
@@ -583,6 +586,12 @@ impl Db {
     #[must_use]
     pub fn blocking_keys(&self) -> usize {
         self.observers.waiters.len()
+    }
+
+    /// The number of keys whose removal ends the wait of a blocked client.
+    #[must_use]
+    pub fn keys_watched_for_removal(&self) -> usize {
+        self.observers.waiters.watching_removal()
     }
 
     /// Asserts that the queues of clients and the statistics are consistent.

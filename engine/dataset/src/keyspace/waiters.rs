@@ -8,13 +8,23 @@ use std::collections::BTreeMap;
 /// The blocked clients of one database.
 #[derive(Debug)]
 pub(super) struct Waiters {
-    queues: Map<Box<[u8]>, BTreeMap<u64, ConnId>>,
+    queues: Map<Box<[u8]>, Queue>,
+    /// How many queues have a client that also waits for the removal of the key.
+    watching_removal: usize,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The clients by ticket, and whether the removal of the key ends their wait.
+    clients: BTreeMap<u64, (ConnId, bool)>,
+    watching_removal: usize,
 }
 
 impl Waiters {
     pub(super) fn new(hasher: RandomState) -> Self {
         Self {
             queues: Map::with_hasher(hasher),
+            watching_removal: 0,
         }
     }
 
@@ -38,39 +48,52 @@ impl Waiters {
 
     /// The number of pairs of a key and a client that waits for it.
     pub(super) fn pairs(&self) -> usize {
-        self.queues.values().map(BTreeMap::len).sum()
+        self.queues.values().map(|queue| queue.clients.len()).sum()
     }
 
-    pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId) {
+    /// The number of keys whose removal ends the wait of a client.
+    pub(super) const fn watching_removal(&self) -> usize {
+        self.watching_removal
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
         let queue = self.queues.entry(key.into()).or_default();
-        let before = queue.insert(ticket, conn);
+        let before = queue.clients.insert(ticket, (conn, watches_removal));
         // A command may name the same key twice.
         debug_assert!(
-            before.is_none_or(|before| before == conn),
+            before.is_none_or(|before| before.0 == conn),
             "two clients have the ticket {ticket}"
         );
+        if watches_removal && before.is_none() {
+            self.watching_removal += usize::from(queue.watching_removal == 0);
+            queue.watching_removal += 1;
+        }
     }
 
     pub(super) fn remove(&mut self, key: &[u8], ticket: u64) {
-        if let Some(queue) = self.queues.get_mut(key) {
-            queue.remove(&ticket);
-            if queue.is_empty() {
-                self.queues.remove(key);
-            }
+        let Some(queue) = self.queues.get_mut(key) else {
+            return;
+        };
+        if let Some((_, true)) = queue.clients.remove(&ticket) {
+            queue.watching_removal -= 1;
+            self.watching_removal -= usize::from(queue.watching_removal == 0);
+        }
+        if queue.clients.is_empty() {
+            self.queues.remove(key);
         }
     }
 
     /// Asserts that only keys with blocked clients have a queue. Others would make every change slower.
     pub(super) fn check(&self) {
         assert!(
-            self.queues.values().all(|queue| !queue.is_empty()),
+            self.queues.values().all(|queue| !queue.clients.is_empty()),
             "a queue without clients is left"
         );
     }
 
     /// The next client that waits for `key`, beginning at ticket `from`.
     pub(super) fn next(&self, key: &[u8], from: u64) -> Option<(u64, ConnId)> {
-        let (ticket, conn) = self.queues.get(key)?.range(from..).next()?;
+        let (ticket, (conn, _)) = self.queues.get(key)?.clients.range(from..).next()?;
         Some((*ticket, *conn))
     }
 }

@@ -537,3 +537,35 @@ fn monitor_shows_scripts_that_are_refused() {
     rig.run(client, &["MULTI", "EVALSHA 4567 0", "EXEC"]);
     assert!(rig.received(monitor).contains("\"EVALSHA\" \"4567\""));
 }
+
+#[test]
+fn info_counts_keys_with_expiring_elements_and_keys_that_groups_wait_for() {
+    let mut rig = Rig::new();
+    let [client, one, two, three] = [(); 4].map(|()| rig.connect());
+    let has = |rig: &mut Rig, line: &str| {
+        let info = rig.run(client, &["INFO clients keyspace"]);
+        assert!(info.contains(&format!("{line}\r\n")), "no {line} in {info}");
+    };
+    rig.run(
+        client,
+        &[
+            "HSET h a 1 b 2",
+            "HEXPIRE h 100 FIELDS 2 a b",
+            "COPY h copy",
+            "COPY h third",
+        ],
+    );
+    has(&mut rig, "subexpiry=3");
+    rig.run(client, &["HPERSIST h FIELDS 2 a b", "SET copy text"]);
+    has(&mut rig, "subexpiry=1");
+    rig.run(client, &["DEL third", "XGROUP CREATE s g $ MKSTREAM"]);
+    has(&mut rig, "subexpiry=0");
+    rig.run(one, &["XREADGROUP GROUP g a BLOCK 0 STREAMS s >"]);
+    rig.run(two, &["XREADGROUP GROUP g b BLOCK 0 STREAMS s >"]);
+    rig.run(three, &["BLPOP list 0"]);
+    has(&mut rig, "total_blocking_keys_on_nokey:1");
+    rig.run(client, &["XADD s * a 1"]);
+    has(&mut rig, "total_blocking_keys_on_nokey:1");
+    rig.run(client, &["DEL s"]);
+    has(&mut rig, "total_blocking_keys_on_nokey:0");
+}

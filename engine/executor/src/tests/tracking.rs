@@ -414,3 +414,49 @@ fn messages_in_a_script_have_the_protocol_of_the_connection() {
         "{answer}"
     );
 }
+
+#[test]
+fn a_client_in_broadcast_mode_is_not_told_of_what_it_has_read_before() {
+    let (mut rig, _other, writer) = rig_and_clients("on");
+    for (options, expected) in [
+        ("BCAST", changed(&["k"])),
+        ("BCAST PREFIX z", String::new()),
+    ] {
+        let client = tracking(&mut rig, "on");
+        let again = format!("CLIENT TRACKING on {options}");
+        rig.run(client, &["GET k", "CLIENT TRACKING off", &again]);
+        rig.run(writer, &["INCR k"]);
+        assert_eq!(rig.received(client), expected, "{options}");
+    }
+}
+
+#[test]
+fn a_listener_gives_up_its_copies_when_the_reading_connection_ends() {
+    let mut rig = Rig::new();
+    let listener = rig.connect();
+    rig.run(listener, &["HELLO 3"]);
+    let id = rig.run(listener, &["CLIENT ID"]);
+    for (request, expected) in [("PING", ""), ("GET k", ALL_CHANGED)] {
+        let reader = tracking(&mut rig, &format!("on REDIRECT {}", id[1..].trim()));
+        rig.run(reader, &[request]);
+        rig.closed(reader);
+        rig.end_turn();
+        assert_eq!(rig.received(listener), expected, "{request}");
+    }
+}
+
+#[test]
+fn prefixes_count_as_memory_of_their_client() {
+    let (mut rig, client, operator) = rig_and_clients("on BCAST PREFIX first");
+    rig.run(operator, &["CONFIG SET maxmemory-clients 200kb"]);
+    let add = |rig: &mut Rig, numbers: std::ops::Range<u32>| {
+        let prefixes: String = numbers.map(|it| format!(" PREFIX p{it:09}")).collect();
+        rig.run(client, &[&format!("CLIENT TRACKING on BCAST{prefixes}")]);
+        rig.end_turn();
+        rig.is_closed(client)
+    };
+    assert!(!add(&mut rig, 0..400));
+    rig.run(client, &["CLIENT TRACKING off"]);
+    assert!(!add(&mut rig, 0..400));
+    assert!(add(&mut rig, 400..800));
+}

@@ -34,7 +34,9 @@ pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("clients_in_timeout_table", ctx.clients.with_timeout);
     out.put("total_watched_keys", watched);
     out.put("total_blocking_keys", waited);
-    out.put("total_blocking_keys_on_nokey", 0);
+    let dbs = ctx.keyspace.iter();
+    let of_groups: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
+    out.put("total_blocking_keys_on_nokey", of_groups);
     pause(view, out);
 }
 

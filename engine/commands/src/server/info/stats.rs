@@ -239,10 +239,11 @@ pub(super) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put(
             format_args!("db{index}"),
             format_args!(
-                "keys={},expires={},avg_ttl={},subexpiry=0",
+                "keys={},expires={},avg_ttl={},subexpiry={}",
                 db.len(),
                 db.with_deadline(),
-                db.mean_ttl_ms()
+                db.mean_ttl_ms(),
+                db.store().with_deadlines_inside()
             ),
         );
     }
