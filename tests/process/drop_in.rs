@@ -290,17 +290,25 @@ fn charts_start_a_primary_and_a_replica_that_reach_each_other(setup: &Setup) -> 
     Ok(())
 }
 
-fn images_with_modules_are_refused_with_advice(setup: &Setup) -> Result<()> {
+fn usual_modules_are_skipped_and_others_refused_with_advice(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
     }
     let root = TempDir::new()?;
-    let module = ["--loadmodule", "/usr/local/lib/redis/modules/redisearch.so"];
+    let usual = ["--loadmodule", "/usr/local/lib/redis/modules/redisearch.so"];
+    let mut started = Started::new(setup, &root, &usual)?;
+    started.client()?.expect("MODULE LIST", "*0\r\n")?;
+    let output = started.output();
+    ensure!(
+        output.contains("no effect in this version: loadmodule"),
+        "{output}"
+    );
+    let module = ["--loadmodule", "/usr/lib/valkey/libvalkey_ldap.so"];
     let mut started = Started::new(setup, &root, &module)?;
     ensure!(started.wait()? == 1, "{}", started.output());
     let output = started.output();
     for part in [
-        "redisearch.so",
+        "libvalkey_ldap.so",
         "cannot load modules",
         "Leave this line out",
     ] {
@@ -353,5 +361,5 @@ one_poller!(
     systemd_learns_how_far_loading_has_come,
     official_images_start_with_their_usual_arguments,
     charts_start_a_primary_and_a_replica_that_reach_each_other,
-    images_with_modules_are_refused_with_advice,
+    usual_modules_are_skipped_and_others_refused_with_advice,
 );

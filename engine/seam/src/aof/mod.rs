@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`names`] | makes and recognizes the names of the files |
 //! | [`manifest`] | reads and writes the manifest, the list of the files |
-//! | [`write`] | encodes commands and annotations |
+//! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
 //! | [`integrity`] | writes and verifies seals, which are checksum lines after batches of commands |
 //!

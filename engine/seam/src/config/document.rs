@@ -34,7 +34,7 @@ const MISSING_HEAD: &str = "
 # ---- Not supported in this version --------------------------------------------------------------
 #
 # This version does not have the features of the following directives and accepts only the values
-# below. With another value, or with a `loadmodule` line, the server does not start. Its error message says
+# below. With another value, the server does not start. Its error message says
 # what to do instead.
 ";
 

@@ -131,6 +131,27 @@ const WORDS: Kind = Kind::Checked {
 const NO_MODULES: &str = "Dovetail cannot load modules, so the commands and the data of this one would \
     be missing. Leave this line out if nothing needs the module, or keep the server that has it.";
 
+/// The files of the modules that servers load whether or not they are used. They only add types of values.
+const USUAL_MODULES: &[&str] = &[
+    "libjson.so",
+    "libsearch.so",
+    "libvalkey_bloom.so",
+    "redisbloom.so",
+    "rediscompat.so",
+    "redisearch.so",
+    "redisgears.so",
+    "redistimeseries.so",
+    "rejson.so",
+];
+
+fn refuse_unknown_module(path: &[u8]) -> Result<(), ConfigError> {
+    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    match USUAL_MODULES.iter().any(|usual| usual.as_bytes() == name) {
+        true => Ok(()),
+        false => Err(ConfigError::Missing(NO_MODULES)),
+    }
+}
+
 group! {
     /// Lines of configuration files that perform an action instead of setting a value.
     Startup at startup {
@@ -140,10 +161,11 @@ group! {
         "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// Loads a module. This server does not support modules.
+        /// Loads a module. This server does not support modules. It skips those that come with Redis 8, Redis Stack and
+        /// Valkey's bundle, and does not start with any other.
         loadmodule: Declarations = Declarations::default(),
-        "loadmodule", Kind::Checked { shape: "file name and arguments", check: |_| Ok(()) },
-        StartOnly, Missing(NO_MODULES), FileOnly;
+        "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
+        StartOnly, Later("their commands are unknown, and files with their values are refused"), FileOnly;
 
         /// Configures Sentinel; allowed only in a configuration file of Sentinel.
         sentinel: Declarations = Declarations::default(),
