@@ -3,7 +3,9 @@
 #![forbid(unsafe_code)]
 
 mod clients;
+mod last_replicas;
 mod life;
+mod members;
 mod node;
 mod partition;
 mod replies;

@@ -1,10 +1,13 @@
 //! Promotions, failovers and restarts must not cause a full resync.
 
-use std::thread;
+use std::io::Write as _;
+use std::{fs, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
-use dovetail_tests::durable::{Findings, contents, ensure_same, field, start_in_dir};
+use dovetail_tests::durable::{
+    Findings, await_field, contents, ensure_same, field, last_increment, records, start_in_dir,
+};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{
@@ -18,6 +21,8 @@ one_poller! {
     failover_between_dovetail_and_redis_loses_no_acknowledged_write,
     a_restarted_replica_continues_with_a_partial_resync,
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
+    a_replica_whose_log_was_changed_meanwhile_copies_everything,
+    a_replica_that_has_missed_several_restarts_follows_its_primary,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
 }
@@ -25,6 +30,9 @@ one_poller! {
 /// Shuts a server down with a snapshot.
 fn stop_with_snapshot(mut server: Server) -> Result<TempDir> {
     let mut client = server.client()?;
+    // A server does not end while its log has no base.
+    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    await_field(&mut client, "aof_rewrite_in_progress", "0")?;
     client.send(&["SHUTDOWN", "SAVE"])?;
     client.read_to_close()?;
     let code = server.wait_exit()?;
@@ -148,7 +156,44 @@ fn a_restarted_replica_continues_with_a_partial_resync(setup: &Setup) -> Result<
     findings.row("ours of ours", restart_replica(&ours, &ours));
     findings.row("ours of theirs", restart_replica(&theirs, &ours));
     findings.row("theirs of ours", restart_replica(&ours, &theirs));
+    let with_log = ours.clone().option("appendonly", "yes");
+    findings.row("with a log", restart_replica(&theirs, &with_log));
     findings.verdict()
+}
+
+fn a_replica_whose_log_was_changed_meanwhile_copies_everything(setup: &Setup) -> Result<()> {
+    let primary = quick_replication(setup.launch()).start()?;
+    let address = format!("127.0.0.1 {}", primary.port());
+    let launch = setup.launch().option("appendonly", "yes");
+    let launch = launch.option("replicaof", &address);
+    fill(&mut primary.client()?)?;
+    let replica = launch.start()?;
+    await_same_offset(&[&primary, &replica])?;
+    let dir = stop_with_snapshot(replica)?;
+    let mut log = fs::File::options()
+        .append(true)
+        .open(last_increment(dir.path())?)?;
+    log.write_all(&records(&["SET foreign value"]))?;
+    ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])?;
+    ensure_counts(&primary, "2", "0")
+}
+
+/// Each start gives the primary another replication ID.
+fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup) -> Result<()> {
+    for has_log in ["no", "yes"] {
+        let launch = quick_replication(setup.launch()).option("appendonly", has_log);
+        let (mut primary, replica) = (launch.start()?, launch.start()?);
+        fill(&mut primary.client()?)?;
+        replicate_from(&replica, primary.port())?;
+        await_same_offset(&[&primary, &replica])?;
+        let dir = stop_with_snapshot(replica)?;
+        for _ in 0..2 {
+            primary = start_in_dir(&launch, stop_with_snapshot(primary)?)?;
+        }
+        let launch = launch.option("replicaof", &format!("127.0.0.1 {}", primary.port()));
+        ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])?;
+    }
+    Ok(())
 }
 
 fn restart_primary(primary: &Launch, replica: &Launch) -> Result<()> {
@@ -172,6 +217,8 @@ fn replicas_continue_with_a_primary_that_restarted_from_its_snapshot(setup: &Set
     findings.row("ours of ours", restart_primary(&ours, &ours));
     findings.row("ours of theirs", restart_primary(&theirs, &ours));
     findings.row("theirs of ours", restart_primary(&ours, &theirs));
+    let with_log = ours.clone().option("appendonly", "yes");
+    findings.row("with a log", restart_primary(&with_log, &ours));
     findings.verdict()
 }
 

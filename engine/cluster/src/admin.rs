@@ -65,6 +65,12 @@ impl ClusterBus {
         if id == self.table.me().id {
             return refuse("I tried hard but I can't forget myself...");
         }
+        let is_greeted = |(_, node): &(NodeKey, &Node)| node.id == id && !node.is_member();
+        let greeted = self.table.others().find(is_greeted);
+        if let Some((key, _)) = greeted {
+            self.remove_node(key);
+            return Ok(());
+        }
         if self.table.find_member(id).is_none() && self.has_heard_of(id) {
             let until = self.time().plus(self.settings.forgotten_for);
             self.forgotten.insert(id, until);
@@ -308,7 +314,12 @@ impl ClusterBus {
         has_keys: bool,
     ) -> Result<(), Refused> {
         if self.table.me().is_replica() {
-            return refuse("Please use SETSLOT only with masters.");
+            return match change {
+                // The tools tell all nodes that were primaries when they began, and stop at an error. This one may have given
+                // away its last slot since. The new owner tells it itself.
+                SlotChange::Owner(id) if self.known_primary(id).is_ok() => Ok(()),
+                _ => refuse("Please use SETSLOT only with masters."),
+            };
         }
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");

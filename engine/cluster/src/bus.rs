@@ -64,6 +64,8 @@ pub struct ReplicationStatus {
     pub offset: u64,
     /// When a replica has last heard of its primary. `None` if it has no data of a primary.
     pub last_contact: Option<Micros>,
+    /// Whether a replica has keys, of whatever age.
+    pub has_keys: bool,
     /// Whether this primary has restarted, and may lack data that its replicas have. Then it serves no clients.
     pub may_lack_data: bool,
     /// Whether no client can write now, because [`ClusterView::must_pause_writes`] asks for it.

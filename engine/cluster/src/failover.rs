@@ -116,10 +116,12 @@ impl ClusterBus {
         let factor = u64::from(self.settings.validity_factor);
         // The time until the cluster has noticed the failure does not count.
         let age_max = Micros(timeout.saturating_mul(factor.saturating_add(1)));
-        let is_fresh = |at| factor == 0 || self.time().minus(at) <= age_max;
-        primary.has_failed()
-            && !self.settings.never_fails_over
-            && self.replication.last_contact.is_some_and(is_fresh)
+        let is_fresh = match self.replication.last_contact {
+            Some(at) => factor == 0 || self.time().minus(at) <= age_max,
+            // It has not reached its primary since its start. Without keys it could only lose those of the primary.
+            None => factor == 0 && self.replication.has_keys,
+        };
+        primary.has_failed() && !self.settings.never_fails_over && is_fresh
     }
 
     /// The other replicas of the same primary.

@@ -27,7 +27,7 @@ pub struct ClusterFigures {
     pub slots_suspected: usize,
     /// Slots whose owner has failed.
     pub slots_failed: usize,
-    /// All nodes, also those that are joining.
+    /// The nodes whose names are known. Tools wait for this number before they use the name of a new node.
     pub nodes: usize,
     /// Nodes that do not answer this one.
     pub nodes_suspected: usize,
@@ -130,6 +130,10 @@ impl ClusterBus {
     /// Appends the line of a node, with the address that this client shall use.
     fn describe(&self, key: NodeKey, node: &Node, client: ClientSide, out: &mut String) {
         let mut record = self.record_of(key, node);
+        // Tools count primaries, and a node that has not answered yet may be none.
+        record.flags = record
+            .flags
+            .with(NodeFlags::PRIMARY, node.is_primary() && node.is_member());
         let view = self.view_of(node);
         record.address.ip = view.client_ip(client).parse().ok();
         record.address.port = view.client_port(client);
@@ -148,7 +152,7 @@ impl ClusterBus {
             own_slots: own.map_or(0, |node| usize::from(node.slots.len())),
             is_ok: self.availability.is_ok,
             slots_assigned: usize::from(self.table.assigned()),
-            nodes: self.table.len(),
+            nodes: self.table.iter().filter(|(_, it)| it.is_member()).count(),
             voters: self.table.voters(),
             current_epoch: self.current_epoch,
             own_epoch: self.shard_epoch(ME),

@@ -9,7 +9,9 @@
 
 use super::turn::Shutdown;
 use super::{CommandRunner, Engine, NEVER};
-use dovetail_cluster::{ClusterBus, ClusterView, NodeId, PublishedText, ReplicationStatus};
+use dovetail_cluster::{
+    ClusterBus, ClusterView, NodeId, NodeView, PublishedText, ReplicationStatus,
+};
 use dovetail_context::command::ctx::Publication;
 use dovetail_context::command::roles;
 use dovetail_context::pubsub::Topic;
@@ -103,11 +105,8 @@ impl Engine {
                 .get_or_insert(replication.backlog.end());
         }
         let primary = replication.primary.as_deref();
-        let last_contact = primary.filter(|primary| primary.was_online);
-        let last_contact = last_contact.map(|primary| match primary.is_online() {
-            true => now.monotonic,
-            false => primary.down_since,
-        });
+        let last_contact = primary.and_then(|primary| primary.last_contact(now.monotonic));
+        let is_loading = self.loading.is_some();
         ReplicationStatus {
             // Any replica has more than a primary that has lost data.
             offset: match replication.gives_way() {
@@ -115,6 +114,7 @@ impl Engine {
                 false => replication.backlog.end(),
             },
             last_contact,
+            has_keys: !is_loading && self.keyspace.iter().any(|db| !db.is_empty()),
             may_lack_data: replication.restart_check.is_some(),
             has_paused_writes: self.cluster_tasks.has_paused_writes
                 && replication.sealed_offset.is_some(),
@@ -164,7 +164,7 @@ impl Engine {
         }
         let before = self.cluster_tasks.view.replace(Rc::clone(&view));
         self.follow_slot_owners(now);
-        self.follow_role(now, &view, out);
+        self.follow_role(now, before.as_deref(), &view, out);
         self.follow_pause(now, &view);
         self.leave_slots(now, before.as_deref(), &view);
     }
@@ -178,11 +178,27 @@ impl Engine {
     }
 
     /// Becomes what the cluster says: a primary, or the replica of another node.
-    fn follow_role(&mut self, now: Now, view: &ClusterView, out: &mut Outbox) {
+    fn follow_role(
+        &mut self,
+        now: Now,
+        before: Option<&ClusterView>,
+        view: &ClusterView,
+        out: &mut Outbox,
+    ) {
         let primary = self.primary_in_cluster();
         let present = self.replication.primary.as_deref();
         let was_online = present.is_some_and(|present| present.was_online);
         let id = view.me().primary;
+        let is_successor = before.is_some_and(|before| {
+            let is_sibling = |node: &&NodeView| node.primary == before.me().primary;
+            before
+                .nodes
+                .iter()
+                .filter(is_sibling)
+                .any(|node| Some(node.id) == id)
+        });
+        let contact = present.filter(|_| is_successor);
+        let contact = contact.and_then(|present| present.last_contact(now.monotonic));
         let is_known = self
             .cluster_tasks
             .primary
@@ -224,6 +240,7 @@ impl Engine {
         if let Some(primary) = self.replication.primary.as_deref_mut() {
             // The same node at another address.
             primary.was_online |= had_data;
+            primary.predecessor_contact = contact;
         }
     }
 

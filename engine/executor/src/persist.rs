@@ -542,6 +542,17 @@ impl CommandRunner<'_> {
         let line = "Calling fsync() on the AOF file.";
         self.ctx.host.log(log_event::AOF_CLOSING, line);
         let Err(error) = self.ctx.persist.close(self.ctx.now) else {
+            if let Some(position) = self.ctx.replication.position()
+                && let Err(error) = self
+                    .ctx
+                    .persist
+                    .write_log_position(position, self.ctx.config)
+            {
+                let line = format!(
+                    "The next start needs a full resync, because the replication offset can't be saved: {error}"
+                );
+                self.ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
+            }
             return Ok(());
         };
         let line = format!("The AOF can't be closed: {error}");

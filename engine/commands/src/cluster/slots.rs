@@ -191,7 +191,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let result = bus(ctx)?.set_slot(slot, change, has_keys);
         result.map_err(refusal)?;
     }
-    if can_follow {
+    if can_follow && !ctx.replication.is_replica() {
         let words: Vec<&[u8]> = (0..words).map(|index| args.get(index)).collect();
         ctx.propagation.force_for_replicas(&words);
         if waits {

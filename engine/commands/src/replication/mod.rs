@@ -304,6 +304,7 @@ fn acknowledge(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
     if let Some(offset) = value("ack") {
         let (conn, now) = (ctx.conn, ctx.now.monotonic);
         (ctx.replication).acknowledge(conn, now, offset, value("fack"));
+        ctx.replication.update_restriction(now, ctx.config);
     }
 }
 

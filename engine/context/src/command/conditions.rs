@@ -193,9 +193,11 @@ fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {
     let missing = 16_384 - figures.slots_served();
     let down = figures.nodes_suspected + figures.nodes_failed;
     if !figures.is_ok {
-        return Some(format!(
-            "This node of the cluster serves no keys: {missing} slots have no working primary, or this node is cut off"
-        ));
+        let why = match missing {
+            0 => "it is cut off, or has only just started".to_owned(),
+            _ => format!("{missing} slots have no working primary, or this node is cut off"),
+        };
+        return Some(format!("This node of the cluster serves no keys: {why}"));
     }
     match (missing, down) {
         (0, 0) => None,

@@ -9,6 +9,7 @@
 
 mod begin_save;
 pub(crate) mod key_commands;
+mod log_position;
 mod save;
 mod schedule;
 mod slices;

@@ -241,7 +241,10 @@ pub(super) fn write_head<S: Sink>(
             ("repl-offset", position.offset.to_string()),
         ]
     });
-    for (name, value) in fields.into_iter().chain(position) {
+    let ancestors = options.position.map(|position| position.ancestors);
+    let ancestors = ancestors.filter(|known| !known.is_empty());
+    let ancestors = ancestors.map(|known| ("repl-ancestors", known.to_string()));
+    for (name, value) in fields.into_iter().chain(position).chain(ancestors) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
     if options.parts.functions {

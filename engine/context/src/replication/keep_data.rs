@@ -76,21 +76,23 @@ const ANCESTORS_MAX: usize = 8;
 
 /// Earlier histories of some data, and up to which offset the data have their changes. A primary gets a new replication ID
 /// with each start, and its snapshot may be several starts old.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ancestors(Vec<(ReplicationId, u64)>);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ancestors([Option<(ReplicationId, u64)>; ANCESTORS_MAX]);
 
 impl Ancestors {
     /// The data have the changes of `id` up to `end`.
     pub fn add(&mut self, id: ReplicationId, end: u64) {
-        self.0.retain(|(known, _)| *known != id);
-        if self.0.len() >= ANCESTORS_MAX {
-            self.0.remove(0);
-        }
-        self.0.push((id, end));
+        let former = self
+            .0
+            .iter()
+            .position(|known| known.is_some_and(|known| known.0 == id));
+        self.0[former.unwrap_or(0)..].rotate_left(1);
+        self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }
 
     /// Reads what [`fmt::Display`] writes.
-    fn read(text: &[u8]) -> Self {
+    #[must_use]
+    pub fn read(text: &[u8]) -> Self {
         let mut known = Self::default();
         for pair in text.split(|byte| *byte == b',') {
             let mut words = pair.split(|byte| *byte == b':');
@@ -105,11 +107,11 @@ impl Ancestors {
     /// Whether there are none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0[ANCESTORS_MAX - 1].is_none()
     }
 
     fn include(&self, id: ReplicationId, offset: u64) -> bool {
-        let mut known = self.0.iter();
+        let mut known = self.0.iter().flatten();
         known.any(|(known, end)| *known == id && offset <= *end)
     }
 }
@@ -117,7 +119,7 @@ impl Ancestors {
 /// `id:offset,id:offset`
 impl fmt::Display for Ancestors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (id, end)) in self.0.iter().enumerate() {
+        for (index, (id, end)) in self.0.iter().flatten().enumerate() {
             let comma = if index > 0 { "," } else { "" };
             write!(out, "{comma}{id}:{end}")?;
         }
@@ -169,12 +171,12 @@ impl Holdings {
     /// The earlier histories of the data of `other`, as far as this server knows them.
     #[must_use]
     pub fn ancestors_of(&self, other: &ServerReport) -> Ancestors {
-        let mut known = other.ancestors.clone();
+        let mut known = other.ancestors;
         if known.is_empty()
             && let Some((id, end)) = self.place
             && other.history.continues(id, end)
         {
-            known = self.ancestors.clone();
+            known = self.ancestors;
             known.add(id, end);
         }
         if let Some((id, end)) = other.history.previous {
@@ -200,7 +202,7 @@ impl Holdings {
         }
         let theirs = &other.history;
         if let Some((own, end)) = self.place {
-            if theirs.continues(own, end) {
+            if theirs.continues(own, end) || other.ancestors.include(own, end) {
                 return None;
             }
             let is_included = |(id, end)| id == own || self.ancestors.include(id, end);

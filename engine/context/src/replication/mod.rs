@@ -51,6 +51,8 @@ pub struct StreamPosition {
     pub offset: u64,
     /// The selected database at this offset.
     pub db: DbIndex,
+    /// The streams that this one continues. Replicas that were away for long know only those.
+    pub ancestors: Ancestors,
 }
 
 /// What commands replication refuses at the moment.
@@ -507,6 +509,7 @@ impl Replication {
             id: self.history.id,
             offset: self.backlog.end(),
             db: self.db,
+            ancestors: self.ancestors,
         })
     }
 
@@ -540,6 +543,7 @@ impl Replication {
             "a replica follows the stream that this one replaces"
         );
         self.history = History::new(position.id);
+        self.ancestors = position.ancestors;
         self.backlog = Backlog::new(position.offset);
         self.last_change = Some(position.offset);
         self.db = position.db;

@@ -171,6 +171,9 @@ pub struct Primary {
     /// Whether the dataset comes from this primary, since it was configured: the replica still has every
     /// write that it acknowledged.
     pub was_online: bool,
+    /// In a cluster: when the replica has last heard of the primary that this one has replaced, while it still has the data
+    /// of that one.
+    pub predecessor_contact: Option<Micros>,
     /// When the next acknowledgement (REPLCONF ACK) is due.
     pub next_ack: Micros,
     /// Failed full resyncs.
@@ -207,6 +210,7 @@ impl Primary {
             online_since: now,
             needs_snapshot: false,
             was_online: false,
+            predecessor_contact: None,
             next_ack: now,
             failures: SyncFailures::default(),
             unapplied: Vec::new(),
@@ -296,6 +300,16 @@ impl Primary {
             return self.failures.note(kind, error);
         }
         (RETRY, self.failures.note_error(error))
+    }
+
+    /// When the data of this replica were last up to date. `None` if that is not known.
+    #[must_use]
+    pub fn last_contact(&self, now: Micros) -> Option<Micros> {
+        match (self.was_online, self.is_online()) {
+            (true, true) => Some(now),
+            (true, false) => Some(self.down_since),
+            (false, _) => self.predecessor_contact,
+        }
     }
 
     /// Whether the replica receives changes.

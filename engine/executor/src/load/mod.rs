@@ -18,7 +18,7 @@ use dovetail_context::command::ctx::Reload;
 use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::conn::{Conn, LOADER, SessionFlags};
 use dovetail_context::persist::LoadProgress;
-use dovetail_context::replication::{Link, Primary, ReplicationId, StreamPosition};
+use dovetail_context::replication::{Ancestors, Link, Primary, ReplicationId, StreamPosition};
 use dovetail_context::script::Functions;
 use dovetail_dataset::keyspace::{EventClasses, KeyName, LoadCounts};
 use dovetail_dataset::rdb;
@@ -119,6 +119,7 @@ struct SnapshotPosition {
     id: Option<ReplicationId>,
     offset: Option<u64>,
     db: Option<u32>,
+    ancestors: Ancestors,
 }
 
 impl SnapshotPosition {
@@ -128,6 +129,7 @@ impl SnapshotPosition {
             id: self.id?,
             offset: self.offset?,
             db: DbIndex(self.db?),
+            ancestors: self.ancestors,
         })
     }
 }
@@ -480,6 +482,7 @@ impl Engine {
                 return self.end_loading_from_primary(now, db, &loading.open_slots, out);
             }
         }
+        let log_place = self.persist.take_log_position(&loading.parts, &self.config);
         let begun = self.persist.begin(
             now,
             self.propagation.end_offset(),
@@ -493,7 +496,7 @@ impl Engine {
         // in that replication stream.
         let is_alone =
             matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
-        let place = loading.place.place().filter(|_| is_alone);
+        let place = loading.place.place().filter(|_| is_alone).or(log_place);
         let has_log = !is_alone && !loading.parts.is_empty();
         self.begin_role(now, place, has_log, out);
         self.record_expired(loading);

@@ -6,7 +6,7 @@ use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPositio
 use crate::Engine;
 use bytes::Bytes;
 use dovetail_cluster::{NodeId, OpenSlot};
-use dovetail_context::replication::ReplicationId;
+use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
 use dovetail_dataset::keyspace::Expired;
 use dovetail_dataset::rdb::{Event, PushReader, ReadOptions, Reader, SkippedKeys};
@@ -267,6 +267,7 @@ impl Engine {
         let number = || parse_u64(value);
         match name {
             b"repl-id" => place.id = ReplicationId::parse(value),
+            b"repl-ancestors" => place.ancestors = Ancestors::read(value),
             b"repl-offset" => place.offset = number(),
             b"repl-stream-db" => {
                 let db = number().and_then(|db| u32::try_from(db).ok());

@@ -37,6 +37,7 @@ impl Engine {
         // A server that gets back what it has lost executes that, while its clients wait.
         let own_pauses = u32::from(self.replication_tasks.holds_writes);
         self.suspended_script.is_some()
+            || (self.clients.pause.is_some() && self.replication.is_replica())
             || self.clients.write_pauses() > own_pauses
             || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
     }

@@ -597,7 +597,7 @@ impl Engine {
             return;
         };
         primary.link = Link::Loading(ticket, receiving.place);
-        primary.was_online = false;
+        (primary.was_online, primary.predecessor_contact) = (false, None);
         self.outbound.read(ticket, Reading::Off, &mut out.actions);
         self.disconnect_replicas();
         let Some(ReceivedFile { id, path, .. }) = receiving.file else {
@@ -641,7 +641,7 @@ impl Engine {
         let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut self.rng), 0));
         self.replication.history = History::new(id);
         let primary = self.replication.primary.as_deref();
-        self.replication.ancestors = primary.map(|it| it.ancestors.clone()).unwrap_or_default();
+        self.replication.ancestors = primary.map(|it| it.ancestors).unwrap_or_default();
         self.replication.backlog = Backlog::new(offset);
         self.replication.last_change = place.map(|(_, offset)| offset);
         self.replication.is_streaming = true;

@@ -741,3 +741,36 @@ fn hello_names_the_role_of_the_server() {
             .contains("role\r\n$7\r\nreplica\r\n")
     );
 }
+
+#[test]
+fn a_paused_replica_holds_back_the_changes_of_its_primary() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    for (value, ends_by_time) in [("1", false), ("2", true)] {
+        let before = rig.run(client, &["GET k"]);
+        rig.run(client, &["CLIENT PAUSE 100 WRITE"]);
+        rig.send(primary, &wire(&[b"SET", b"k", value.as_bytes()]));
+        rig.end_turn();
+        assert_eq!(rig.run(client, &["GET k"]), before);
+        match ends_by_time {
+            true => rig.advance_ms(100),
+            false => drop(rig.run(client, &["CLIENT UNPAUSE"])),
+        }
+        assert_eq!(rig.run(client, &["GET k"]), format!("$1\r\n{value}\r\n"));
+    }
+}
+
+#[test]
+fn writes_are_accepted_as_soon_as_a_replica_is_good_again() {
+    let (mut rig, client) = rig_with(&[]);
+    let replica = attach_replica(&mut rig, 7001);
+    rig.run(
+        client,
+        &["CONFIG SET min-replicas-to-write 1 min-replicas-max-lag 1"],
+    );
+    rig.advance_ms(3000);
+    assert!(rig.run(client, &["SET k v"]).starts_with("-NOREPLICAS"));
+    let (_, offset) = stream_position(&rig);
+    acknowledge(&mut rig, replica, offset);
+    assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
+}

@@ -1,0 +1,93 @@
+//! The position in the replication stream at which a closed log ends, so that a restart needs no full resync.
+//!
+//! Shape: one line in a file beside the log, from a shutdown to the next start. It also has the name of the log's last file
+//! and the length of all files. So it does not count if another server or an operator has changed the log meanwhile.
+
+use super::Persist;
+use crate::replication::{Ancestors, ReplicationId, StreamPosition};
+use dovetail_seam::base::DbIndex;
+use dovetail_seam::config::Config;
+use dovetail_seam::disk::Open;
+use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
+use std::path::PathBuf;
+
+/// More than the longest line, which has all ancestors and a file name of 255 bytes.
+const LINE_BYTES_MAX: usize = 1024;
+
+/// The path of the file for a log, and the end of the line that describes this log. `None` if the files are no log.
+fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
+    let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
+    let name = format!("{}.position", config.persistence.appendfilename.to_text());
+    let bytes: u64 = log.iter().map(|file| file.len).sum();
+    let end = format!(" {bytes} {}\n", last.name);
+    Some((last.path.with_file_name(name), end))
+}
+
+impl Persist {
+    /// Notes that the log, which is closed, ends at `position`. A power failure may lose the note.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn write_log_position(
+        &mut self,
+        position: StreamPosition,
+        config: &Config,
+    ) -> PersistResult<()> {
+        let progress = self.progress();
+        if progress.needs_base || progress.failure.is_some() {
+            // The files have an older dataset.
+            return Ok(());
+        }
+        let Some((path, end)) = describe(&self.store.find_files()?.files, config) else {
+            return Ok(());
+        };
+        let StreamPosition {
+            id,
+            offset,
+            db,
+            ancestors,
+        } = position;
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&path, Open::Create)?;
+        // A part of the line does not count.
+        let written = disk.write(
+            file,
+            format!("{id} {offset} {} {ancestors}{end}", db.0).as_bytes(),
+        );
+        disk.close(file);
+        Ok(written.map(drop)?)
+    }
+
+    /// The position at which these files of a log end, if it is known. The note is removed, because the log goes on.
+    pub fn take_log_position(
+        &mut self,
+        log: &[StoredFile],
+        config: &Config,
+    ) -> Option<StreamPosition> {
+        let (path, end) = describe(log, config)?;
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&path, Open::Read).ok()?;
+        let mut line = [0; LINE_BYTES_MAX];
+        let len = disk.read(file, 0, &mut line);
+        disk.close(file);
+        disk.remove(&path).ok()?;
+        let line = str::from_utf8(&line[..len.ok()?]).ok()?;
+        let mut words = line.strip_suffix(&end)?.split(' ');
+        Some(StreamPosition {
+            id: ReplicationId::parse(words.next()?.as_bytes())?,
+            offset: words
+                .next()?
+                .parse()
+                .ok()
+                .filter(|offset| *offset < 1 << 62)?,
+            db: DbIndex(
+                words
+                    .next()?
+                    .parse()
+                    .ok()
+                    .filter(|db| *db < config.limits.databases)?,
+            ),
+            ancestors: Ancestors::read(words.next()?.as_bytes()),
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! A replica that is the last node of its shard takes over, although it has not followed its present primary.
+
+use crate::life::dovetail;
+use crate::rig::Cluster;
+use anyhow::Result;
+use dovetail_seam::base::hash_slot::slot_of;
+use dovetail_tests::deadline::until;
+
+/// Writes a key, and waits until so many replicas have it on their disks. Returns its slot, and its primary.
+fn write_key(cluster: &Cluster, replicas: usize) -> Result<(u16, usize)> {
+    let slot = slot_of(b"a");
+    let primary = cluster.owner_of(slot)?;
+    let mut client = cluster.members[primary].client()?;
+    client.expect("SET a value", "+OK\r\n")?;
+    let has_all = format!("*2\r\n:1\r\n:{replicas}\r\n");
+    client.expect(&format!("WAITAOF 1 {replicas} 0"), &has_all)?;
+    Ok((slot, primary))
+}
+
+#[test]
+fn without_a_limit_of_age_a_restarted_replica_takes_over() -> Result<()> {
+    let launch = dovetail()?.option("cluster-replica-validity-factor", "0");
+    let mut cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
+    let replica = cluster.add(&launch, Some(cluster.owner_of(slot_of(b"a"))?))?;
+    cluster.await_health()?;
+    let (slot, primary) = write_key(&cluster, 1)?;
+    cluster.members[replica].kill()?;
+    cluster.members[primary].kill()?;
+    cluster.members[replica].restart()?;
+    cluster.await_owner(slot, replica)?;
+    cluster.members[replica]
+        .client()?
+        .expect("DBSIZE", ":1\r\n")
+}
+
+#[test]
+fn a_replica_takes_over_from_a_successor_that_it_has_never_reached() -> Result<()> {
+    let launch = dovetail()?;
+    let mut cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
+    let owner = Some(cluster.owner_of(slot_of(b"a"))?);
+    let (successor, last) = (cluster.add(&launch, owner)?, cluster.add(&launch, owner)?);
+    cluster.await_health()?;
+    let (slot, primary) = write_key(&cluster, 2)?;
+    cluster.members[successor].say("ACL SETUSER default -psync -sync")?;
+    // On a slow machine, the data would be too old at the end.
+    cluster.members[last]
+        .say("CONFIG SET cluster-replica-no-failover yes cluster-replica-validity-factor 1000")?;
+    cluster.members[primary].kill()?;
+    cluster.await_owner(slot, successor)?;
+    let follows = format!("master_port:{}\r\n", cluster.members[successor].port);
+    until("the last replica follows the successor", || {
+        let info = cluster.members[last].say("INFO replication")?;
+        Ok(info.contains(&follows).then_some(()))
+    })?;
+    cluster.members[last].say("CONFIG SET cluster-replica-no-failover no")?;
+    cluster.members[successor].kill()?;
+    cluster.await_owner(slot, last)?;
+    cluster.members[last].client()?.expect("DBSIZE", ":1\r\n")
+}
