@@ -1,7 +1,7 @@
 //! Benchmarks that compare Dovetail with other Redis-compatible servers, and its parts with each other.
 //!
-//! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own eviction policies
-//! and pollers, and then compares them with all others: `benches/own` is such a crate.
+//! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own members of each
+//! seam, and then compares them with all others. `benches/own` is such a crate, and `cargo x lab FOLDER` copies it.
 
 #![forbid(unsafe_code)]
 
@@ -19,15 +19,18 @@ mod trace;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Parser as _;
 use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::poller::threads::Member;
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry, PolicySettings, Touch};
+use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, SharedDisk};
+use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 pub use dovetail_backends as backends;
 pub use dovetail_seam as seam;
+pub use dovetail_server::OpenLink;
 
 use args::{CommandLine, SystemArgs, Task};
 use load::commands::COMMANDS;
@@ -91,6 +94,33 @@ impl Lab {
         self
     }
 
+    /// Adds a way to store the dataset: `compare persistence=aof-everysec,NAME-everysec`. The end of the value is
+    /// that of `appendfsync`, or `rdb` for snapshots without a log.
+    #[must_use]
+    pub fn persistence(
+        mut self,
+        name: &'static str,
+        open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
+    ) -> Self {
+        self.own.persistence.push(PersistenceEntry { name, open });
+        self
+    }
+
+    /// Adds an acknowledgement policy: `compare ack=quorum,NAME`. `open` gets the number of copies, including that
+    /// of the primary.
+    #[must_use]
+    pub fn ack(mut self, name: &'static str, open: fn(u32) -> Box<dyn AckPolicy>) -> Self {
+        self.own.acks.push(AckPolicyEntry { name, open });
+        self
+    }
+
+    /// Adds a way for changes to travel: `compare link=none,NAME`.
+    #[must_use]
+    pub fn link(mut self, name: &'static str, open: OpenLink) -> Self {
+        self.own.links.push((name, open));
+        self
+    }
+
     /// Runs the program with the arguments of the process, and prints an error if there was one.
     #[must_use]
     pub fn run(self) -> ExitCode {
@@ -98,7 +128,7 @@ impl Lab {
             .own
             .add()
             .and_then(|()| match CommandLine::parse().task {
-                Task::Serve(args) => args.serve(),
+                Task::Serve(args) => own::serve(args.options),
                 task => run(task).map(|()| ExitCode::SUCCESS),
             });
         ended.unwrap_or_else(|error| {
@@ -123,7 +153,13 @@ fn run(task: Task) -> Result<()> {
 
 /// Runs the benchmark of a command line, which begins with the name of this program.
 fn measure_line(words: &[String]) -> Result<Results> {
-    measure(&CommandLine::try_parse_from(words)?.task)
+    let line = CommandLine::try_parse_from(words).map_err(|error| {
+        // The rest is about the help of a command that the user has not typed.
+        let text = error.to_string();
+        let reason = text.split("\n\n").next().unwrap_or_default();
+        anyhow!("{}", reason.trim_start_matches("error: "))
+    })?;
+    measure(&line.task)
 }
 
 /// Runs a benchmark that compares servers or policies.

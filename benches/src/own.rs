@@ -1,11 +1,31 @@
-//! The policies and pollers that another crate has added to the built-in ones.
+//! The parts that another crate has added to the built-in ones, and the server that runs with them.
 
+use std::ffi::OsString;
+use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::eviction::POLICIES;
+use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::poller::{POLLERS, PollerEntry, choose};
+use dovetail_seam::config::ReplicationMode;
 use dovetail_seam::eviction::PolicyEntry;
+use dovetail_seam::persistence::PersistenceEntry;
+use dovetail_seam::replication::AckPolicyEntry;
+use dovetail_server::{Backends, OpenLink};
+
+use crate::scenario::policy::reference::ReferencePolicy;
+use crate::scenario::replica::modes::Mode;
+use crate::server::variants::NO_LINK;
+
+/// The option of [`serve`] that names an added persistence.
+pub(crate) const PERSISTENCE_OPTION: &str = "--own-persistence";
+/// The option of [`serve`] that names an added acknowledgement policy.
+pub(crate) const ACK_OPTION: &str = "--own-ack";
+/// The option of [`serve`] that names an added link.
+pub(crate) const LINK_OPTION: &str = "--own-link";
+/// The value of `replication-mode` that selects an added acknowledgement policy.
+pub(crate) const ACK_PLACE: &str = ReplicationMode::Quorum.word();
 
 /// What was added. It is set once, when the program starts.
 static OWN: OnceLock<Own> = OnceLock::new();
@@ -17,49 +37,74 @@ pub(crate) struct Own {
     pub(crate) policies: Vec<PolicyEntry>,
     /// Pollers.
     pub(crate) pollers: Vec<PollerEntry>,
+    /// Kinds of persistence.
+    pub(crate) persistence: Vec<PersistenceEntry>,
+    /// Acknowledgement policies.
+    pub(crate) acks: Vec<AckPolicyEntry>,
+    /// Replication links, with their names.
+    pub(crate) links: Vec<(&'static str, OpenLink)>,
 }
 
 impl Own {
     /// Adds the parts.
     ///
     /// # Errors
-    /// If a name is taken.
+    /// If a name is taken, or cannot be a value of a word of `compare`.
     pub(crate) fn add(self) -> Result<()> {
-        let policies = self.policies.iter().map(|row| row.name);
-        let pollers = self.pollers.iter().map(|row| row.name);
-        for name in policies {
-            let taken = POLICIES.iter().any(|row| row.name == name);
-            anyhow::ensure!(
-                !taken,
-                "there is a policy '{name}' already: choose another name"
-            );
-        }
-        for name in pollers {
-            let taken = POLLERS.iter().any(|row| row.name == name);
-            anyhow::ensure!(
-                !taken,
-                "there is a poller '{name}' already: choose another name"
-            );
-        }
+        self.check_names()?;
         let set = OWN.set(self);
         set.map_err(|_| anyhow::anyhow!("a program has one laboratory"))
     }
+
+    fn check_names(&self) -> Result<()> {
+        let policies = POLICIES.iter().chain(&self.policies).map(|row| row.name);
+        let references = ReferencePolicy::ALL.map(ReferencePolicy::name);
+        check_names("policy", policies.chain(references))?;
+        let pollers = POLLERS.iter().chain(&self.pollers);
+        check_names("poller", pollers.map(|row| row.name))?;
+        let kinds = PERSISTENCE_MODES.iter().chain(&self.persistence);
+        check_names("persistence", kinds.map(|row| row.name))?;
+        let acks = self.acks.iter().map(|row| row.name);
+        check_names("ack", acks.chain(Mode::BUILT_IN.map(Mode::name)))?;
+        check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
+    }
+
+    /// Whether there are parts that only run in a server.
+    pub(crate) fn needs_server(&self) -> bool {
+        self.pollers.len() + self.persistence.len() + self.acks.len() + self.links.len() > 0
+    }
+}
+
+fn check_names(word: &str, names: impl Iterator<Item = &'static str>) -> Result<()> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    let mut known = Vec::new();
+    for name in names {
+        ensure!(
+            !name.is_empty() && name.chars().all(is_plain),
+            "{word} '{name}': a name consists of letters, digits, '-', '_' and '.'"
+        );
+        ensure!(
+            !known.contains(&name),
+            "{word} '{name}' exists already: choose another name"
+        );
+        known.push(name);
+    }
+    Ok(())
+}
+
+/// The parts that were added.
+pub(crate) fn added() -> &'static Own {
+    OWN.get_or_init(Own::default)
 }
 
 /// All policies.
 pub(crate) fn policies() -> impl Iterator<Item = &'static PolicyEntry> {
-    let own = OWN.get().into_iter().flat_map(|own| &own.policies);
-    POLICIES.iter().chain(own)
+    POLICIES.iter().chain(&added().policies)
 }
 
 /// All pollers.
 pub(crate) fn pollers() -> impl Iterator<Item = &'static PollerEntry> {
-    POLLERS.iter().chain(own_pollers())
-}
-
-/// The pollers that were added.
-pub(crate) fn own_pollers() -> impl Iterator<Item = &'static PollerEntry> {
-    OWN.get().into_iter().flat_map(|own| &own.pollers)
+    POLLERS.iter().chain(&added().pollers)
 }
 
 /// The poller of that name, or the best one for `auto`.
@@ -67,9 +112,80 @@ pub(crate) fn own_pollers() -> impl Iterator<Item = &'static PollerEntry> {
 /// # Errors
 /// If it does not exist or the kernel does not support it.
 pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
-    let Some(own) = own_pollers().find(|row| row.name == name) else {
+    let Some(own) = added().pollers.iter().find(|row| row.name == name) else {
         return Ok(choose(name)?.entry);
     };
     (own.probe)().with_context(|| format!("the kernel does not support the poller '{name}'"))?;
     Ok(own)
+}
+
+/// Runs Dovetail's server until it is stopped. `options` are those of the server, and those that name added parts.
+///
+/// The configuration only knows the built-in names. So an added persistence takes the places of all built-in ones,
+/// and an added acknowledgement policy that of [`ACK_PLACE`].
+///
+/// # Errors
+/// If a part does not exist.
+pub(crate) fn serve(mut options: Vec<OsString>) -> Result<ExitCode> {
+    let mut take = |option: &str| {
+        let at = options.windows(2).position(|pair| pair[0] == option)?;
+        let value = options.drain(at..at + 2).next_back()?;
+        Some(value.to_string_lossy().into_owned())
+    };
+    let mut backends = Backends {
+        poller: take("--poller").map(|name| poller(&name)).transpose()?,
+        ..Backends::default()
+    };
+    if let Some(name) = take(PERSISTENCE_OPTION) {
+        let own = added().persistence.iter().find(|row| row.name == name);
+        let open = own
+            .with_context(|| format!("unknown persistence '{name}'"))?
+            .open;
+        let rows = PERSISTENCE_MODES
+            .iter()
+            .map(|row| PersistenceEntry { open, ..*row });
+        backends.persistence = rows.collect::<Vec<_>>().leak();
+    }
+    if let Some(name) = take(ACK_OPTION) {
+        let own = added().acks.iter().find(|row| row.name == name);
+        let open = own.with_context(|| format!("unknown ack '{name}'"))?.open;
+        backends.ack_policies = vec![AckPolicyEntry {
+            name: ACK_PLACE,
+            open,
+        }]
+        .leak();
+    }
+    if let Some(name) = take(LINK_OPTION) {
+        let own = added().links.iter().find(|row| row.0 == name);
+        backends.link = Some(own.with_context(|| format!("unknown link '{name}'"))?.1);
+    }
+    options.insert(0, "dovetail-server".into());
+    Ok(dovetail_server::main_with(options, backends))
+}
+
+#[cfg(test)]
+mod tests {
+    use dovetail_seam::replication::ASYNCHRONOUS;
+
+    use super::*;
+
+    #[test]
+    fn names_must_be_new_and_plain() {
+        let check = |names: &[&'static str]| {
+            let entry = |&name| AckPolicyEntry {
+                name,
+                ..ASYNCHRONOUS
+            };
+            let own = Own {
+                acks: names.iter().map(entry).collect(),
+                ..Own::default()
+            };
+            own.check_names().map_err(|error| error.to_string())
+        };
+        assert_eq!(check(&["first", "second"]), Ok(()));
+        let taken = |name| Err(format!("ack '{name}' exists already: choose another name"));
+        assert_eq!(check(&["wait"]), taken("wait"));
+        assert_eq!(check(&["twice", "twice"]), taken("twice"));
+        assert!(check(&["a,b"]).unwrap_err().contains("consists of letters"));
+    }
 }

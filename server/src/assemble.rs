@@ -35,7 +35,8 @@ use dovetail_seam::config::Config;
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
-use dovetail_seam::replication::ReplicationLink;
+use dovetail_seam::persistence::PersistenceEntry;
+use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -65,8 +66,45 @@ pub(crate) struct Settings {
     pub(crate) invoked: Option<Invoked>,
     /// The title of the process, if the server may change it.
     pub(crate) title: Option<Title>,
-    /// The poller of the surrounding program, instead of the configured one.
-    pub(crate) poller: Option<&'static PollerEntry>,
+    /// The implementations of the seams.
+    pub(crate) backends: Backends,
+}
+
+/// Opens a replication link. With the waker, a thread of the link wakes the event loop.
+pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
+
+/// The implementations of the seams that another program can replace. The default has the built-in ones.
+#[derive(Clone, Copy, Debug)]
+pub struct Backends {
+    /// A poller that is used instead of the configured one.
+    pub poller: Option<&'static PollerEntry>,
+    /// The table of the kinds of persistence. The configuration selects `rdb`, `aof` or `hybrid`.
+    pub persistence: &'static [PersistenceEntry],
+    /// The table from which `replication-mode` selects a policy.
+    pub ack_policies: &'static [AckPolicyEntry],
+    /// A link that gets the changes, beside the configured ones.
+    pub link: Option<OpenLink>,
+}
+
+impl Default for Backends {
+    fn default() -> Self {
+        Self {
+            poller: None,
+            persistence: PERSISTENCE_MODES,
+            ack_policies: ACK_POLICIES,
+            link: None,
+        }
+    }
+}
+
+impl Backends {
+    /// Opens the links of the configuration, and that of the other program.
+    fn links(&self, config: &Config, waker: Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
+        let mut links = replication_log::open(&config.replication, &waker)?;
+        let added = self.link.map(|open| open(waker)).transpose();
+        links.extend(added.map_err(|why| anyhow!("Can't open the replication link: {why}"))?);
+        Ok(links)
+    }
 }
 
 /// A server with open listeners that does not run yet.
@@ -95,11 +133,11 @@ impl Assembly {
             supervisor,
             invoked,
             title,
-            poller,
+            backends,
         } = settings;
         let resources = Resources::now();
         resources.choose(&mut config);
-        let chosen = choose_poller(&config, poller)?;
+        let chosen = choose_poller(&config, backends.poller)?;
         let tls = ServerTls::start(&config.tls, &log, OutgoingFailures::LoggedByMachine)
             .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
         let sockets = Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls));
@@ -138,11 +176,11 @@ impl Assembly {
         // The log has the reason. The server works with any score.
         let _ignored = host.apply_oom_score(&config);
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
-        let links = replication_log::open(&config.replication, &sockets.waker())?;
+        let links = backends.links(&config, sockets.waker())?;
         let sockets = sockets.with_options(host.socket_options(&config));
         let cluster = node.map(|node| node.start(&config, disk.new_handle()));
         let cluster = cluster.transpose()?;
-        let engine = engine(config, host, identity, disk, links, cluster)?;
+        let engine = engine(config, host, identity, disk, (backends, links), cluster)?;
         Ok(Self {
             engine,
             loop_host: ServerLoopHost {
@@ -224,7 +262,7 @@ fn engine(
     host: ServerHost,
     identity: ProcessInfo,
     disk: SystemDisk,
-    replication_links: Vec<Box<dyn ReplicationLink>>,
+    (backends, replication_links): (Backends, Vec<Box<dyn ReplicationLink>>),
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
     let parts = Parts {
@@ -236,9 +274,9 @@ fn engine(
         host: Box::new(host),
         identity,
         disk: Rc::new(RefCell::new(disk)),
-        persistence: PERSISTENCE_MODES,
+        persistence: backends.persistence,
         policies: POLICIES,
-        ack_policies: ACK_POLICIES,
+        ack_policies: backends.ack_policies,
         replication_links,
         cluster,
         stopwatch: clock::stopwatch,

@@ -1,6 +1,6 @@
 //! A server that runs in a thread of another program, for tests and benchmarks.
 
-use crate::assemble::{Assembly, Settings};
+use crate::assemble::{Assembly, Backends, Settings};
 use crate::host::StopSource;
 use crate::log::{Log, Role};
 use anyhow::{Result, anyhow};
@@ -106,7 +106,7 @@ fn run_server(config: Config, flag: Arc<AtomicBool>, sender: &mpsc::Sender<Start
         supervisor: None,
         invoked: None,
         title: None,
-        poller: None,
+        backends: Backends::default(),
     })?;
     let opened = Started {
         addresses: assembly.addresses(),

@@ -59,5 +59,6 @@ mod title;
 mod tls;
 mod watchdog;
 
+pub use assemble::{Backends, OpenLink};
 pub use in_process::Server;
-pub use startup::{main, main_with_poller};
+pub use startup::{main, main_with};

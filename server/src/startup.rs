@@ -1,6 +1,6 @@
 //! The start and the end of the program: from the command line to the exit code.
 
-use crate::assemble::{Assembly, Settings};
+use crate::assemble::{Assembly, Backends, Settings};
 use crate::cli::{self, Invocation, Sources};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
@@ -16,7 +16,6 @@ use crate::supervisor::{self, Environment, Supervisor};
 use crate::syslog::Syslog;
 use crate::title::Title;
 use anyhow::{Context as _, Result, anyhow};
-use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::sys::signal;
 use dovetail_seam::config::{Config, REDIS_VERSION};
 use dovetail_seam::log_event::{self, LogLevel};
@@ -34,23 +33,12 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// could not start or had to stop because of an error.
 #[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    start(arguments, None)
+    main_with(arguments, Backends::default())
 }
 
-/// The same with a poller that is not in the table of the backends, whatever the configuration says. A program
-/// can try its own poller with this.
+/// The same with other implementations of the seams. A program can try its own with this.
 #[must_use]
-pub fn main_with_poller(
-    arguments: impl IntoIterator<Item = OsString>,
-    poller: &'static PollerEntry,
-) -> ExitCode {
-    start(arguments, Some(poller))
-}
-
-fn start(
-    arguments: impl IntoIterator<Item = OsString>,
-    poller: Option<&'static PollerEntry>,
-) -> ExitCode {
+pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
     let words: Vec<OsString> = arguments.into_iter().collect();
     let invoked = Invoked::with(&words);
     restart::pause();
@@ -61,7 +49,9 @@ fn start(
         Invocation::Other(words) => entrypoint::run_other(&words),
         Invocation::Server(sources) => {
             let loaded = config_file::load(&sources)?;
-            serve(&sources, loaded, |prepared| run(prepared, invoked, poller))
+            serve(&sources, loaded, |prepared| {
+                run(prepared, invoked, backends)
+            })
         }
         Invocation::Sentinel(sources) => {
             let (loaded, sentinel_config) = sentinel::load(&sources)?;
@@ -182,11 +172,7 @@ fn log_start(sources: &Sources, log: &Log) {
     }
 }
 
-fn run(
-    prepared: Prepared,
-    invoked: Option<Invoked>,
-    poller: Option<&'static PollerEntry>,
-) -> Result<()> {
+fn run(prepared: Prepared, invoked: Option<Invoked>, backends: Backends) -> Result<()> {
     let Prepared {
         mut config,
         config_file,
@@ -207,7 +193,7 @@ fn run(
         supervisor: Some(supervisor.clone()),
         invoked,
         title,
-        poller,
+        backends,
     })?;
     if assembly.has_no_listener() {
         return Err(anyhow!(

@@ -7,6 +7,7 @@
 )]
 
 mod docs;
+mod lab;
 mod layers;
 mod package;
 mod peers;
@@ -63,6 +64,11 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
+    Lab {
+        /// A folder that does not exist yet.
+        folder: PathBuf,
+    },
     /// Install Redis 8 and Valkey 9 to compare with (needs root, about 300 MB).
     Peers {
         /// The folder; by default $DOVETAIL_PEERS, or ~/.cache/dovetail-peers.
@@ -118,6 +124,7 @@ fn run(task: Task) -> Result<()> {
             profile,
             check: true,
         } => package::check(&workspace, &profile),
+        Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }
 }

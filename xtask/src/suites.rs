@@ -360,7 +360,7 @@ pub(crate) const SUITES: &[Suite] = &[
     target!(
         "takes_part",
         30,
-        "can a crate outside bring a poller and a policy of its own?"
+        "can a crate outside bring its own member of each seam?"
     )
     .needs(&["build"])
     .waits(),

@@ -1,55 +1,124 @@
-//! The parts of this crate are compared with those of Dovetail.
+//! The parts of this crate are compared with those of Dovetail, as a user would do it.
 
-use std::path::PathBuf;
-use std::process::Command;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-/// Runs the program with these words, and returns the record of the comparison.
-fn compare(name: &str, words: &[&str]) -> String {
-    let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
-    let record = folder.join(format!("{name}.json"));
-    let page = folder.join(format!("{name}.html"));
+/// An empty folder.
+fn folder(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join("own-parts")
+        .join(name);
+    fs::remove_dir_all(&folder).ok();
+    fs::create_dir_all(&folder).expect("the folder can be written");
+    folder
+}
+
+/// Runs one round of `compare` in a folder. Returns the record, or the error.
+fn compare(folder: &Path, words: &str, more: &[&str]) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_own-parts"))
-        .arg("compare")
-        .args(words)
-        .args(["--rounds", "1"])
-        .arg("--json")
-        .arg(&record)
-        .arg("--html")
-        .arg(&page)
+        .current_dir(folder)
+        .args(["compare", "--rounds", "1", "--json", "record.json"])
+        .args(words.split(' '))
+        .args(more)
         .output()
         .expect("the program runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    let written = |path: PathBuf| std::fs::read_to_string(path).expect("the program writes files");
-    assert!(written(page).contains("<svg"));
-    written(record)
+    match output.status.success() {
+        true => Ok(read(folder, "record.json")),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
+fn read(folder: &Path, name: &str) -> String {
+    fs::read_to_string(folder.join(name)).expect(name)
+}
+
+/// Checks that each system has a value, and that nothing has failed.
+fn assert_measured(record: &str, systems: &[&str]) {
+    for system in systems {
+        assert!(
+            record.contains(&format!("\"system\": \"{system}\"")),
+            "{record}"
+        );
+    }
+    assert!(record.contains("\"error\": null"), "{record}");
 }
 
 #[test]
 fn own_policy_replays_a_trace_beside_lru() {
-    let record = compare(
-        "policy",
-        &["policy=lru,two-choices", "trace=web12", "cache=10"],
-    );
-    for system in ["\"system\": \"lru\"", "\"system\": \"two-choices\""] {
-        assert!(record.contains(system), "{record}");
-    }
+    let words = "policy=lru,two-choices trace=web12 cache=10";
+    let record = compare(&folder("policy"), words, &[]).unwrap();
+    assert_measured(&record, &["lru", "two-choices"]);
 }
 
 #[test]
 fn own_poller_serves_clients_beside_epoll() {
-    let record = compare(
-        "poller",
-        &[
-            "poller=epoll,spinning",
-            "keys=1000",
-            "clients=2",
-            "seconds=0.1",
-        ],
-    );
-    for system in ["dovetail-epoll", "dovetail-spinning"] {
-        let score = format!("\"system\": \"{system}\"");
-        assert!(record.contains(&score), "{record}");
-    }
+    let words = "poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
+    let record = compare(&folder("poller"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-epoll", "dovetail-spinning"]);
+}
+
+#[test]
+fn own_persistence_and_link_get_the_writes() {
+    let folder = folder("writes");
+    let words = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
+    // The files are kept if the server works in this folder. Its own one is two levels below.
+    let record = compare(&folder, words, &["--dir", ".", "--with", "dir=../.."]).unwrap();
     assert!(record.contains("\"error\": null"), "{record}");
+    for name in ["one-file.log", "changes.resp"] {
+        assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
+    }
+}
+
+#[test]
+fn own_ack_policy_releases_writes_that_replicas_have() {
+    let words = "ack=first-replica keys=100 clients=2 seconds=0.1 --with replication-timeout=60000";
+    let record = compare(&folder("ack"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-60000 first-replica"]);
+}
+
+/// Starts the server in a folder, sends it one request, and kills it. Returns the first line of the reply.
+fn serve_once(folder: &Path, options: &str, request: &str) -> String {
+    // The path of a socket must be short.
+    let socket = std::env::temp_dir().join(format!("own-parts-{}", std::process::id()));
+    let mut server = Command::new(env!("CARGO_BIN_EXE_own-parts"))
+        .current_dir(folder)
+        .args(["serve", "--port", "0", "--unixsocket"])
+        .arg(&socket)
+        .args(options.split(' '))
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the program runs");
+    let mut log = BufReader::new(server.stdout.take().expect("a pipe")).lines();
+    log.any(|line| line.is_ok_and(|line| line.contains("Ready to accept")));
+    let mut reply = String::new();
+    let asked = UnixStream::connect(&socket).and_then(|mut client| {
+        client.set_read_timeout(Some(Duration::from_secs(60)))?;
+        writeln!(client, "{request}")?;
+        BufReader::new(client).read_line(&mut reply)
+    });
+    server
+        .kill()
+        .and_then(|()| server.wait())
+        .expect("the server ends");
+    asked
+        .and_then(|_| fs::remove_file(socket))
+        .expect("the server replies");
+    reply
+}
+
+#[test]
+fn server_depends_on_the_own_parts() {
+    let folder = folder("serve");
+    for count in [":1\r\n", ":2\r\n"] {
+        let options = "--appendonly yes --own-persistence one-file";
+        assert_eq!(serve_once(&folder, options, "INCR n"), count);
+    }
+    // The built-in quorum of one copy needs no replica.
+    let options = "--own-ack first-replica --replication-mode quorum --replication-copies 1 --replication-timeout 1";
+    let reply = serve_once(&folder, options, "INCR n");
+    assert!(reply.starts_with("-NOREPLICAS"), "{reply}");
 }

@@ -13,7 +13,6 @@ mod tracking;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::slice;
 use std::time::Duration;
 
@@ -25,7 +24,6 @@ use crate::load::keys::Distribution;
 use crate::load::workload::Workload;
 use crate::matrix::{Axes, Combine};
 use crate::measure::syscalls::SyscallCounter;
-use crate::own;
 use crate::scenario::{Setup, engine, growth, memory, suite, wire};
 use crate::server::pinning::{Cores, Pinning};
 use crate::server::systems::{NullResponderUse, Selection};
@@ -90,8 +88,7 @@ pub(crate) enum Task {
     Figures(FiguresArgs),
     /// Run the null responder, which parses and answers requests but stores nothing
     Null(NullArgs),
-    /// Run Dovetail's server with a poller that was added to this program
-    #[command(hide = true)]
+    /// Run Dovetail's server with the parts that another crate has added to this program
     Serve(ServeArgs),
     /// List workloads, commands of a mix, shapes, pollers, and servers found
     List(SystemArgs),
@@ -111,7 +108,8 @@ pub(crate) struct SystemArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
     /// Measure Dovetail once with each of these values of a directive, such as snapshot-by=fork,slices;
-    /// persistence=none,rdb,aof-no,aof-everysec,aof-always applies to other servers, too
+    /// persistence=none,rdb,aof-no,aof-everysec,aof-always applies to other servers, too; link=none,NAME
+    /// adds a replication link of another crate
     #[arg(long = "with", value_name = "DIRECTIVE=VALUES", value_parser = Variants::parse)]
     variants: Vec<Variants>,
     /// The core of the servers [default: 0, if there are at least two]
@@ -325,27 +323,9 @@ impl EngineArgs {
 /// The options of `serve`.
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
-    /// The poller
-    #[arg(long)]
-    poller: String,
-    /// The options of the server
+    /// The options of the server, and --poller, --own-persistence, --own-ack or --own-link with the name of a part
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    options: Vec<OsString>,
-}
-
-impl ServeArgs {
-    /// Runs the server until it is stopped.
-    ///
-    /// # Errors
-    /// If the poller does not exist or the kernel does not support it.
-    pub(crate) fn serve(self) -> Result<ExitCode> {
-        let poller = own::poller(&self.poller)?;
-        let words = [OsString::from("dovetail-server")].into_iter();
-        Ok(dovetail_server::main_with_poller(
-            words.chain(self.options),
-            poller,
-        ))
-    }
+    pub(crate) options: Vec<OsString>,
 }
 
 /// The options of `null`.

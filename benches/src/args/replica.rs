@@ -31,10 +31,11 @@ pub(crate) struct ReplicaArgs {
         default_value = "sync,steady,cuts,modes,loss,failover"
     )]
     parts: Vec<Part>,
-    /// modes, loss: when a write counts as acknowledged
+    /// modes, loss: when a write counts as acknowledged: at once (async), after a WAIT 1 (wait), when two
+    /// (quorum) or three (all) of three copies have it, or when a policy of another crate says so (its name)
     #[arg(
         long = "mode",
-        value_enum,
+        value_parser = Mode::parse,
         value_delimiter = ',',
         default_value = "async,wait,quorum,all"
     )]

@@ -231,7 +231,7 @@ pub(crate) fn modes_table(records: &[ByMode<ModeRound>], plan: &Plan) -> String 
 fn comparable_mode(mode: Mode) -> Mode {
     match mode {
         Mode::Async => Mode::Async,
-        Mode::Wait | Mode::Quorum | Mode::All => Mode::Wait,
+        Mode::Wait | Mode::Quorum | Mode::All | Mode::Own(_) => Mode::Wait,
     }
 }
 

@@ -157,9 +157,14 @@ impl Selection {
 
     /// The words with which Dovetail's server is called.
     fn find_server(&self) -> Result<Option<Vec<String>>> {
-        if own::own_pollers().next().is_some() {
-            // This program has pollers that the other one does not have, so it runs all of them: two programs
+        if own::added().needs_server() {
+            // This program has parts that the other one does not have, so it runs all of them: two programs
             // that were built differently cannot be compared.
+            if self.server.is_some() {
+                bail!(
+                    "this program has parts of its own, so it is the server: use --peer instead of --server"
+                );
+            }
             let program = std::env::current_exe().context("finding this program")?;
             return Ok(Some(vec![
                 program.display().to_string(),

@@ -1,6 +1,5 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
-use clap::ValueEnum as _;
 use dovetail_seam::config::{Config, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
@@ -9,6 +8,10 @@ use crate::scenario::persist::Setting;
 
 /// The name that stands for several directives at once: the kind of persistence.
 pub(crate) const PERSISTENCE: &str = "persistence";
+/// The name whose values are the replication links of another crate.
+pub(crate) const LINK: &str = "link";
+/// The value of [`LINK`] for a server without such a link.
+pub(crate) const NO_LINK: &str = "none";
 /// The directive whose values may come from another crate.
 const POLLER: &str = "poller";
 
@@ -17,12 +20,10 @@ const POLLER: &str = "poller";
 pub(crate) struct Variants {
     /// The text of the user: `NAME=VALUE,VALUE`.
     pub(crate) text: String,
-    /// Which servers have it.
-    scope: Scope,
     values: Vec<Value>,
 }
 
-/// Which servers have a directive.
+/// Which servers have a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     /// Dovetail.
@@ -35,6 +36,8 @@ enum Scope {
 struct Value {
     /// How it appears in the name of the system.
     name: String,
+    /// Which servers have it.
+    scope: Scope,
     /// The options for the server's command.
     options: Vec<String>,
     /// The poller, if this is one.
@@ -43,7 +46,7 @@ struct Value {
 
 /// Whether [`Variants::parse`] knows a name.
 pub(crate) fn is_known(name: &str) -> bool {
-    name == PERSISTENCE || find(name.as_bytes()).is_some()
+    name == PERSISTENCE || name == LINK || find(name.as_bytes()).is_some()
 }
 
 /// The directive with the name that is most like `name`, for messages.
@@ -66,30 +69,26 @@ impl Variants {
         let (name, values) = text
             .split_once('=')
             .ok_or_else(|| format!("'{text}' is not of the form DIRECTIVE=VALUE,VALUE"))?;
-        let values = values.split(',');
-        let (scope, values): (_, Result<Vec<Value>, String>) = match name {
-            PERSISTENCE => (Scope::All, values.map(persistence).collect()),
-            POLLER => (Scope::Own, values.map(poller).collect()),
-            _ => (
-                Scope::Own,
-                values.map(|value| directive(name, value)).collect(),
-            ),
-        };
+        let values = values.split(',').map(|value| match name {
+            PERSISTENCE => persistence(value),
+            LINK => link(value),
+            POLLER => poller(value),
+            _ => directive(name, value),
+        });
         Ok(Self {
             text: text.to_owned(),
-            scope,
-            values: values?,
+            values: values.collect::<Result<_, _>>()?,
         })
     }
 
-    /// The system with each of the values, or unchanged if it does not have the directive.
+    /// The system with each of the values that it has, or unchanged if it has none.
     fn of(&self, system: System) -> Vec<System> {
-        let applies = match system.kind {
+        let applies = |value: &&Value| match system.kind {
             Kind::Dovetail(_) => true,
-            Kind::Peer => self.scope == Scope::All,
+            Kind::Peer => value.scope == Scope::All,
             Kind::Null(_) => false,
         };
-        if !applies {
+        if !self.values.iter().any(|value| applies(&value)) {
             return vec![system];
         }
         let with = |value: &Value| {
@@ -107,7 +106,7 @@ impl Variants {
             }
             system
         };
-        self.values.iter().map(with).collect()
+        self.values.iter().filter(applies).map(with).collect()
     }
 }
 
@@ -129,6 +128,7 @@ fn poller(value: &str) -> Result<Value, String> {
     own::poller(value).map_err(|error| format!("{error:#}"))?;
     Ok(Value {
         name: value.to_owned(),
+        scope: Scope::Own,
         options: Vec::new(),
         poller: Some(value.to_owned()),
     })
@@ -148,36 +148,63 @@ fn directive(name: &str, value: &str) -> Result<Value, String> {
     set.map_err(|error| format!("{name} '{value}': {error}"))?;
     Ok(Value {
         name: value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-"),
+        scope: Scope::Own,
         options: vec![format!("--{name}"), value.to_owned()],
         poller: None,
     })
 }
 
 fn persistence(value: &str) -> Result<Value, String> {
-    let settings = Setting::value_variants().iter();
     // Without a running rewrite, `hybrid` is the same as `aof-everysec`.
-    let mut settings = settings.filter(|setting| **setting != Setting::Hybrid);
-    let known = || {
-        settings
-            .clone()
-            .map(|setting| setting.name())
-            .collect::<Vec<_>>()
-    };
-    let names = known();
-    let setting = settings.find(|setting| setting.name() == value);
-    let setting = setting.ok_or_else(|| {
-        let known = names.join(", ");
-        format!("there is no persistence '{value}'; known are {known}")
-    })?;
-    let options = match setting {
-        Setting::Rdb => ["--save", "1 1"].map(str::to_owned).to_vec(),
-        other => other.options(),
-    };
-    Ok(Value {
-        name: value.to_owned(),
-        options,
+    let stored = [
+        Setting::Rdb,
+        Setting::AofNo,
+        Setting::AofEverysec,
+        Setting::AofAlways,
+    ];
+    let built_in = |setting: Setting| Value {
+        name: setting.name(),
+        scope: Scope::All,
+        options: match setting {
+            Setting::Rdb => ["--save", "1 1"].map(str::to_owned).to_vec(),
+            other => other.options(),
+        },
         poller: None,
-    })
+    };
+    let mut known = vec![built_in(Setting::None)];
+    known.extend(stored.map(built_in));
+    for own in &own::added().persistence {
+        for mut value in stored.map(built_in) {
+            value.name = format!("{}-{}", own.name, value.name.trim_start_matches("aof-"));
+            value.scope = Scope::Own;
+            value
+                .options
+                .extend([own::PERSISTENCE_OPTION, own.name].map(str::to_owned));
+            known.push(value);
+        }
+    }
+    one_of(known, PERSISTENCE, value)
+}
+
+fn link(value: &str) -> Result<Value, String> {
+    let with = |name: &str, options: &[&str]| Value {
+        name: name.to_owned(),
+        scope: Scope::Own,
+        options: options.iter().map(|&word| word.to_owned()).collect(),
+        poller: None,
+    };
+    let mut known = vec![with(NO_LINK, &[])];
+    let links = own::added().links.iter();
+    known.extend(links.map(|(name, _)| with(name, &[own::LINK_OPTION, name])));
+    one_of(known, LINK, value)
+}
+
+/// The value with this name, or an error that names all.
+fn one_of(known: Vec<Value>, word: &str, name: &str) -> Result<Value, String> {
+    let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
+    let error = format!("unknown {word} '{name}'; known are {}", names.join(", "));
+    let found = known.into_iter().find(|value| value.name == name);
+    found.ok_or(error)
 }
 
 #[cfg(test)]
@@ -238,6 +265,7 @@ mod tests {
             ("snapshot-with=fork", "did you mean snapshot-by?"),
             ("snapshot-by=spoon", "fork"),
             ("persistence=tape", "aof-everysec"),
+            ("link=pigeon", "unknown link 'pigeon'; known are none"),
             ("xyz=1", "has no directive 'xyz'"),
             ("poller=kqueue", "known are io_uring, epoll, poll, select"),
         ] {

@@ -115,14 +115,14 @@ impl Question {
         let writes = self
             .rivals
             .iter()
-            .any(|(word, _)| word == variants::PERSISTENCE);
+            .any(|(word, _)| word == variants::PERSISTENCE || word == variants::LINK);
         for load in self.subject.loads {
             let own = given.iter().find(|(known, _)| known.word == load.word);
             let mut replacing = self.subject.loads.iter();
             let is_replaced =
                 replacing.any(|other| other.replaces == Some(load.word) && has(other.word));
             let usual = match load.word {
-                // Only writes depend on persistence.
+                // Only writes depend on persistence and links.
                 "workload" if writes => Some("set"),
                 _ => load.usual,
             };
@@ -239,7 +239,7 @@ fn known_words(subject: &Subject) -> String {
     let own = subject.own.iter().map(|own| own.word);
     let mut rivals: Vec<&str> = own.collect();
     if subject.takes_directives {
-        rivals.extend([SERVER, "poller", variants::PERSISTENCE]);
+        rivals.extend([SERVER, "poller", variants::LINK, variants::PERSISTENCE]);
         rivals.extend(SHORT.iter().map(|(short, _)| *short));
     }
     let loads: Vec<&str> = subject.loads.iter().map(|load| load.word).collect();
@@ -339,6 +339,7 @@ mod tests {
                 "--mode async,quorum -c 1",
             ),
             ("persistence=none,aof-always", "requests", "--workload set"),
+            ("link=none", "requests", "--workload set"),
             ("threads=1,2", "requests", "--workload get"),
             ("server=dovetail,redis", "requests", "wire"),
         ] {

@@ -4,15 +4,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use clap::ValueEnum;
 use dovetail_backends::poller::epoll::Epoll;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::super::wire::WARM_UP;
 use super::RunContext;
 use super::group::{Group, GroupOptions};
 use crate::load::writers::{Acknowledged, Writers};
 use crate::measure::latency::Percentiles;
+use crate::own;
 use crate::scenario::SystemRounds;
 use crate::server::systems::System;
 
@@ -23,8 +23,7 @@ pub(super) const REPLICAS: usize = 2;
 const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
 
 /// The condition under which a write counts as acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// The primary has the write
     Async,
@@ -34,9 +33,32 @@ pub(crate) enum Mode {
     Quorum,
     /// All three copies have the write (replication-mode all)
     All,
+    /// The policy of another crate with this name decides
+    Own(&'static str),
+}
+
+impl Serialize for Mode {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
 }
 
 impl Mode {
+    /// The modes that need no other crate.
+    pub(crate) const BUILT_IN: [Self; 4] = [Self::Async, Self::Wait, Self::Quorum, Self::All];
+
+    /// The mode with this name.
+    ///
+    /// # Errors
+    /// With the known names.
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        let added = own::added().acks.iter().map(|row| Self::Own(row.name));
+        let mut all = Self::BUILT_IN.into_iter().chain(added);
+        let known: Vec<&str> = all.clone().map(Self::name).collect();
+        let found = all.find(|mode| mode.name() == name);
+        found.ok_or_else(|| format!("known are {}", known.join(", ")))
+    }
+
     /// The name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -44,13 +66,14 @@ impl Mode {
             Self::Wait => "wait",
             Self::Quorum => "quorum",
             Self::All => "all",
+            Self::Own(name) => name,
         }
     }
 
     /// Whether the mode is a value of Dovetail's `replication-mode`. The others work on every
     /// server.
     pub(super) fn is_directive(self) -> bool {
-        matches!(self, Self::Quorum | Self::All)
+        matches!(self, Self::Quorum | Self::All | Self::Own(_))
     }
 
     /// The options for the server's command.
@@ -59,13 +82,16 @@ impl Mode {
             return Vec::new();
         }
         let copies = (REPLICAS + 1).to_string();
+        let mode: &[&str] = match self {
+            Self::Own(name) => &[own::ACK_PLACE, own::ACK_OPTION, name],
+            _ => &[self.name()],
+        };
         let words = [
-            "--replication-mode",
-            self.name(),
-            "--replication-copies",
-            &copies,
+            &["--replication-mode"],
+            mode,
+            &["--replication-copies", &copies],
         ];
-        words.map(str::to_owned).to_vec()
+        words.concat().into_iter().map(str::to_owned).collect()
     }
 
     /// How a client recognises an acknowledged write.
@@ -229,6 +255,10 @@ mod tests {
         assert!(Mode::Async.options().is_empty() && Mode::Wait.options().is_empty());
         let words = Mode::All.options().join(" ");
         assert_eq!(words, "--replication-mode all --replication-copies 3");
+        assert_eq!(
+            Mode::Own("mine").options().join(" "),
+            "--replication-mode quorum --own-ack mine --replication-copies 3"
+        );
         assert_eq!(Mode::Wait.acknowledged(), Acknowledged::ByWait);
         assert_eq!(Mode::All.acknowledged(), Acknowledged::ByReply);
     }

@@ -1,0 +1,34 @@
+//! An acknowledgement policy: which replicas must have a write before the client gets its reply.
+
+use dovetail_bench::seam::base::ConnId;
+use dovetail_bench::seam::replication::AckPolicy;
+
+/// The name in `compare`.
+pub(crate) const NAME: &str = "first-replica";
+
+/// A write waits for one replica, whichever is first. Holds the offset that each replica has acknowledged.
+#[derive(Debug, Default)]
+pub(crate) struct FirstReplica(Vec<(ConnId, u64)>);
+
+impl AckPolicy for FirstReplica {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn needs_acks(&self) -> bool {
+        true
+    }
+
+    fn on_ack(&mut self, replica: ConnId, offset: u64) {
+        self.on_replica_gone(replica);
+        self.0.push((replica, offset));
+    }
+
+    fn on_replica_gone(&mut self, replica: ConnId) {
+        self.0.retain(|(known, _)| *known != replica);
+    }
+
+    fn released_offset(&self) -> u64 {
+        self.0.iter().map(|(_, offset)| *offset).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,21 @@
+//! An eviction policy: which key is removed when the memory is full.
+
+use dovetail_bench::seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents, Victim};
+
+/// Evicts the key that was unused for longer, of two random ones.
+pub(crate) struct TwoChoices;
+
+impl EvictionPolicy for TwoChoices {
+    fn pick(&mut self, keys: &mut dyn Residents, _steps: &mut u32) -> Pick {
+        let two = [keys.sample(), keys.sample()];
+        let oldest = two.into_iter().flatten().min_by_key(|key| key.clock);
+        oldest.map_or(Pick::Nothing, |oldest| {
+            let key = oldest.key;
+            Pick::Victim(Victim { key, rank: 0 })
+        })
+    }
+
+    fn memory(&self) -> PolicyMemory {
+        PolicyMemory::default()
+    }
+}

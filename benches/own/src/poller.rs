@@ -1,0 +1,33 @@
+//! A poller: how the server waits for its sockets.
+
+use dovetail_bench::backends::poller::epoll;
+use dovetail_bench::backends::poller::readiness::ReadySource;
+use dovetail_bench::backends::sys::epoll::{Interest, Ready};
+use dovetail_bench::seam::base::Micros;
+use dovetail_bench::seam::poller::SystemError;
+use std::os::fd::BorrowedFd;
+
+/// epoll, but the server never sleeps.
+pub(crate) struct Spinning(epoll::Source);
+
+impl ReadySource for Spinning {
+    const NAME: &'static str = "spinning";
+
+    fn open(expected: usize) -> Result<Self, SystemError> {
+        epoll::Source::open(expected).map(Self)
+    }
+
+    fn change(
+        &mut self,
+        fd: BorrowedFd<'_>,
+        token: u64,
+        was: Interest,
+        wanted: Interest,
+    ) -> Result<(), SystemError> {
+        self.0.change(fd, token, was, wanted)
+    }
+
+    fn wait(&mut self, _: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError> {
+        self.0.wait(Some(Micros(0)), ready)
+    }
+}

@@ -1,0 +1,83 @@
+//! `cargo x lab`: copies `benches/own` to a folder of the user, as a crate that needs no workspace.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+/// Makes the crate, and says what to do next.
+pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
+    let shown = folder.display();
+    make(root, folder).with_context(|| format!("making a crate in {shown}"))?;
+    println!(
+        "{shown}/src has an example for each seam. For a first answer:\n\n    cd {shown}\n    \
+         cargo run --release -- compare policy=lru,two-choices trace=web12"
+    );
+    Ok(())
+}
+
+fn make(root: &Path, folder: &Path) -> Result<()> {
+    ensure!(!folder.exists(), "it exists already: name a new folder");
+    fs::create_dir_all(folder.join("src"))?;
+    fs::create_dir(folder.join(".cargo"))?;
+    for entry in fs::read_dir(root.join("benches/own/src"))? {
+        let entry = entry?;
+        fs::copy(entry.path(), folder.join("src").join(entry.file_name()))?;
+    }
+    // The same compiler, versions of crates and settings as Dovetail, so that the figures are comparable.
+    for name in ["rust-toolchain.toml", "Cargo.lock"] {
+        fs::copy(root.join(name), folder.join(name))?;
+    }
+    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    let settings = fs::read_to_string(root.join(".cargo/config.toml"))?;
+    let lab = serde_json::to_string(&root.join("benches"))?;
+    let manifest = format!(
+        "[package]\nname = \"own-parts\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
+         [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n{}",
+        paragraphs(&manifest, "[profile.")
+    );
+    fs::write(folder.join("Cargo.toml"), manifest)?;
+    fs::write(
+        folder.join(".cargo/config.toml"),
+        paragraphs(&settings, "[env]"),
+    )?;
+    Ok(fs::write(folder.join(".gitignore"), "/target\n")?)
+}
+
+/// The paragraphs of a TOML file that have such a heading. Cargo would warn about the one that names this package.
+fn paragraphs(text: &str, heading: &str) -> String {
+    let is_wanted = |part: &&str| part.contains(heading) && !part.contains("package.xtask");
+    let wanted: Vec<&str> = text.split("\n\n").filter(is_wanted).collect();
+    wanted.join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::workspace::{Workspace, cargo, output_of};
+
+    #[test]
+    fn new_crate_stands_alone_and_is_never_overwritten() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let folder = std::env::temp_dir().join(format!("dovetail-lab-{}", std::process::id()));
+        make(root, &folder).unwrap();
+        let again = make(root, &folder).unwrap_err().to_string();
+        let mut command = Command::new(cargo());
+        command.args(["metadata", "--no-deps", "--format-version", "1"]);
+        let metadata = output_of(command.current_dir(&folder));
+        let [manifest, settings, policy] = ["Cargo.toml", ".cargo/config.toml", "src/policy.rs"]
+            .map(|name| fs::read_to_string(folder.join(name)).unwrap());
+        fs::remove_dir_all(&folder).unwrap();
+        let packages = Workspace::parse(&metadata.unwrap()).unwrap().packages;
+        assert_eq!(packages.len(), 1);
+        assert_eq!(packages[0].roots, ["src/main.rs"]);
+        assert_eq!(packages[0].dependencies[0].name, "dovetail-bench");
+        assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
+        assert!(!manifest.contains("dovetail-tests"), "{manifest}");
+        assert!(settings.contains("MAKEFLAGS") && !settings.contains("[alias]"));
+        assert!(policy.contains("TwoChoices"));
+        assert!(again.contains("exists already"), "{again}");
+    }
+}
