@@ -47,11 +47,44 @@ fn assert_measured(record: &str, systems: &[&str]) {
     assert!(record.contains("\"error\": null"), "{record}");
 }
 
+/// Writes a trace that asks for each of 100 keys in turn, and `times` times for all.
+fn write_trace(folder: &Path, name: &str, times: usize) {
+    let keys: String = (0..100).map(|key| format!("0,k{key}\n")).collect();
+    fs::write(folder.join(name), keys.repeat(times)).expect("the folder can be written");
+}
+
 #[test]
-fn own_policy_replays_a_trace_beside_lru() {
-    let words = "policy=lru,two-choices trace=web12 cache=10";
-    let record = compare(&folder("policy"), words, &[]).unwrap();
-    assert_measured(&record, &["lru", "two-choices"]);
+fn own_policy_replays_a_folder_of_traces_for_a_paper() {
+    let folder = folder("policy");
+    write_trace(&folder, "a.csv", 2);
+    write_trace(&folder, "b.csv", 4);
+    let words = "policy=lru,two-choices traces=. columns=2 cache=50 --export paper";
+    assert_measured(
+        &compare(&folder, words, &[]).unwrap(),
+        &["lru", "two-choices"],
+    );
+    let file = |name: &str| read(&folder, &format!("paper/eviction-{name}"));
+    assert!(file("traces.csv").ends_with("a,200,100,50.0,0.0,10.0,\nb,400,100,25.0,0.0,10.0,\n"));
+    // FIFO always misses. Belady keeps half of the keys, so it has 150 of 200 misses, and 250 of 400.
+    let misses = file("misses-of-fifo-s-over-all-traces.csv");
+    assert!(
+        misses.contains(",belady,2,68.75,62.50,62.50,68.75,75.00,75.00,0\n"),
+        "{misses}"
+    );
+    assert!(file("misses-of-fifo-s.tex").contains("two-choices"));
+    assert!(file("misses-of-fifo-s.svg").contains("two-choices"));
+    let page = read(&folder, "compare.html");
+    assert!(page.contains("<svg") && page.contains("<td>68.75</td>"));
+}
+
+#[test]
+fn small_trace_in_the_current_folder_gets_a_reason() {
+    let folder = folder("small");
+    write_trace(&folder, "keys.csv", 1);
+    let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
+    let reason = "keys.csv has 100 keys, so a cache of 10 % would hold fewer than 40: try a cache of 40 % or more";
+    assert!(error.contains(reason), "{error}");
+    assert!(read(&folder, "compare.html").contains(reason));
 }
 
 #[test]

@@ -29,7 +29,8 @@ const RECORD: &str = ".json";
 /// The options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// What to compare, and under which load, such as poller=epoll,io_uring workload=get,set clients=1,16;
+    /// What to compare, and under which load, such as poller=epoll,io_uring workload=get,set clients=1,16, or
+    /// policy=lru,s3fifo with trace=FILE or traces=DIR (CSV, oracleGeneral or dvt; columns=KEY:SIZE for CSV);
     /// a file that --json has written adds its results, if they are comparable [default: the benchmarks of a
     /// plan]
     #[arg(value_name = "WORD=VALUES")]
@@ -52,6 +53,9 @@ pub(crate) struct CompareArgs {
     /// The page
     #[arg(long, value_name = "FILE", default_value = "compare.html")]
     html: PathBuf,
+    /// Also write each chart as SVG, and each table as CSV and LaTeX, into this folder
+    #[arg(long, value_name = "DIR")]
+    export: Option<PathBuf>,
 }
 
 /// A benchmark in the file of a plan.
@@ -88,6 +92,7 @@ impl CompareArgs {
             budget: self.budget(!words.is_empty())?,
             recorded: recorded.into_iter().map(PathBuf::from).collect(),
             html: self.html.clone(),
+            export: self.export.clone(),
         };
         if !words.is_empty() {
             self.ask(&words, &mut plan)?;

@@ -15,6 +15,7 @@ use crate::scenario::policy::wire;
 use crate::scenario::policy::wire::session::{Flush, Target};
 use crate::server::pinning::Cores;
 use crate::trace::TraceSelection;
+use crate::trace::foreign::Columns;
 use crate::trace::synthetic::Synthetic;
 
 /// The options of `policy`.
@@ -22,13 +23,16 @@ use crate::trace::synthetic::Synthetic;
 pub(crate) struct PolicyArgs {
     #[command(flatten)]
     systems: SystemArgs,
-    /// A directory with further traces, NAME.dvt.zst or NAME.dvt, in addition to the built-in ones
-    /// (web12, orm-busy) and the generated ones (zipf, scan, shift)
+    /// A directory with traces: NAME.csv, NAME.oracleGeneral or NAME.dvt, each also with .zst
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// Replay only these traces
+    /// Files, traces of the directory, built-in ones (web12, orm-busy) or generated ones (zipf, scan,
+    /// shift) [default: all of the directory; without one, all others]
     #[arg(long = "trace", value_name = "NAME", value_delimiter = ',')]
     names: Vec<String>,
+    /// The numbers of the columns with keys and sizes in CSV files, from 1 [default: as the first line says]
+    #[arg(long, value_name = "KEY[:SIZE]")]
+    columns: Option<Columns>,
     /// Policies, in addition to fifo and belady [default: all except those that need deadlines]
     #[arg(long = "policy", value_name = "NAME", value_delimiter = ',')]
     policies: Vec<String>,
@@ -103,7 +107,7 @@ pub(crate) struct PolicyArgs {
     /// over sockets: most GETs of each trace
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     wire_requests: usize,
-    /// Write an HTML page with charts to this file
+    /// over sockets: write an HTML page with charts to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -148,6 +152,7 @@ impl PolicyArgs {
         Ok(TraceSelection {
             folder: self.traces.clone(),
             names: self.names.clone(),
+            columns: self.columns,
             synthetic: Synthetic {
                 keys: self.keys,
                 requests: usize::try_from(self.requests)?,
@@ -202,8 +207,12 @@ impl PolicyArgs {
     /// Turns the options into a plan for replays in this process.
     ///
     /// # Errors
-    /// If a core cannot be used.
+    /// If a core cannot be used, or a page is wanted.
     pub(crate) fn plan(&self) -> Result<Plan> {
+        ensure!(
+            self.html.is_none(),
+            "--html needs --wire; for charts of replays, use compare policy=NAME,NAME"
+        );
         let mut sizes = self.sizes.clone();
         sizes.sort_unstable();
         sizes.dedup();
@@ -213,7 +222,6 @@ impl PolicyArgs {
             policies: self.policies.clone(),
             sizes,
             settings: self.settings(),
-            html: self.html.clone(),
         })
     }
 }

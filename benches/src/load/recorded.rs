@@ -12,7 +12,7 @@ use dovetail_seam::resp::words;
 
 use super::request::Request;
 use crate::report::print_text;
-use crate::trace::TraceSelection;
+use crate::trace::{Format, TraceSelection};
 
 /// The most requests of a recording. Together they must fit into the memory of the generator.
 const MAX_REQUESTS: usize = 100_000;
@@ -48,12 +48,12 @@ pub(crate) fn is_path(text: &str) -> bool {
     text.contains('/') || Path::new(text).is_file()
 }
 
-/// Reads the output of MONITOR, or a trace (`NAME.dvt` or `NAME.dvt.zst`), whose requests become GETs.
+/// Reads the output of MONITOR, or a trace, whose requests become GETs.
 ///
 /// # Errors
 /// With a message for the user.
 pub(crate) fn read(path: &str) -> Result<Recording, String> {
-    let recording = if path.ends_with(".dvt") || path.ends_with(".dvt.zst") {
+    let recording = if Format::of(Path::new(path)).is_some() {
         trace(path)?
     } else {
         let bytes = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
@@ -63,10 +63,8 @@ pub(crate) fn read(path: &str) -> Result<Recording, String> {
 }
 
 fn trace(path: &str) -> Result<Recording, String> {
-    // With a slash it is a path, not the name of a known trace.
-    let slash = if path.contains('/') { "" } else { "./" };
     let selection = TraceSelection {
-        names: vec![format!("{slash}{path}")],
+        names: vec![path.to_owned()],
         ..TraceSelection::default()
     };
     let traces = selection.load().map_err(|error| format!("{error:#}"))?;

@@ -130,7 +130,7 @@ impl Group {
             let (low, high) = bar.range.unwrap_or((bar.value, bar.value));
             let range = bar.range.map_or_else(String::new, |_| {
                 format!(
-                    "<line class=\"range\" x1=\"{:.1}%\" x2=\"{:.1}%\" y1=\"7\" y2=\"7\"/>",
+                    "<line class=\"range\" stroke=\"#000\" x1=\"{:.1}%\" x2=\"{:.1}%\" y1=\"7\" y2=\"7\"/>",
                     percent(low),
                     percent(high)
                 )

@@ -98,7 +98,10 @@ fn horizontal(word: &str, values: &[f64]) -> Axis {
     let (first, last) = (values[0], values[values.len() - 1]);
     let is_wide = first > 0.0 && last / first >= WIDE_RANGE;
     Axis {
-        title: word.to_owned(),
+        title: match word {
+            "cache" => "cache, % of the size of all keys".to_owned(),
+            other => other.to_owned(),
+        },
         scale: if is_wide { Scale::Log } else { Scale::Linear },
         range: (first, last),
         marked: values.to_vec(),

@@ -5,6 +5,7 @@ pub(crate) mod chart;
 mod comparison;
 mod curves;
 pub(crate) mod expiry;
+pub(crate) mod export;
 pub(crate) mod figures;
 pub(crate) mod mix;
 pub(crate) mod overview;
@@ -13,6 +14,7 @@ pub(crate) mod persist;
 pub(crate) mod policy;
 pub(crate) mod replica;
 pub(crate) mod scale;
+mod traces;
 pub(crate) mod wire_policy;
 
 use std::fs;

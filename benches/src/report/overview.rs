@@ -5,6 +5,7 @@ use super::chart::Chart;
 use super::comparison::{comparison_table, comparison_text};
 use super::curves::curves;
 use super::page::{Columns, Page};
+use super::traces::{distribution_table, facts_table, over_traces};
 use super::{Table, capital, number};
 use crate::measure::comparison::{Better, Comparison};
 use crate::measure::stats::Stats;
@@ -24,8 +25,18 @@ pub(crate) fn text(record: &Record) -> String {
     for section in record.sections.iter().filter(|one| one.asked.is_some()) {
         let (comparisons, common) = section.shortened();
         text.push_str(&format!("\n{}{}", section.title, in_all_rows(&common)));
+        if !section.traces.is_empty() {
+            text.push_str(&format!("\n{}", facts_table(&section.traces).print()));
+        }
         for comparison in &comparisons {
             text.push_str(&format!("\n{}", comparison_text(comparison)));
+        }
+        if let Some(all) = over_traces(&comparisons, &common) {
+            text.push_str(&format!(
+                "\n\n{}{}",
+                all.what,
+                distribution_table(&all).print()
+            ));
         }
         if let Some(error) = &section.error {
             text.push_str(&format!("\n\n{error}"));
@@ -142,7 +153,7 @@ fn add_section(page: &mut Page, section: &Section) {
         page.heading(&section.title);
     }
     page.text(&section.text);
-    if section.asked.is_some() {
+    if section.asked.is_some() && !common.is_empty() {
         let common = in_all_rows(&common);
         let common = common.trim_start_matches("; in all rows ");
         page.text(&format!("The same in all rows: {common}."));
@@ -151,6 +162,7 @@ fn add_section(page: &mut Page, section: &Section) {
     if let Some(error) = &section.error {
         page.text(&format!("Not measured, or not comparable: {error}"));
     }
+    add_traces(page, section, &comparisons, &common);
     let all: Vec<Option<Vec<Chart>>> = comparisons
         .iter()
         .map(|comparison| curves(comparison, &common))
@@ -174,6 +186,23 @@ fn add_section(page: &mut Page, section: &Section) {
     }
     page.end();
     add_commands(page, section, &comparisons);
+}
+
+/// Appends what is known about all traces together.
+fn add_traces(page: &mut Page, section: &Section, comparisons: &[Comparison], common: &LoadWords) {
+    if !section.traces.is_empty() {
+        page.caption("The traces");
+        page.table(&facts_table(&section.traces));
+    }
+    if let Some(all) = over_traces(comparisons, common) {
+        page.caption(&capital(&all.what));
+        page.text("Each trace counts once. Charts show the median, and lines from the best to the worst trace.");
+        match curves(&all, common) {
+            Some(charts) => page.charts(&charts),
+            None => page.bars(&groups(&all)),
+        }
+        page.table(&distribution_table(&all));
+    }
 }
 
 /// Appends the command that repeats each row.
@@ -229,8 +258,7 @@ mod tests {
             seconds: 0.0,
             runs,
             comparisons: vec![comparison],
-            error: None,
-            asked: None,
+            ..Section::default()
         }
     }
 

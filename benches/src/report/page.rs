@@ -177,6 +177,26 @@ impl Page {
     }
 }
 
+/// A chart as an SVG file with the light colours of the page. It has no variables, which few programs but browsers know.
+pub(super) fn chart_file(chart: &Chart) -> String {
+    let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
+    let lines = STYLE
+        .lines()
+        .filter(|line| starts.iter().any(|start| line.starts_with(start)));
+    let mut style: String = lines.collect();
+    let light = STYLE
+        .lines()
+        .take(1)
+        .flat_map(|line| line.split([';', '}']));
+    for (name, colour) in light.filter_map(|rule| rule.split_once(':')) {
+        style = style.replace(&format!("var({name})"), colour);
+    }
+    let svg = chart
+        .svg()
+        .replacen("<svg", "<svg xmlns=\"http://www.w3.org/2000/svg\"", 1);
+    svg.replacen('\n', &format!("\n<style>{style}</style>\n"), 1)
+}
+
 /// Escapes text for HTML.
 pub(super) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());

@@ -1,7 +1,6 @@
-//! The tables and the page of `policy`.
+//! The tables of `policy`.
 
-use super::chart::{Axis, COLOURS, Chart, Legend, Scale, Series, WIDE, plain, short};
-use super::page::Page;
+use super::chart::plain;
 use super::{Table, number, optional};
 use crate::measure::stats::Stats;
 use crate::scenario::policy::check::HitCheck;
@@ -154,6 +153,9 @@ impl MeanAndWorst {
 
 /// The table that summarises all traces and sizes.
 pub(crate) fn summary_table(record: &Record) -> String {
+    if record.traces.iter().all(|trace| trace.cells.is_empty()) {
+        return String::new();
+    }
     let note = "all traces and sizes: percentage points below Belady's hit rate, mean and worst; gap \
                 from FIFO (0) to Belady (100), pooled and worst";
     format!("\n{note}{}", summary(record).print())
@@ -239,110 +241,6 @@ pub(crate) fn check_table(checks: &[HitCheck]) -> String {
         ]);
     }
     format!("\nhits{}", table.print())
-}
-
-/// The page with all results so far.
-pub(crate) fn page(record: &Record) -> String {
-    let mut page = Page::new("Hit rates of eviction policies");
-    let (machine, settings) = (&record.head.preamble.machine, &record.settings);
-    page.text(&format!(
-        "{}, {} cores, Linux {}, commit {}. Traces are replayed at {} requests per second, from an \
-         empty cache; sampling policies look at {} keys. Figures are medians over seeds, +- is the \
-         range from the smallest to the largest, and gap shows how far a policy is from FIFO (0) to \
-         Belady (100).",
-        machine.cpu,
-        machine.cores,
-        machine.kernel,
-        machine.commit.as_deref().unwrap_or("unknown"),
-        settings.rate,
-        settings.samples,
-    ));
-    page.text(record.attribution);
-    page.heading("All traces and sizes");
-    page.text(
-        "Percentage points below Belady's hit rate, mean and worst; gap from FIFO (0) to Belady \
-         (100), pooled and worst. B/key and CPU are means, +- and steps are the largest values.",
-    );
-    page.table(&summary(record));
-    for trace in &record.traces {
-        page.heading(&trace.trace);
-        page.text(&about(trace));
-        page.caption("Hits by size of the cache");
-        page.chart(&curves(trace, "hits, % of requests", |entry| {
-            entry.hit_ratio(trace.requests).median
-        }));
-        if trace.has_sizes {
-            page.caption("Bytes of hits by size of the cache");
-            page.chart(&curves(trace, "hits, % of bytes", |entry| {
-                entry.byte_hit_ratio(trace.bytes_asked).median
-            }));
-        }
-        for cell in &trace.cells {
-            page.caption(&size_of(cell, trace));
-            page.table(&rows(cell, trace));
-        }
-    }
-    page.render()
-}
-
-fn curves(trace: &TraceRecord, title: &str, of: impl Fn(&PolicyRounds) -> f64) -> Chart {
-    let sizes = trace
-        .cells
-        .iter()
-        .map(|cell| f64::from(cell.millionths) / 1e4);
-    let (from, to) = sizes.fold((f64::INFINITY, 0.0_f64), |(from, to), size| {
-        (size.min(from), size.max(to))
-    });
-    let names = trace.cells.first().map_or(&[][..], |cell| &cell.entries);
-    let line = |(at, entry): (usize, &PolicyRounds)| {
-        // Reference policies get dashed lines.
-        let references_before = names[..at]
-            .iter()
-            .filter(|entry| entry.is_reference)
-            .count();
-        let colour = if entry.is_reference {
-            COLOURS + references_before
-        } else {
-            at - references_before
-        };
-        let point = |cell: &Cell| {
-            let hits = of(cell.entry(entry.policy)?) * 100.0;
-            Some((f64::from(cell.millionths) / 1e4, hits))
-        };
-        Series {
-            name: entry.policy.to_owned(),
-            colour,
-            points: trace.cells.iter().filter_map(point).collect(),
-            ranges: Vec::new(),
-        }
-    };
-    let series: Vec<Series> = names.iter().enumerate().map(line).collect();
-    let values = || series.iter().flat_map(|series| &series.points);
-    let low = values().map(|(_, hits)| *hits).fold(100.0, f64::min);
-    let high = values().map(|(_, hits)| *hits).fold(0.0, f64::max);
-    Chart {
-        title: format!("{title} of {} by size of the cache", trace.trace),
-        width: WIDE,
-        height: 340.0,
-        x: Axis {
-            title: "size of the cache, % of what all keys take".to_owned(),
-            scale: Scale::Log,
-            // With a single size the range would be empty.
-            range: (from, to.max(from * 1.01)),
-            marked: Vec::new(),
-            label: short,
-        },
-        y: Axis {
-            title: title.to_owned(),
-            scale: Scale::Linear,
-            range: ((low - 1.0).max(0.0).floor(), (high + 1.0).min(100.0).ceil()),
-            marked: Vec::new(),
-            label: plain,
-        },
-        series,
-        marks: Vec::new(),
-        legend: Legend::Shown,
-    }
 }
 
 #[cfg(test)]
@@ -438,20 +336,6 @@ mod tests {
             cell.entries[1].rounds[0].hits = 600;
         }
         assert_eq!(cells(&table(&record.traces[0]), "lru")[4], "-");
-        assert!(!page(&record).contains("NaN"));
-    }
-
-    #[test]
-    fn page_has_two_charts_if_objects_have_sizes() {
-        let mut record = record();
-        let text = page(&record);
-        assert_eq!(text.matches("<svg").count(), 2);
-        assert_eq!(text.matches("<title>lru</title>").count(), 2);
-        record.traces[0].has_sizes = false;
-        record.traces[0].cells.truncate(1);
-        assert_eq!(page(&record).matches("<svg").count(), 1);
-        record.traces.clear();
-        assert!(!page(&record).contains("NaN"));
     }
 
     #[test]

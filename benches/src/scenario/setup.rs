@@ -13,6 +13,7 @@ use crate::report::{print_text, write_json};
 use crate::server::pinning::Pinning;
 use crate::server::process::{ScratchDir, Server};
 use crate::server::systems::{Selection, System};
+use crate::trace::facts::Facts;
 
 /// The options that every benchmark has.
 #[derive(Clone, Debug)]
@@ -93,6 +94,7 @@ impl Head {
             head: self,
             comparisons,
             remarks: Vec::new(),
+            traces: Vec::new(),
         }
     }
 }
@@ -106,6 +108,8 @@ pub(crate) struct Results {
     pub(crate) comparisons: Vec<Comparison>,
     /// What the reader must know about them, such as servers that have failed.
     pub(crate) remarks: Vec<String>,
+    /// The traces that were replayed.
+    pub(crate) traces: Vec<Facts>,
 }
 
 impl Results {

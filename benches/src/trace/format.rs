@@ -1,4 +1,4 @@
-//! Reads trace files: `NAME.dvt`, or `NAME.dvt.zst` as one zstd frame.
+//! Reads Dovetail's own format of traces, `NAME.dvt`.
 //!
 //! All numbers are little-endian. The header has 32 bytes: `DVTRACE1`, the number of requests, the
 //! number of keys, and the total size of all keys' objects. Each request has 20 bytes: key (8),
@@ -7,12 +7,7 @@
 //! the source has none. The reader checks every value.
 
 use std::fmt;
-use std::fs;
-use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
-
-use anyhow::{Context as _, Result, bail};
-use ruzstd::decoding::StreamingDecoder;
+use std::io::{self, Read};
 
 use super::Trace;
 
@@ -25,12 +20,8 @@ const MAX_RESERVED: u64 = 1 << 20;
 /// Why a file is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TraceError {
-    /// The file is not a zstd frame, or is damaged. Holds the message of the decoder.
-    Compression(String),
-    /// The checksum does not match.
-    Checksum,
-    /// The number of bytes after the end of the frame.
-    Trailing(usize),
+    /// The file cannot be read. Holds the reason.
+    Read(String),
     /// The file is shorter than the header. Holds its length in bytes.
     Header(usize),
     /// The file does not begin with `DVTRACE1`. Holds its first bytes.
@@ -81,9 +72,7 @@ pub(crate) enum TraceError {
 impl fmt::Display for TraceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Compression(text) => write!(f, "is not a zstd file or is damaged: {text}"),
-            Self::Checksum => f.write_str("is damaged: the checksum does not match"),
-            Self::Trailing(bytes) => write!(f, "has {bytes} bytes after the end of the zstd frame"),
+            Self::Read(text) => f.write_str(text),
             Self::Header(bytes) => {
                 write!(f, "has only {bytes} bytes; the header alone takes {HEADER}")
             }
@@ -128,57 +117,6 @@ impl fmt::Display for TraceError {
 }
 
 impl std::error::Error for TraceError {}
-
-/// The trace files in a directory, sorted by name.
-///
-/// # Errors
-/// If the directory cannot be read, contains no traces, or contains a trace twice.
-pub(crate) fn files(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
-    let reading = || format!("reading {}", folder.display());
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder).with_context(reading)? {
-        let path = entry.with_context(reading)?.path();
-        let Some(file) = path.file_name().and_then(|name| name.to_str()) else {
-            continue;
-        };
-        let name = file.strip_suffix(".zst").unwrap_or(file);
-        if let Some(name) = name.strip_suffix(".dvt") {
-            files.push((name.to_owned(), path));
-        }
-    }
-    files.sort();
-    if let Some(pair) = files.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-        let (name, folder) = (&pair[0].0, folder.display());
-        bail!("{folder} contains {name} twice, with and without compression");
-    }
-    if files.is_empty() {
-        bail!(
-            "{} contains no trace (*.dvt.zst or *.dvt)",
-            folder.display()
-        );
-    }
-    Ok(files)
-}
-
-/// Reads a trace from a zstd frame.
-///
-/// # Errors
-/// If the data are damaged.
-pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<Trace, TraceError> {
-    let compression = |error: &dyn fmt::Display| TraceError::Compression(error.to_string());
-    let decoder = StreamingDecoder::new(bytes).map_err(|error| compression(&error))?;
-    let mut reader = BufReader::with_capacity(1 << 16, decoder);
-    let trace = parse(name, &mut reader)?;
-    let decoder = reader.into_inner();
-    let frame = &decoder.decoder;
-    if frame.get_checksum_from_data() != frame.get_calculated_checksum() {
-        return Err(TraceError::Checksum);
-    }
-    match decoder.get_ref().len() {
-        0 => Ok(trace),
-        bytes => Err(TraceError::Trailing(bytes)),
-    }
-}
 
 /// Reads an uncompressed trace.
 ///
@@ -253,21 +191,21 @@ fn add_record(trace: &mut Trace, record: u64, bytes: &[u8; RECORD]) -> Result<()
 }
 
 /// Reads eight bytes as a number.
-fn field(bytes: &[u8], at: usize) -> u64 {
+pub(super) fn field(bytes: &[u8], at: usize) -> u64 {
     let mut number = [0; 8];
     number.copy_from_slice(&bytes[at..at + 8]);
     u64::from_le_bytes(number)
 }
 
 /// Reads until the buffer is full or the input ends. Returns the number of bytes read.
-fn fill(reader: &mut dyn Read, buffer: &mut [u8]) -> Result<usize, TraceError> {
+pub(super) fn fill(reader: &mut dyn Read, buffer: &mut [u8]) -> Result<usize, TraceError> {
     let mut length = 0;
     while length < buffer.len() {
         match reader.read(&mut buffer[length..]) {
             Ok(0) => break,
             Ok(more) => length += more,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(TraceError::Compression(error.to_string())),
+            Err(error) => return Err(TraceError::Read(error.to_string())),
         }
     }
     Ok(length)
@@ -294,7 +232,6 @@ pub(crate) fn encode(trace: &Trace) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
     fn trace() -> Trace {
         let keys = (0..500).map(|at: u32| (at * at) % (at / 3 + 1));
@@ -314,10 +251,6 @@ mod tests {
         trace
     }
 
-    fn packed(bytes: &[u8]) -> Vec<u8> {
-        compress_to_vec(bytes, CompressionLevel::Fastest)
-    }
-
     fn parse_error(bytes: &[u8]) -> TraceError {
         parse("t", &mut &*bytes).unwrap_err()
     }
@@ -326,7 +259,6 @@ mod tests {
     fn written_trace_is_read_back() {
         let bytes = encode(&trace());
         assert_eq!(parse("t", &mut bytes.as_slice()), Ok(trace()));
-        assert_eq!(decode("t", &packed(&bytes)), Ok(trace()));
     }
 
     #[test]
@@ -383,31 +315,6 @@ mod tests {
     }
 
     #[test]
-    fn damage_anywhere_in_the_zstd_frame_is_detected() {
-        let good = packed(&encode(&trace()));
-        for at in 0..good.len() {
-            assert!(decode("t", &good[..at]).is_err(), "cut at {at}");
-            let mut bytes = good.clone();
-            for bit in [1, 16, 128] {
-                bytes[at] ^= bit;
-                // A change in bytes that the decoder ignores may pass, but must give the same
-                // trace.
-                assert_eq!(decode("t", &bytes).unwrap_or_else(|_| trace()), trace());
-            }
-        }
-        let long = [good.as_slice(), b"more"].concat();
-        assert_eq!(decode("t", &long), Err(TraceError::Trailing(4)));
-        assert!(matches!(
-            decode("t", b"words"),
-            Err(TraceError::Compression(_))
-        ));
-        assert!(matches!(
-            decode("t", &encode(&trace())),
-            Err(TraceError::Compression(_))
-        ));
-    }
-
-    #[test]
     fn errors_contain_the_details() {
         for (error, text) in [
             (TraceError::Magic(*b"\x00BADXXXX"), "'\\x00BADXXXX'"),
@@ -418,7 +325,6 @@ mod tests {
                 },
                 "3 of 9",
             ),
-            (TraceError::Checksum, "checksum"),
         ] {
             assert!(error.to_string().contains(text), "{error}");
         }

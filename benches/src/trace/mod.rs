@@ -1,13 +1,20 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
+pub(crate) mod facts;
+pub(crate) mod foreign;
 pub(crate) mod format;
 pub(crate) mod synthetic;
+mod zstd;
 
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
+use self::foreign::Columns;
 use self::synthetic::{Shape, Synthetic};
+use self::zstd::Frames;
 
 /// The traces in this program. They are licensed under CC BY 4.0, see
 /// `benches/traces/ATTRIBUTION.md`.
@@ -68,6 +75,20 @@ impl Trace {
         };
         (part(self.distinct() as u64) >= MIN_OBJECTS).then(|| part(self.footprint()))
     }
+
+    /// Why a share has no [`Self::capacity`], and what helps.
+    pub(crate) fn why_too_small(&self, millionths: u32) -> String {
+        let keys = self.distinct() as u64;
+        let remedy = match (100 * MIN_OBJECTS).div_ceil(keys.max(1)) {
+            least @ ..=100 => format!("try a cache of {least} % or more"),
+            _ => "take a trace with more keys".to_owned(),
+        };
+        format!(
+            "{} has {keys} keys, so a cache of {} % would hold fewer than {MIN_OBJECTS}: {remedy}",
+            self.name,
+            f64::from(millionths) / 1e4
+        )
+    }
 }
 
 /// The fewest objects that a measured cache must hold.
@@ -78,70 +99,121 @@ const MIN_OBJECTS: u64 = 40;
 pub(crate) struct TraceSelection {
     /// A directory with further trace files.
     pub(crate) folder: Option<PathBuf>,
-    /// The names of the traces, or paths of files; empty for all.
+    /// The names of the traces, or paths of files. Empty for all of the directory, or without one for all others.
     pub(crate) names: Vec<String>,
+    /// The columns of CSV files, if their first lines do not tell.
+    pub(crate) columns: Option<Columns>,
     /// The size of generated traces.
     pub(crate) synthetic: Synthetic,
 }
 
 impl TraceSelection {
-    /// Loads the traces: first those of the directory, then the built-in ones, then the generated
-    /// ones. A file replaces a built-in or generated trace of the same name.
+    /// Loads the traces. A file of the directory replaces a built-in or generated trace of the same name.
     ///
     /// # Errors
     /// If a file is damaged, the directory has no traces, or a name is unknown. All selected files
     /// are read before anything is measured.
     pub(crate) fn load(&self) -> Result<Vec<Trace>> {
-        let files = match &self.folder {
-            Some(folder) => format::files(folder)?,
-            None => Vec::new(),
+        let files = self.folder.as_deref().map_or(Ok(Vec::new()), files)?;
+        let mut known: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
+        let others = BUILT_IN.iter().map(|(name, _)| *name);
+        for name in others.chain(Shape::ALL.iter().map(|shape| shape.name())) {
+            if !known.contains(&name) {
+                known.push(name);
+            }
+        }
+        let load = |name: &str| {
+            if let Some((_, path)) = files.iter().find(|(known, _)| known == name) {
+                self.read(name, path)
+            } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
+                Ok(format::parse(
+                    name,
+                    &mut BufReader::new(Frames::new(*bytes)),
+                )?)
+            } else if let Some(shape) = Shape::ALL.iter().find(|shape| shape.name() == name) {
+                Ok(self.synthetic.make(*shape))
+            } else if Path::new(name).is_dir() {
+                bail!("{name} is a folder: for all its traces, write traces={name} (--traces)")
+            } else if name.contains(['/', '.']) || Path::new(name).exists() {
+                self.read(name, Path::new(name))
+            } else {
+                let known = known.join(", ");
+                bail!("no trace is called '{name}'; there are {known}, and files by their path")
+            }
         };
-        let is_file = |name: &str| files.iter().any(|(known, _)| known == name);
-        let built_in = || BUILT_IN.iter().filter(|(name, _)| !is_file(name));
-        let shapes = || Shape::ALL.iter().filter(|shape| !is_file(shape.name()));
-        // A name with a slash is the path of a file.
-        let (paths, names): (Vec<&String>, Vec<&String>) =
-            self.names.iter().partition(|name| name.contains('/'));
-        let known: Vec<&str> = files
-            .iter()
-            .map(|(name, _)| name.as_str())
-            .chain(built_in().map(|(name, _)| *name))
-            .chain(shapes().map(|shape| shape.name()))
-            .collect();
-        if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
-            bail!(
-                "no trace is called '{name}'; there are {}, and files by their path",
-                known.join(", ")
-            );
+        match (self.names.len(), files.len()) {
+            (0, 0) => known.iter().map(|name| load(name)).collect(),
+            (0, _) => files.iter().map(|(name, _)| load(name)).collect(),
+            _ => self.names.iter().map(|name| load(name)).collect(),
         }
-        let is_selected =
-            |name: &str| self.names.is_empty() || names.iter().any(|own| *own == name);
-        let mut traces = Vec::new();
-        for path in paths {
-            traces.push(read(path, Path::new(path))?);
-        }
-        for (name, path) in files.iter().filter(|(name, _)| is_selected(name)) {
-            traces.push(read(name, path)?);
-        }
-        for (name, bytes) in built_in().filter(|(name, _)| is_selected(name)) {
-            let trace = format::decode(name, bytes);
-            traces.push(trace.with_context(|| format!("the built-in trace {name}"))?);
-        }
-        for shape in shapes().filter(|shape| is_selected(shape.name())) {
-            traces.push(self.synthetic.make(*shape));
-        }
-        Ok(traces)
+    }
+
+    fn read(&self, name: &str, path: &Path) -> Result<Trace> {
+        let read = || {
+            let mut reader: Box<dyn BufRead> = Box::new(BufReader::new(File::open(path)?));
+            if path.extension().is_some_and(|end| end == "zst") {
+                reader = Box::new(BufReader::new(Frames::new(reader)));
+            }
+            let mut trace = match Format::of(path) {
+                Some((_, Format::Own)) => format::parse(name, &mut reader)?,
+                Some((_, Format::Csv)) => foreign::csv(&mut reader, self.columns)?,
+                Some((_, Format::OracleGeneral)) => foreign::oracle_general(&mut reader)?,
+                None => bail!("its name does not tell its format: {FILE_NAMES}"),
+            };
+            ensure!(!trace.keys.is_empty(), "has no requests");
+            name.clone_into(&mut trace.name);
+            Ok(trace)
+        };
+        read().with_context(|| path.display().to_string())
     }
 }
 
-fn read(name: &str, path: &Path) -> Result<Trace> {
-    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-    let trace = if path.extension().is_some_and(|end| end == "zst") {
-        format::decode(name, &bytes)
-    } else {
-        format::parse(name, &mut bytes.as_slice())
-    };
-    trace.with_context(|| path.display().to_string())
+/// The names of the files that can be read, for messages.
+const FILE_NAMES: &str = "NAME.csv, NAME.oracleGeneral or NAME.dvt, each also with .zst";
+
+/// The format of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// That of Dovetail.
+    Own,
+    /// Lines of text with columns.
+    Csv,
+    /// The binary format of the public collections of traces.
+    OracleGeneral,
+}
+
+impl Format {
+    /// The name of the trace in a file, and the format that the file's name tells.
+    pub(crate) fn of(path: &Path) -> Option<(String, Self)> {
+        let file = path.file_name()?.to_str()?;
+        let file = file.strip_suffix(".zst").unwrap_or(file);
+        let file = file.strip_suffix(".bin").unwrap_or(file);
+        match file.rsplit_once('.')? {
+            (name, "dvt") => Some((name.to_owned(), Self::Own)),
+            (name, "csv") => Some((name.to_owned(), Self::Csv)),
+            // Published names may go on, as in `cluster52.oracleGeneral.sample10.zst`.
+            _ => {
+                let (name, rest) = file.split_once(".oracleGeneral")?;
+                Some((format!("{name}{rest}"), Self::OracleGeneral))
+            }
+        }
+    }
+}
+
+/// The traces in a directory, sorted by name.
+fn files(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let shown = folder.display();
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder).with_context(|| format!("reading {shown}"))? {
+        let path = entry.with_context(|| format!("reading {shown}"))?.path();
+        files.extend(Format::of(&path).map(|(name, _)| (name, path)));
+    }
+    files.sort();
+    if let Some(pair) = files.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        bail!("{shown} contains the trace {} twice", pair[0].0);
+    }
+    ensure!(!files.is_empty(), "{shown} contains no trace: {FILE_NAMES}");
+    Ok(files)
 }
 
 #[cfg(test)]
@@ -151,7 +223,7 @@ mod tests {
     fn folder(name: &str) -> PathBuf {
         let name = format!("dovetail-bench-{name}-{}", std::process::id());
         let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&folder).unwrap();
+        fs::create_dir_all(&folder).unwrap();
         folder
     }
 
@@ -176,8 +248,8 @@ mod tests {
     fn file_replaces_the_built_in_trace_of_the_same_name() {
         let folder = folder("own");
         let bytes = format::encode(&small());
-        std::fs::write(folder.join("web12.dvt"), bytes).unwrap();
-        std::fs::write(folder.join("README.md"), "words").unwrap();
+        fs::write(folder.join("web12.dvt"), bytes).unwrap();
+        fs::write(folder.join("README.md"), "words").unwrap();
         let own = load(&folder, "web12").unwrap();
         let unknown = load(&folder, "web13").unwrap_err();
         let path = folder.join("web12.dvt").display().to_string();
@@ -186,9 +258,29 @@ mod tests {
             (by_path[0].name.as_str(), by_path.len()),
             (path.as_str(), 1)
         );
-        std::fs::remove_dir_all(&folder).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
         assert_eq!(own[0].keys, small().keys);
         assert!(unknown.to_string().contains("web12, orm-busy, zipf"));
+    }
+
+    #[test]
+    fn name_of_a_file_tells_the_format_and_the_name_of_the_trace() {
+        for (file, expected) in [
+            ("a/keys.dvt.zst", Some(("keys", Format::Own))),
+            ("w.1.csv", Some(("w.1", Format::Csv))),
+            (
+                "w44.oracleGeneral.bin.zst",
+                Some(("w44", Format::OracleGeneral)),
+            ),
+            (
+                "c.oracleGeneral.sample10.zst",
+                Some(("c.sample10", Format::OracleGeneral)),
+            ),
+            ("README.md", None),
+        ] {
+            let expected = expected.map(|(name, format)| (name.to_owned(), format));
+            assert_eq!(Format::of(Path::new(file)), expected);
+        }
     }
 
     #[test]
@@ -196,11 +288,11 @@ mod tests {
         let folder = folder("sick");
         let empty = format!("{:#}", load(&folder, "web12").unwrap_err());
         let bytes = format::encode(&small());
-        std::fs::write(folder.join("torn.dvt"), &bytes[..60]).unwrap();
+        fs::write(folder.join("torn.dvt"), &bytes[..60]).unwrap();
         let torn = format!("{:#}", load(&folder, "torn").unwrap_err());
-        std::fs::create_dir(folder.join("dir.dvt.zst")).unwrap();
+        fs::create_dir(folder.join("dir.dvt.zst")).unwrap();
         let unreadable = format!("{:#}", load(&folder, "dir").unwrap_err());
-        std::fs::remove_dir_all(&folder).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
         let gone = format!("{:#}", load(&folder, "web12").unwrap_err());
         assert!(empty.contains("contains no trace"), "{empty}");
         assert!(
@@ -218,6 +310,16 @@ mod tests {
             ..Trace::default()
         };
         assert_eq!(trace.capacity(1_000), None);
+        assert!(
+            trace
+                .why_too_small(1_000)
+                .ends_with("try a cache of 1 % or more")
+        );
+        assert!(
+            small()
+                .why_too_small(1_000)
+                .ends_with("take a trace with more keys")
+        );
         assert_eq!(trace.capacity(10_000), Some(412));
         assert_eq!(trace.capacity(1_000_000), Some(trace.footprint()));
     }

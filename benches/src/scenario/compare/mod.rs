@@ -10,14 +10,14 @@ pub(crate) mod subjects;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use self::question::LoadWords;
 use self::record::{Record, Section};
 use super::{Results, Setup};
 use crate::measure::machine::Machine;
-use crate::report::overview::page;
-use crate::report::{print_text, write_text};
+use crate::report::overview::{page, text};
+use crate::report::{export, print_text, write_text};
 use crate::server::pinning::{is_installed, own_cores, run_on};
 
 /// How long to measure.
@@ -68,13 +68,15 @@ pub(crate) struct Plan {
     pub(crate) recorded: Vec<PathBuf>,
     /// The file for the page.
     pub(crate) html: PathBuf,
+    /// The folder for charts and tables as files of their own.
+    pub(crate) export: Option<PathBuf>,
 }
 
 /// Runs the benchmarks and writes the page after each.
 ///
 /// # Errors
 /// If a file cannot be read or written, a recorded run cannot be compared with this one, a server is replaced
-/// meanwhile, or the first run of a comparison fails. Errors of later runs are shown on the page.
+/// meanwhile, or the first run of a comparison fails, or it has no values. Errors of later runs are shown on the page.
 pub(crate) fn run(plan: &Plan, measure: &dyn Fn(&[String]) -> Result<Results>) -> Result<()> {
     let recorded = plan
         .recorded
@@ -134,10 +136,29 @@ pub(crate) fn run(plan: &Plan, measure: &dyn Fn(&[String]) -> Result<Results>) -
         let joined = record.join(earlier);
         joined.with_context(|| path.display().to_string())?;
     }
-    plan.setup.save(&record)?;
-    write_text(&plan.html, &page(&record))?;
-    print_text(&crate::report::overview::text(&record));
+    finish(plan, &record)
+}
+
+/// Writes the files and prints the tables.
+fn finish(plan: &Plan, record: &Record) -> Result<()> {
+    plan.setup.save(record)?;
+    write_text(&plan.html, &page(record))?;
+    print_text(&text(record));
     print_text(&format!("\nwritten: {}", plan.html.display()));
+    if let Some(folder) = &plan.export {
+        export::write(folder, record)?;
+        print_text(&format!(
+            "written: charts and tables in {}",
+            folder.display()
+        ));
+    }
+    for section in record.sections.iter().filter(|one| one.asked.is_some()) {
+        let why = section.error.as_deref().unwrap_or_default();
+        ensure!(
+            !section.comparisons.is_empty(),
+            "nothing was measured: {why}"
+        );
+    }
     Ok(())
 }
 

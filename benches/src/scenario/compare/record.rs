@@ -14,6 +14,7 @@ use crate::measure::comparison::{Comparison, Row, Score};
 use crate::measure::machine::Machine;
 use crate::scenario::{Results, SystemVersion};
 use crate::server::systems::Kind;
+use crate::trace::facts::Facts;
 
 /// The JSON record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,7 +44,10 @@ pub(crate) struct Section {
     pub(crate) runs: u32,
     /// The results.
     pub(crate) comparisons: Vec<Comparison>,
-    /// Errors that ended a run.
+    /// The traces that were replayed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) traces: Vec<Facts>,
+    /// Errors that ended a run, and other reasons why values are missing.
     pub(crate) error: Option<String>,
     /// What the user has compared; `None` for a row of a plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,6 +94,13 @@ impl Record {
         for remark in &results.remarks {
             section.add_error(remark);
         }
+        if results.remarks.is_empty() && results.comparisons.iter().all(|one| one.rows.is_empty()) {
+            let command = shell_line(&run.command);
+            section.add_error(&format!(
+                "'{command}' has no values for a table: run it alone to see its output"
+            ));
+        }
+        section.add_traces(results.traces);
         for mut comparison in results.comparisons {
             if section.asked.is_some() {
                 comparison
@@ -176,6 +187,15 @@ impl Section {
         }
     }
 
+    /// Adds the traces that are not known yet.
+    fn add_traces(&mut self, traces: Vec<Facts>) {
+        for facts in traces {
+            if self.traces.iter().all(|known| known.trace != facts.trace) {
+                self.traces.push(facts);
+            }
+        }
+    }
+
     fn add(&mut self, comparison: &Comparison) {
         let mut known = self.comparisons.iter_mut();
         match known.find(|known| known.what == comparison.what) {
@@ -213,6 +233,10 @@ impl Section {
         self.runs = self.runs.min(other.runs);
         for comparison in &other.comparisons {
             self.add(comparison);
+        }
+        self.add_traces(other.traces);
+        if let Some(error) = &other.error {
+            self.add_error(error);
         }
         Ok(())
     }
@@ -496,6 +520,21 @@ mod tests {
         assert_eq!(prefix(&["dovetail-epoll", "dovetail-epoll"], &own), "");
         assert_eq!(prefix(&["redis-8.0.6", "redis-8.2.3"], &Kind::Peer), "");
         assert_eq!(prefix(&["lru", "lfu"], &own), "");
+    }
+
+    #[test]
+    fn run_without_values_and_remarks_gets_a_reason() {
+        let run = Run {
+            section: 0,
+            command: vec!["quiet".to_owned()],
+            load: LoadWords::new(),
+            seconds: 1.0,
+        };
+        let results = crate::scenario::Head::default().results(vec![Comparison::less("us")]);
+        let mut record = record("epoll", &LOAD, &[1.0]);
+        record.add(&run, Ok(results), 1.0).unwrap();
+        let reason = record.sections[0].error.as_deref().unwrap();
+        assert!(reason.starts_with("'quiet' has no values"), "{reason}");
     }
 
     #[test]

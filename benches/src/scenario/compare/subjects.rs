@@ -84,15 +84,24 @@ impl Load {
         self
     }
 
-    const fn instead_of(mut self, other: &'static str) -> Self {
+    const fn optional(mut self) -> Self {
         self.usual = None;
-        self.replaces = Some(other);
         self
+    }
+
+    const fn instead_of(mut self, other: &'static str) -> Self {
+        self.replaces = Some(other);
+        self.optional()
     }
 }
 
 /// The length of a measurement, where the user may choose it.
 const SECONDS: Load = load("seconds", "--seconds", "0.5");
+
+/// A folder whose traces are all replayed, unless `trace` selects some.
+const TRACES: Load = data("traces", "--traces", "").instead_of("trace");
+/// The columns of traces in CSV files.
+const COLUMNS: Load = data("columns", "--columns", "").optional();
 
 /// All subjects. The first that a word selects is measured.
 pub(crate) static SUBJECTS: &[Subject] = &[
@@ -111,6 +120,8 @@ pub(crate) static SUBJECTS: &[Subject] = &[
         takes_directives: true,
         loads: &[
             data("trace", "--trace", "web12").list(),
+            TRACES,
+            COLUMNS,
             data("share", "--share", "10"),
             data("bytes", "-d", "200"),
         ],
@@ -118,7 +129,7 @@ pub(crate) static SUBJECTS: &[Subject] = &[
     },
     Subject {
         name: "eviction",
-        selected_by: &[&["policy"], &["trace"], &["cache"]],
+        selected_by: &[&["policy"], &["trace"], &["traces"], &["cache"]],
         title: "Hit rates of eviction policies",
         text: "Traces are replayed through the code of the policies, in the process of the lab. fifo evicts the \
                oldest key, and belady knows the future: no policy can be better. cache is the size of the cache, in \
@@ -132,6 +143,8 @@ pub(crate) static SUBJECTS: &[Subject] = &[
         takes_directives: false,
         loads: &[
             data("trace", "--trace", "web12").list(),
+            TRACES,
+            COLUMNS,
             data("cache", "--size", "1,3,10").list(),
             load("rate", "--rate", "10000"),
         ],

@@ -10,8 +10,6 @@ pub(crate) mod reference;
 pub(crate) mod replay;
 pub(crate) mod wire;
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::PolicyEntry;
 use serde::Serialize;
@@ -23,10 +21,14 @@ use crate::matrix::order;
 use crate::measure::comparison::Comparison;
 use crate::measure::stats::Stats;
 use crate::own;
-use crate::report::policy::{page, summary_table, table};
-use crate::report::{print_text, write_text};
+use crate::report::policy::{summary_table, table};
+use crate::report::print_text;
 use crate::server::systems::Kind;
+use crate::trace::facts::Facts;
 use crate::trace::{ATTRIBUTION, Trace, TraceSelection};
+
+/// The name of the comparison of each policy's misses with those of FIFO.
+pub(crate) const AGAINST_FIFO: &str = "misses, % of FIFO's";
 
 /// The options of this benchmark.
 #[derive(Clone, Debug)]
@@ -41,8 +43,6 @@ pub(crate) struct Plan {
     pub(crate) sizes: Vec<u32>,
     /// Settings of the policies.
     pub(crate) settings: Settings,
-    /// The file for the HTML page.
-    pub(crate) html: Option<PathBuf>,
 }
 
 /// A policy that is measured.
@@ -220,21 +220,27 @@ pub(crate) fn run(plan: &Plan) -> Result<Results> {
         }
         bar.suspend(|| print_text(&table(&measured)));
         record.traces.push(measured);
-        report(plan, &record)?;
+        plan.setup.save(&record)?;
     }
     bar.finish_and_clear();
     print_text(&summary_table(&record));
-    let comparisons = comparisons(&record.traces);
-    Ok(record.head.results(comparisons))
+    let mut results = record.head.results(comparisons(&record.traces));
+    results.traces = traces.iter().map(Facts::of).collect();
+    results.remarks = left_out(plan, &traces);
+    results.remarks.iter().for_each(|remark| print_text(remark));
+    Ok(results)
 }
 
-/// Writes the results so far to the JSON and HTML files.
-fn report(plan: &Plan, record: &Record) -> Result<()> {
-    plan.setup.save(record)?;
-    match &plan.html {
-        Some(path) => write_text(path, &page(record)),
-        None => Ok(()),
-    }
+/// Why some sizes were not measured: for each trace, the reason for the largest of them.
+fn left_out(plan: &Plan, traces: &[Trace]) -> Vec<String> {
+    let reason = |trace: &Trace| {
+        let sizes = plan
+            .sizes
+            .iter()
+            .filter(|&&size| trace.capacity(size).is_none());
+        Some(trace.why_too_small(*sizes.max()?))
+    };
+    traces.iter().filter_map(reason).collect()
 }
 
 /// The number of requests that will be replayed for a trace, for the progress bar.
@@ -298,11 +304,17 @@ fn row(name: &str) -> Result<&'static PolicyEntry> {
 
 fn comparisons(traces: &[TraceRecord]) -> Vec<Comparison> {
     let mut hits = Comparison::more("requests that find their key, %");
+    let mut misses = Comparison::less(AGAINST_FIFO);
+    let mut bytes = Comparison::more("requested bytes that are found, %");
     let mut cpu = Comparison::less("CPU time per request, ns");
+    let mut memory = Comparison::less("memory of the policy per key, bytes");
     for trace in traces {
         for cell in &trace.cells {
             let percent = f64::from(cell.millionths) / 1e4;
             let row = format!("{}, {percent} %", trace.trace);
+            // Never 0, because the first request misses.
+            let missed = |entry: &PolicyRounds| 1.0 - entry.hit_ratio(trace.requests).median;
+            let fifo = cell.entry(ReferencePolicy::Fifo.name()).map(missed);
             for entry in &cell.entries {
                 // Nothing can be better than some references, so they do not take part in the comparison.
                 let kind = if entry.is_reference {
@@ -312,11 +324,25 @@ fn comparisons(traces: &[TraceRecord]) -> Vec<Comparison> {
                 };
                 let ratio = 100.0 * entry.hit_ratio(trace.requests).median;
                 hits.add(&row, entry.policy, &kind, [ratio]);
+                misses.add(
+                    &row,
+                    entry.policy,
+                    &kind,
+                    fifo.map(|fifo| 100.0 * (missed(entry) / fifo)),
+                );
+                let ratio = 100.0 * entry.byte_hit_ratio(trace.bytes_asked).median;
+                bytes.add(&row, entry.policy, &kind, trace.has_sizes.then_some(ratio));
+                memory.add(
+                    &row,
+                    entry.policy,
+                    &kind,
+                    entry.bytes_per_key(|cost| cost.bytes),
+                );
                 let nanos = entry.cost(|_, cost| cost.run_ns as f64);
                 let each = nanos.map(|nanos| nanos.median / trace.requests.max(1) as f64);
                 cpu.add(&row, entry.policy, &kind, each);
             }
-            for comparison in [&mut hits, &mut cpu] {
+            for comparison in [&mut hits, &mut misses, &mut bytes, &mut cpu, &mut memory] {
                 let load = [
                     ("trace", trace.trace.clone()),
                     ("cache", percent.to_string()),
@@ -325,7 +351,7 @@ fn comparisons(traces: &[TraceRecord]) -> Vec<Comparison> {
             }
         }
     }
-    vec![hits, cpu]
+    vec![hits, misses, bytes, cpu, memory]
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use crate::report::{print_text, write_text};
 use crate::scenario::{Head, Results, Setup, SystemRounds, SystemVersion, build_of, progress};
 use crate::server::process::ScratchDir;
 use crate::server::systems::Kind;
+use crate::trace::facts::Facts;
 use crate::trace::{ATTRIBUTION, Trace, TraceSelection};
 
 /// The most requests in the run that finds the speed of a server.
@@ -200,6 +201,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Results> {
     let remarks: Vec<String> = errors.collect();
     let mut results = record.head.results(comparisons);
     results.remarks = remarks;
+    results.traces = traces.iter().map(Facts::of).collect();
     Ok(results)
 }
 

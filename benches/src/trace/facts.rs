@@ -1,0 +1,64 @@
+//! What a reader must know about a trace to judge results with it.
+
+use serde::{Deserialize, Serialize};
+
+use super::Trace;
+
+/// Facts about a trace.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Facts {
+    /// The name.
+    pub(crate) trace: String,
+    /// The number of requests.
+    pub(crate) requests: usize,
+    /// The number of different keys.
+    pub(crate) keys: usize,
+    /// The number of keys that have only one request.
+    pub(crate) keys_once: usize,
+    /// The requests for the tenth of the keys that have the most.
+    pub(crate) hot_requests: usize,
+    /// The size of all objects in bytes; `None` if they have no sizes.
+    pub(crate) bytes: Option<u64>,
+}
+
+impl Facts {
+    /// Counts them.
+    pub(crate) fn of(trace: &Trace) -> Self {
+        let mut counts = vec![0_usize; trace.distinct()];
+        for &key in &trace.keys {
+            counts[key as usize] += 1;
+        }
+        counts.sort_unstable();
+        Self {
+            trace: trace.name.clone(),
+            requests: trace.keys.len(),
+            keys: counts.len(),
+            keys_once: counts.iter().filter(|&&count| count == 1).count(),
+            hot_requests: counts.iter().rev().take(counts.len().div_ceil(10)).sum(),
+            bytes: trace.has_sizes().then(|| trace.footprint()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rare_and_hot_keys_are_counted() {
+        let trace = Trace {
+            name: "t".to_owned(),
+            keys: (0..20).chain([3, 3, 3, 9, 9, 5]).collect(),
+            sizes: vec![2; 20],
+        };
+        let expected = Facts {
+            trace: "t".to_owned(),
+            requests: 26,
+            keys: 20,
+            keys_once: 17,
+            hot_requests: 7,
+            bytes: Some(40),
+        };
+        assert_eq!(Facts::of(&trace), expected);
+    }
+}

@@ -1,0 +1,264 @@
+//! Reads the formats in which others publish traces: CSV and oracleGeneral.
+//!
+//! Only keys and sizes are used. A key keeps the size of its first request, and a size of 0 counts as 1.
+
+use std::collections::HashMap;
+use std::io::BufRead;
+use std::num::NonZeroUsize;
+use std::str::FromStr;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Trace;
+use super::format::{field, fill};
+
+/// The names of the column with the keys in a header, the best first.
+const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "id", "lbn"];
+/// The same for sizes.
+const SIZE_NAMES: &[&str] = &["size", "obj_size", "object_size"];
+/// What may separate columns. The first of these that the first line contains does.
+const SEPARATORS: &[u8] = b",\t; ";
+/// The bytes of a request in oracleGeneral.
+const RECORD: usize = 24;
+
+/// The columns of a CSV file that are read, from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Columns {
+    key: usize,
+    size: Option<usize>,
+}
+
+impl FromStr for Columns {
+    type Err = &'static str;
+
+    /// Parses `KEY` or `KEY:SIZE`, with numbers from 1.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let index = |text: &str| match text.parse::<NonZeroUsize>() {
+            Ok(number) => Ok(number.get() - 1),
+            Err(_) => Err(
+                "give the number of the column with the keys, from 1, such as 2; or 2:4 with sizes",
+            ),
+        };
+        let (key, size) = text.split_once(':').unzip();
+        Ok(Self {
+            key: index(key.unwrap_or(text))?,
+            size: size.map(index).transpose()?,
+        })
+    }
+}
+
+/// A trace whose keys get numbers in the order of their first requests.
+#[derive(Default)]
+struct Numbering {
+    trace: Trace,
+    numbers: HashMap<u64, u32>,
+}
+
+impl Numbering {
+    fn add(&mut self, key: u64, size: u32) -> Result<()> {
+        let Trace { keys, sizes, .. } = &mut self.trace;
+        ensure!(
+            keys.len() + 1 < u32::MAX as usize,
+            "has more than 4 billion requests: use a part of it"
+        );
+        let next = u32::try_from(sizes.len())?;
+        let number = *self.numbers.entry(key).or_insert(next);
+        if number == next {
+            sizes.push(size.max(1));
+        }
+        keys.push(number);
+        Ok(())
+    }
+}
+
+/// Reads little-endian records: time (4 bytes), key (8), size (4), and the position of the key's next request (8).
+///
+/// # Errors
+/// If the data cannot be read or have another format.
+pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
+    let (mut all, mut record) = (Numbering::default(), [0; RECORD]);
+    loop {
+        let (length, index) = (fill(reader, &mut record)?, all.trace.keys.len());
+        if length == 0 {
+            return Ok(all.trace);
+        }
+        ensure!(
+            length == RECORD,
+            "ends within record {index}: a record of oracleGeneral has {RECORD} bytes"
+        );
+        // The format has no header, so only this shows that a file has another one. Negative and largest mean "never".
+        let next = field(&record, 16).cast_signed();
+        ensure!(
+            next == i64::MAX || next.unsigned_abs() < 1 << 48,
+            "is not in the format oracleGeneral: record {index} has its next request at {next}"
+        );
+        all.add(field(&record, 4), u32::try_from(field(&record, 8) >> 32)?)?;
+    }
+}
+
+/// Reads a request from each line. The first line is a header if it has one of the usual names of keys or sizes.
+///
+/// # Errors
+/// If the data cannot be read, the column of the keys is unknown, or a line lacks its key or size.
+pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Trace> {
+    let (mut all, mut layout) = (Numbering::default(), None);
+    for (line, number) in reader.split(b'\n').zip(1_u64..) {
+        let line = line?;
+        // Spreadsheets begin their files with this mark.
+        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        let (separator, columns) = match layout {
+            Some(known) => known,
+            None => {
+                let found = SEPARATORS
+                    .iter()
+                    .find(|one| line.trim_ascii().contains(one));
+                let separator = *found.unwrap_or(&b',');
+                let (columns, is_header) = first_line(cells(line, separator).collect(), given)?;
+                layout = Some((separator, columns));
+                if is_header {
+                    continue;
+                }
+                (separator, columns)
+            }
+        };
+        let request = request(line, separator, columns);
+        let (key, size) = request.with_context(|| format!("line {number}"))?;
+        all.add(key, size)?;
+    }
+    Ok(all.trace)
+}
+
+/// The columns to read, and whether the line is a header.
+fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, bool)> {
+    let find = |names: &[&str]| {
+        let is = |cell: &[u8], name: &str| {
+            let cell = cell.strip_prefix(b"#").unwrap_or(cell).trim_ascii();
+            cell.eq_ignore_ascii_case(name.as_bytes())
+        };
+        names
+            .iter()
+            .find_map(|name| cells.iter().position(|cell| is(cell, name)))
+    };
+    let (key, size) = (find(KEY_NAMES), find(SIZE_NAMES));
+    let columns = match (given, key, cells.len()) {
+        (Some(given), ..) => given,
+        (None, Some(key), _) => Columns { key, size },
+        (None, None, 1) => Columns { key: 0, size: None },
+        (None, None, count) => bail!(
+            "has {count} columns, and its first line calls none of them {}. Say which have keys and sizes, such as \
+             columns=2 or columns=2:4 (--columns)",
+            KEY_NAMES.join(", ")
+        ),
+    };
+    Ok((columns, key.or(size).is_some()))
+}
+
+/// The hash of the key in a line, and its size.
+fn request(line: &[u8], separator: u8, columns: Columns) -> Result<(u64, u32)> {
+    let cell = |at: usize| {
+        let cell = cells(line, separator)
+            .nth(at)
+            .filter(|cell| !cell.is_empty());
+        cell.with_context(|| format!("column {} is missing or empty", at + 1))
+    };
+    let size = |at: usize| {
+        let text = String::from_utf8_lossy(cell(at)?);
+        let size = text.parse::<u32>().ok();
+        size.with_context(|| format!("'{text}' is not a size in bytes below 4 GiB"))
+    };
+    Ok((
+        xxh3_64(cell(columns.key)?),
+        columns.size.map_or(Ok(1), size)?,
+    ))
+}
+
+/// The cells of a line, without spaces and quotes around them. Within quotes, a separator is text.
+fn cells(line: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut is_quoted = false;
+    let cells = line.split(move |&byte| {
+        is_quoted ^= byte == b'"';
+        byte == separator && !is_quoted
+    });
+    cells.map(|cell| match cell.trim_ascii() {
+        [b'"', inner @ .., b'"'] => inner,
+        plain => plain,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str, columns: Option<&str>) -> Result<(Vec<u32>, Vec<u32>), String> {
+        let columns = columns.map(str::parse).transpose()?;
+        let trace = csv(&mut text.as_bytes(), columns).map_err(|error| format!("{error:#}"))?;
+        Ok((trace.keys, trace.sizes))
+    }
+
+    #[test]
+    fn columns_come_from_the_header_or_the_user() {
+        for (text, columns, sizes) in [
+            ("a\nb\n\na", None, [1, 1]),
+            ("\u{feff}Key\r\na\r\nb\r\na\r\n", None, [1, 1]),
+            (
+                "id,size,key\n1,5,\"a,b\"\n2,0,\"a,c\"\n3,9,\"a,b\"\n",
+                None,
+                [5, 1],
+            ),
+            ("# obj_id, obj_size\n7, 5\n8, 6\n\"7\", 5\n", None, [5, 6]),
+            ("0\ta\t\t5\n0\tb\t\t6\n1\ta\t\t5\n", Some("2:4"), [5, 6]),
+            ("page size\na 5\nb 6\na 5\n", Some("1"), [1, 1]),
+        ] {
+            assert_eq!(
+                read(text, columns),
+                Ok((vec![0, 1, 0], sizes.to_vec())),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn errors_of_csv_name_the_line_or_the_remedy() {
+        for (text, columns, part) in [
+            ("1,a,5\n", None, "has 3 columns"),
+            (
+                "size,key\n5,a\n\n6\n",
+                None,
+                "line 4: column 2 is missing or empty",
+            ),
+            ("a,-5\n", Some("1:2"), "line 1: '-5' is not a size"),
+            ("a\n", Some("0"), "from 1"),
+        ] {
+            let error = read(text, columns).unwrap_err();
+            assert!(error.contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn records_of_oracle_general_are_read_and_other_data_refused() {
+        let record = |(key, size, next): (u64, u32, i64)| {
+            [
+                &[9; 4][..],
+                &key.to_le_bytes(),
+                &size.to_le_bytes(),
+                &next.to_le_bytes(),
+            ]
+            .concat()
+        };
+        let bytes = [(7, 500, 3), (7 + (1 << 56), 70_000, -1), (7, 9, i64::MAX)]
+            .map(record)
+            .concat();
+        let trace = oracle_general(&mut &bytes[..]).unwrap();
+        assert_eq!(
+            (trace.keys, trace.sizes),
+            (vec![0, 1, 0], vec![500, 70_000])
+        );
+        let error = |mut bytes: &[u8]| oracle_general(&mut bytes).unwrap_err().to_string();
+        assert!(error(&bytes[..50]).starts_with("ends within record 2"));
+        assert!(error(&[b'x'; 48]).starts_with("is not in the format"));
+    }
+}
