@@ -240,9 +240,14 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
         Ok(())
     })?;
     native.raw_set("note_failure", note_failure)?;
-    let note_hidden_calls = scope.create_function(move |_, ()| {
+    let calls = Cell::new(0_u32);
+    let note_hidden_calls = scope.create_function(move |lua, ()| {
         api.note_hidden_calls();
-        Ok(())
+        calls.set((calls.get() + 1) % pace::COROUTINES);
+        match calls.get() {
+            0 => call_from_hook(lua, TICK, false),
+            _ => Ok(()),
+        }
     })?;
     native.raw_set("note_hidden_calls", note_hidden_calls)?;
     let to_lua_error = lua.create_function(|lua, value: Value| {

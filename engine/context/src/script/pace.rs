@@ -14,6 +14,8 @@ pub(super) const INSTRUCTIONS_MAX: u32 = 10_000;
 pub(super) const INSTRUCTIONS_MIN: u32 = 20;
 /// From this length on, a string makes instructions slow.
 pub(super) const LONG_BYTES: usize = 128 * 1024;
+/// Each new coroutine counts its instructions from zero, so there is also a tick after so many new ones.
+pub(super) const COROUTINES: u32 = 32;
 /// How many steps a function makes between two ticks.
 const STEPS: usize = 16 * 1024;
 /// The registry name of the function that yields a tick. Its argument says whether the next one must come soon.

@@ -287,9 +287,16 @@ string.gfind = string.gmatch
 local insert = table.insert
 
 function table.insert(...)
-  local list = ...
+  local list, position = ...
   if list ~= nil and hidden[list] then
     error(READONLY, 0)
+  end
+  -- Lua moves all that stands behind the position, even if that is nothing, and keeps 32 bits of the position.
+  if select('#', ...) > 2 then
+    position = tonumber(position) or 0
+    if position < -1e5 or position >= 2 ^ 31 then
+      error("bad argument #2 to 'insert' (position out of bounds)", 2)
+    end
   end
   note_modified(list)
   return insert(...)

@@ -85,8 +85,13 @@ pub(super) fn bad_argument(
     };
     // The value before the colon of `text:rep(3)` is not counted.
     let is_method = lua.inspect_stack(called, |debug| debug.names().name_what == Some("method"));
-    let position = position.saturating_sub(usize::from(is_method == Some(true)));
-    let message = format!("bad argument #{position} to '{function}' ({complaint})");
+    let message = match (is_method == Some(true), position) {
+        (true, ..=1) => format!("calling '{function}' on bad self ({complaint})"),
+        (is_method, _) => {
+            let position = position - usize::from(is_method);
+            format!("bad argument #{position} to '{function}' ({complaint})")
+        }
+    };
     text(lua, &message)
 }
 

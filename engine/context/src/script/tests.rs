@@ -42,12 +42,15 @@ fn a_script_can_be_killed_inside_a_function_that_works_long() {
     let mut scripts = Scripts::new(1);
     let values = "local text, list = ('a'):rep(100000), { 1 } for _ = 1, 12 do list = { list, list, list } end";
     for call in [
-        "text:find('%d')",
-        "text:match('%d')",
-        "text:gmatch('%d')()",
-        "text:gsub('a', 'b')",
-        "text:gsub('%d', {})",
+        "text:find('%d+x')",
+        "text:match('%d+x')",
+        "text:gmatch('%d+x')()",
+        "text:gsub('a?a', 'b')",
+        "text:gsub('%d+x', {})",
         "text:rep(2)",
+        "string.gsub(('b'):rep(200), '[' .. text .. ']-', '')",
+        "struct.size((' '):rep(100000))",
+        "for _ = 1, 100 do coroutine.wrap(function() end) end",
         "cjson.encode(list)",
         "cjson.decode('[' .. ('1,'):rep(50000) .. '1]')",
         "cmsgpack.pack(list)",

@@ -24,6 +24,9 @@ struct Format<'a> {
     rest: &'a [u8],
     order: Order,
     align: usize,
+    /// The length of the whole format.
+    len: usize,
+    steps: Steps<'a>,
 }
 
 /// One item of a format.
@@ -34,11 +37,13 @@ struct Item {
 }
 
 impl<'a> Format<'a> {
-    const fn new(text: &'a [u8]) -> Self {
+    const fn new(lua: &'a Lua, text: &'a [u8]) -> Self {
         Self {
             rest: text,
             order: Order::Little,
             align: 1,
+            len: text.len(),
+            steps: Steps::new(lua),
         }
     }
 
@@ -65,6 +70,7 @@ impl<'a> Format<'a> {
             return Ok(None);
         };
         self.rest = rest;
+        self.steps.reach(self.len - rest.len())?;
         let size = match option {
             b'B' | b'b' | b'x' => 1,
             b'H' | b'h' => 2,
@@ -159,7 +165,7 @@ fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
 
 fn pack(lua: &Lua, args: &MultiValue) -> mlua::Result<mlua::LuaString> {
     let text = numbers::string(lua, args, 0, "pack")?;
-    let mut format = Format::new(&text);
+    let mut format = Format::new(lua, &text);
     let mut out: Vec<u8> = Vec::new();
     let mut arg = 1;
     let mut steps = Steps::new(lua);
@@ -282,7 +288,7 @@ fn unpack(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
             from => usize::try_from(from - 1).map_err(|_| short())?,
         },
     };
-    let mut format = Format::new(&text);
+    let mut format = Format::new(lua, &text);
     let mut values: Vec<Value> = Vec::new();
     while let Some(item) = format.next(lua)? {
         at += format.padding(item, at);
@@ -349,7 +355,7 @@ fn size_of_next(value: &Value) -> Option<f64> {
 #[expect(clippy::cast_precision_loss, reason = "a size")]
 fn size(lua: &Lua, args: &MultiValue) -> mlua::Result<f64> {
     let text = numbers::string(lua, args, 0, "size")?;
-    let mut format = Format::new(&text);
+    let mut format = Format::new(lua, &text);
     let mut at: usize = 0;
     while let Some(item) = format.next(lua)? {
         at += format.padding(item, at);

@@ -18,6 +18,8 @@ use std::ops::Range;
 
 /// How many steps Lua's own functions may need for one call in the worst case: about half a millisecond.
 const QUICK_STEPS: usize = 200_000;
+/// The same for a search that passes the text once. Only a long string needs so many, and then ticks come soon anyway.
+const LINEAR_STEPS: usize = 8_000_000;
 
 /// The functions that the prelude uses for long texts.
 pub(in crate::script) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
@@ -53,16 +55,19 @@ pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
 
 /// How long a text may be if a search for this pattern must be quick, whatever the text is. -1 if no text may.
 fn quick_len(pattern: &[u8]) -> i64 {
-    let signs = pattern.iter().filter(|byte| b"*+-?".contains(byte));
-    let is_scan = |pair: &&[u8]| matches!(pair, [b'%', b'b' | b'0'..=b'9']);
-    // The search chooses where the match begins, and where each of these items ends.
-    let choices = 1 + signs.count() + pattern.windows(2).filter(is_scan).count();
+    // The search also chooses where the match begins.
+    let choices = 1 + pattern::choices(pattern);
+    let most = if choices == 1 {
+        LINEAR_STEPS
+    } else {
+        QUICK_STEPS
+    };
     let steps = |len: usize| {
         let times = |ways: usize, choice| ways.checked_mul(len + choice).map(|all| all / choice);
         (1..=choices).try_fold(pattern.len().max(1), times)
     };
-    let lens = (0..17).map(|power| 1 << power);
-    let quick = lens.take_while(|len| steps(*len).is_some_and(|steps| steps <= QUICK_STEPS));
+    let lens = (0..24).map(|power| 1 << power);
+    let quick = lens.take_while(|len| steps(*len).is_some_and(|steps| steps <= most));
     quick.last().map_or(-1, |len| len.cast_signed() as i64)
 }
 

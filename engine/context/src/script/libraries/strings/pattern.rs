@@ -200,6 +200,7 @@ impl<'a> Matcher<'a> {
             Some(b'+') => (1, usize::MAX),
             Some(b'-') => {
                 place.item += 1;
+                self.count(class.len())?;
                 return self.choose(*place, Change::More(class));
             }
             _ => {
@@ -229,21 +230,8 @@ impl<'a> Matcher<'a> {
     /// The range of the class that begins at `start`: a byte, `%` with a byte, or a set.
     #[inline]
     fn class_at(&self, start: usize) -> mlua::Result<Range<usize>> {
-        let mut end = match self.pattern[start..] {
-            [b'%'] => return Err(self.error("malformed pattern (ends with '%')")),
-            [b'%', ..] => return Ok(start..start + 2),
-            [b'[', b'^', ..] => start + 2,
-            [b'[', ..] => start + 1,
-            _ => return Ok(start..start + 1),
-        };
-        // The first byte of a set does not end it.
-        while let Some(byte) = self.pattern.get(end) {
-            end += 1 + usize::from(*byte == b'%');
-            if self.pattern.get(end) == Some(&b']') {
-                return Ok(start..end + 1);
-            }
-        }
-        Err(self.error("malformed pattern (missing ']')"))
+        let end = class_end(self.pattern, start).map_err(|why| self.error(why))?;
+        Ok(start..end)
     }
 
     /// Whether the text has a byte of this class at a position.
@@ -310,6 +298,43 @@ impl<'a> Matcher<'a> {
         let is_in_set = |at| is_in(&self.pattern[set.clone()], *self.text.get(at).unwrap_or(&0));
         (!is_in_set(at.wrapping_sub(1)) && is_in_set(at)).then_some(at)
     }
+}
+
+/// The end of the class that begins at `start`. The error is Lua's message.
+#[inline]
+fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
+    let mut end = match pattern[start..] {
+        [b'%'] => return Err("malformed pattern (ends with '%')"),
+        [b'%', ..] => return Ok(start + 2),
+        [b'[', b'^', ..] => start + 2,
+        [b'[', ..] => start + 1,
+        _ => return Ok(start + 1),
+    };
+    // The first byte of a set does not end it.
+    while let Some(byte) = pattern.get(end) {
+        end += 1 + usize::from(*byte == b'%');
+        if pattern.get(end) == Some(&b']') {
+            return Ok(end + 1);
+        }
+    }
+    Err("malformed pattern (missing ']')")
+}
+
+/// How many items of a pattern can make a search pass the same text again, at most.
+pub(super) fn choices(pattern: &[u8]) -> usize {
+    let (mut at, mut choices) = (0, 0);
+    let last = pattern.iter().rposition(|byte| *byte != b')').unwrap_or(0);
+    while at < pattern.len() {
+        // Nothing can fail behind the last item, so it never gives bytes back.
+        let is_sign = b"*+-?".contains(&pattern[at]) && at < last;
+        let is_scan = matches!(pattern[at..], [b'%', b'b' | b'0'..=b'9', ..]);
+        choices += usize::from(is_sign || is_scan);
+        at = match pattern[at..] {
+            [b'%', b'b', ..] => at + 4,
+            _ => class_end(pattern, at).unwrap_or(pattern.len()),
+        };
+    }
+    choices
 }
 
 #[inline]

@@ -57,11 +57,11 @@ fn random_patterns_match_as_in_lua() {
 
 #[test]
 fn a_plain_text_is_found_in_a_long_one() {
-    let source = "local text = ('ab'):rep(100000) .. 'a.c' \
+    let source = "local text = ('ab'):rep(3000000) .. 'a.c' \
                   return { text:find('a.c', -9, true), text:find('ba', 3), text:find('', 1e9), text:find('bb') == nil }";
     assert_eq!(
         result_of(source),
-        "*4\r\n:200001\r\n:4\r\n:200004\r\n:1\r\n"
+        "*4\r\n:6000001\r\n:4\r\n:6000004\r\n:1\r\n"
     );
 }
 
@@ -83,12 +83,16 @@ fn errors_with_long_texts_name_the_place_in_the_script() {
             "invalid replacement value (a boolean)",
         ),
         (
+            "bit:band(1)",
+            "calling 'band' on bad self (number expected, got table)",
+        ),
+        (
             "text:rep()",
             "bad argument #1 to 'rep' (number expected, got no value)",
         ),
     ] {
         let source = format!(
-            "local text = ('a'):rep(100000) return {{ ok = select(2, pcall(function()\n{call} end)) }}"
+            "local text = ('a'):rep(5000000) return {{ ok = select(2, pcall(function()\n{call} end)) }}"
         );
         assert_eq!(result_of(&source), format!("+user_script:2: {error}\r\n"));
     }
@@ -96,9 +100,9 @@ fn errors_with_long_texts_name_the_place_in_the_script() {
 
 #[test]
 fn lua_gets_shorter_texts_the_more_choices_a_pattern_has() {
-    let patterns = ["a", "[^,]+", "^(%w+):(%d+)$"];
+    let patterns = ["a", "([a-z]+)", "%w+,", "^(%w+):(%d+)$"];
     assert_eq!(
         patterns.map(|it| quick_len(it.as_bytes())),
-        [65_536, 256, 32]
+        [4_194_304, 524_288, 256, 32]
     );
 }
