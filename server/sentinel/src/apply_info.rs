@@ -67,26 +67,8 @@ impl Sentinel {
         } else if !self.tilt.is_on() {
             self.unfence_primary(id);
             self.check_refusal(id);
-            self.find_true_primary(id);
         }
         self.to_review.insert(id);
-    }
-
-    /// If the configuration names a replica as the primary, watches the primary of that one. Else sentinels with different
-    /// files would never agree. The address that a failover has chosen counts whatever the server says.
-    fn find_true_primary(&mut self, id: PrimaryId) {
-        let Some(primary) = self.primaries.get(&id) else {
-            return;
-        };
-        let info = &primary.node.server_info;
-        let is_misnamed = primary.config_epoch == 0
-            && primary.failover.is_none()
-            && !primary.node.was_primary
-            && info.is_primary_link_up;
-        let is_readable = |address: &Address| !address.is_name() || self.options.resolve_hostnames;
-        if is_misnamed && let Some(address) = info.primary_address.clone().filter(is_readable) {
-            self.switch_primary(id, address);
-        }
     }
 
     fn on_reboot(&mut self, id: PrimaryId, node_id: NodeId) {

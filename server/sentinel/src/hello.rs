@@ -179,7 +179,24 @@ impl Sentinel {
             primary.config_epoch = hello.config_epoch;
             self.is_unsaved = true;
             self.adopt_address(id, peer, hello.primary_address);
+        } else if self.watches_replica_of(id, &hello.primary_address) {
+            self.switch_primary(id, hello.primary_address);
         }
+    }
+
+    /// Whether the configuration names a replica of the server that another sentinel watches. Sentinels with such different
+    /// files would never agree. The address that a failover has chosen counts whatever the server says.
+    fn watches_replica_of(&self, id: PrimaryId, address: &Address) -> bool {
+        self.primaries.get(&id).is_some_and(|primary| {
+            let info = &primary.node.server_info;
+            let is_there = |followed: &Address| self.host_cache.are_same(followed, address);
+            primary.config_epoch == 0
+                && primary.failover.is_none()
+                && !primary.node.was_primary
+                && info.is_primary_link_up
+                && info.primary_address.as_ref().is_some_and(is_there)
+                && (!address.is_name() || self.options.resolve_hostnames)
+        })
     }
 
     /// Records that the sentinel with this run id and address watches the primary. Returns `None` if the

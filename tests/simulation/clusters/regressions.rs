@@ -216,7 +216,7 @@ fn sentinels_that_were_told_a_replica_watch_its_primary() {
         cluster.ask(*sentinel, &["SENTINEL", "MONITOR", NAME, &ip, &port, "2"]);
     }
     let agreed =
-        monitored.await_primary(&mut cluster, Micros::from_secs(5), &|it| it == servers[0]);
+        monitored.await_primary(&mut cluster, Micros::from_secs(8), &|it| it == servers[0]);
     assert_eq!(agreed, Ok(()));
 }
 

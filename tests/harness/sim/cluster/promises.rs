@@ -30,6 +30,10 @@ impl SentinelHistory {
     }
 
     pub(super) fn record_address(&self, config_epoch: u64, address: &str) {
+        if config_epoch == 0 {
+            // Operators choose these addresses.
+            return;
+        }
         let mut records = self.0.borrow_mut();
         let known = records.addresses.entry(config_epoch);
         let known = known.or_insert_with(|| address.to_owned());
