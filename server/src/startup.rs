@@ -284,11 +284,14 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     if let Some(warning) = process::backlog_warning(config) {
         log.line(log_event::BACKLOG_LIMITED, &warning);
     }
-    let idle: Vec<_> = config
+    let mut idle: Vec<_> = config
         .ignored_directives()
         .iter()
         .map(|row| row.name)
         .collect();
+    if config.observe.notify_keyspace_events.has_subkey_events() {
+        idle.push("the letters S, T, I and V of notify-keyspace-events");
+    }
     if !idle.is_empty() {
         let names = idle.join(", ");
         log.line(

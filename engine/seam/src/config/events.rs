@@ -10,8 +10,11 @@ use std::ops::{BitOr, BitOrAssign};
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct EventClasses(u32);
 
+/// The first bit of the channels that name fields of hashes. Only Redis 8.8 and newer publish on them.
+const FIRST_SUBKEY: u32 = 1 << 18;
+
 /// The event letters in the order in which CONFIG GET prints them; those that `A` includes come first.
-const LETTERS: [(u8, EventClasses); 18] = [
+const LETTERS: [(u8, EventClasses); 22] = [
     (b'g', EventClasses::GENERIC),
     (b'$', EventClasses::STRING),
     (b'l', EventClasses::LIST),
@@ -30,6 +33,10 @@ const LETTERS: [(u8, EventClasses); 18] = [
     (b'c', EventClasses::TYPE_CHANGED),
     (b'a', EventClasses::ARRAY),
     (b'p', EventClasses::PATH_HASH),
+    (b'S', EventClasses(FIRST_SUBKEY)),
+    (b'T', EventClasses(FIRST_SUBKEY << 1)),
+    (b'I', EventClasses(FIRST_SUBKEY << 2)),
+    (b'V', EventClasses(FIRST_SUBKEY << 3)),
 ];
 
 const _: () = {
@@ -119,6 +126,12 @@ impl EventClasses {
         self.0 & others.0 == others.0
     }
 
+    /// Whether one of `S`, `T`, `I` and `V` is set, which have no effect here.
+    #[must_use]
+    pub const fn has_subkey_events(self) -> bool {
+        self.0 >= FIRST_SUBKEY
+    }
+
     /// Whether no class is set.
     #[must_use]
     #[inline]
@@ -175,8 +188,11 @@ impl fmt::Debug for EventClasses {
 }
 
 impl Setting for EventClasses {
-    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        Self::from_letters(single(words)?).ok_or(ConfigError::EventClass)
+    fn parse(&self, _: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let classes = Self::from_letters(single(words)?);
+        // A file must not stop the start for them, and the log has a warning. A client gets an error at once.
+        let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();
+        classes.filter(is_known).ok_or(ConfigError::EventClass)
     }
 
     /// Omits `n` after `A`, as Redis does.
@@ -216,6 +232,13 @@ mod tests {
                 Some(classes)
             );
         }
+    }
+
+    #[test]
+    fn only_files_may_ask_for_subkey_events() {
+        let parse = |source| EventClasses::NONE.parse(&Kind::Letters, &[b"KEhSTIV"], source);
+        assert_eq!(parse(Source::FirstLine).unwrap().letters(), "hKESTIV");
+        assert_eq!(parse(Source::Client), Err(ConfigError::EventClass));
     }
 
     #[test]

@@ -131,6 +131,13 @@ const WORDS: Kind = Kind::Checked {
 const NO_MODULES: &str = "Dovetail cannot load modules, so the commands and the data of this one would \
     be missing. Leave this line out if nothing needs the module, or keep the server that has it.";
 
+const NO_PRELOAD: &str = "Dovetail loads only its own files. Copy the snapshot or the log into `dir`, and leave this \
+    line out.";
+const NO_SECOND_CERTIFICATE: &str = "Dovetail has one certificate. Name the one that all clients accept in tls-cert-file, \
+    and leave this line out.";
+const NO_PEER_NAME: &str = "Dovetail compares certificates with the host that it connects to: use tls-check-hostnames yes \
+    instead.";
+
 /// The files of the modules that servers load whether or not they are used. They only add types of values.
 const USUAL_MODULES: &[&str] = &[
     "libjson.so",
@@ -176,5 +183,24 @@ group! {
         obsolete: Declarations = Declarations::default(),
         "list-max-ziplist-entries" | "list-max-ziplist-value", WORDS,
         StartOnly, Later("Redis ignores them too"), FileOnly;
+
+        /// Directives of newer versions of Redis and Valkey that tune what this server does in another way, or what only
+        /// their own commands need.
+        foreign: Declarations = Declarations::default(),
+        "lookahead" | "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
+            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", WORDS,
+        StartOnly, Later("the server works as well without them"), FileOnly;
+
+        /// A file that Redis 8.10 loads at its start. Only an empty name is accepted.
+        preload_file: Text = Text::default(),
+        "preload-file", Kind::Text, StartOnly, Missing(NO_PRELOAD), Hidden;
+
+        /// A second certificate of Valkey 9.2. Only an empty name is accepted.
+        tls_alt_cert_file: Text = Text::default(),
+        "tls-alt-cert-file" | "tls-alt-key-file", Kind::Text, StartOnly, Missing(NO_SECOND_CERTIFICATE), Hidden;
+
+        /// The name that Redis 8.10 expects in the certificates of other servers. Only an empty one is accepted.
+        tls_expected_peer_name: Text = Text::default(),
+        "tls-expected-peer-name", Kind::Text, StartOnly, Missing(NO_PEER_NAME), Hidden;
     }
 }
