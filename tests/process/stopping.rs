@@ -53,7 +53,10 @@ fn a_second_sigint_ends_the_server_at_once(setup: &Setup) -> Result<()> {
 fn children_that_the_server_has_not_started_are_collected() -> Result<()> {
     let dir = TempDir::new()?;
     let script = dir.path().join("start");
-    let body = format!("sleep 600 & exec '{}' \"$@\"", subject()?.display());
+    let body = format!(
+        "(while kill -0 $$ 2>/dev/null; do sleep 1; done) & exec '{}' \"$@\"",
+        subject()?.display()
+    );
     write_script(&script, &body)?;
     let server = Launch::new(&script).start()?;
     let inherited = children(server.pid())?;

@@ -304,13 +304,17 @@ fn check_log(
         until: options.until,
     };
     let outcome = log::read(source, start.next, how).map_err(reading)?;
+    let mut names = outcome.log.names.rows().map(|(name, _)| name);
+    let of_module = names.find(|name| dovetail_seam::aof::is_of_module(name));
+    let of_module = of_module.map(|name| name.escape_ascii().to_string());
+    drop(names);
     report.log = Some(outcome.log);
     let tail = match outcome.end {
         Ok(tail) => tail,
         Err(error) => return Ok(Verdict::Damaged(Damage::Log(error))),
     };
     Ok(match (tail, position) {
-        (Tail::Complete, _) => Verdict::Whole,
+        (Tail::Complete, _) => of_module.map_or(Verdict::Whole, Verdict::Module),
         (tail, Position::NotLast) => Verdict::Damaged(Damage::TornInMiddle(tail)),
         (tail, Position::Last) => {
             let enclosed = match tail {

@@ -103,6 +103,7 @@ fn damage(verdict: &Verdict) -> Json {
         ]),
         Verdict::Damaged(other) => Json::Object(vec![("reason", other.to_string().into())]),
         Verdict::Unreadable(why) => Json::Object(vec![("reason", why.to_string().into())]),
+        Verdict::Module(_) => Json::Object(vec![("reason", verdict.to_string().into())]),
         Verdict::Whole | Verdict::Torn { .. } => Json::Null,
     }
 }

@@ -137,6 +137,8 @@ pub(crate) enum Verdict {
     Damaged(Damage),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
+    /// The log has a command of a module, with this name.
+    Module(String),
     /// The file could not be read.
     Unreadable(Unreadable),
 }
@@ -147,7 +149,7 @@ impl Verdict {
         match self {
             Self::Whole => Status::Whole,
             Self::Torn { .. } | Self::Damaged(_) => Status::Damaged,
-            Self::Unsupported(_) | Self::Unreadable(_) => Status::Unreadable,
+            Self::Unsupported(_) | Self::Module(_) | Self::Unreadable(_) => Status::Unreadable,
         }
     }
 
@@ -157,7 +159,7 @@ impl Verdict {
             Self::Whole => "intact",
             Self::Torn { .. } => "torn",
             Self::Damaged(_) => "damaged",
-            Self::Unsupported(_) => "refused",
+            Self::Unsupported(_) | Self::Module(_) => "refused",
             Self::Unreadable(_) => "unreadable",
         }
     }
@@ -170,6 +172,11 @@ impl fmt::Display for Verdict {
             Self::Torn { tail, .. } => write!(out, "torn: it {}", tail_text(*tail)),
             Self::Damaged(damage) => write!(out, "damaged: {damage}"),
             Self::Unsupported(error) => write!(out, "not readable by this version: {error}"),
+            Self::Module(name) => write!(
+                out,
+                "not readable by this version: it has the command {name}, but {}",
+                dovetail_seam::aof::MODULE_ADVICE
+            ),
             Self::Unreadable(why) => write!(out, "not readable: {why}"),
         }
     }

@@ -211,3 +211,11 @@ fn an_empty_log_is_valid() -> Result<(), ShortError> {
     check(&["--fix"], &path)?.expect(0, &["Nothing to cut"])?;
     Ok(())
 }
+
+#[test]
+fn a_log_with_a_command_of_a_module_is_refused_with_advice() -> Result<(), ShortError> {
+    let log = dovetail_tests::durable::records(&["SET a 1", "json.set doc $ 1", "DEL doc"]);
+    let (_dir, path) = file_of("appendonly.aof", &log)?;
+    check(&[], &path)?.expect(2, &["the command JSON.SET", "BGREWRITEAOF"])?;
+    Ok(())
+}

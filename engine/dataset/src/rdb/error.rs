@@ -98,7 +98,12 @@ impl fmt::Display for RdbErrorKind {
             Self::Unsupported(what) => return write!(out, "this version does not support {what}"),
             Self::Module(name) => {
                 let how = match &**name {
-                    "ft_index0" => " (FT.DROPINDEX removes an index and keeps its documents)",
+                    "ft_index0" => {
+                        " (FT._LIST names the indexes; FT.DROPINDEX removes an index and keeps its documents)"
+                    }
+                    "ReJSON-RL" => " (these are JSON documents)",
+                    "MBbloom--" => " (these are Bloom filters)",
+                    "TSDB-TYPE" => " (these are time series)",
                     "scdtype00" => " (FT.DICTDEL removes the words of a dictionary)",
                     _ => "",
                 };
