@@ -1,12 +1,11 @@
 //! Promotions, failovers and restarts must not cause a full resync.
 
-use std::io::Write as _;
 use std::{fs, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{
-    Findings, await_field, contents, ensure_same, field, last_increment, records, start_in_dir,
+    Findings, await_no_child, contents, ensure_same, field, last_increment, records, start_in_dir,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
@@ -23,6 +22,7 @@ one_poller! {
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
+    replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
 }
@@ -31,8 +31,7 @@ one_poller! {
 fn stop_with_snapshot(mut server: Server) -> Result<TempDir> {
     let mut client = server.client()?;
     // A server does not end while its log has no base.
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+    await_no_child(&mut client)?;
     client.send(&["SHUTDOWN", "SAVE"])?;
     client.read_to_close()?;
     let code = server.wait_exit()?;
@@ -167,26 +166,63 @@ fn a_replica_whose_log_was_changed_meanwhile_copies_everything(setup: &Setup) ->
     let launch = setup.launch().option("appendonly", "yes");
     let launch = launch.option("replicaof", &address);
     fill(&mut primary.client()?)?;
-    let replica = launch.start()?;
+    let mut replica = launch.start()?;
+    for (is_longer, copies) in [(true, "2"), (false, "3")] {
+        await_same_offset(&[&primary, &replica])?;
+        await_no_child(&mut replica.client()?)?;
+        primary.client()?.say("INCR counter")?;
+        await_same_offset(&[&primary, &replica])?;
+        let dir = stop_with_snapshot(replica)?;
+        let path = last_increment(dir.path())?;
+        let mut log = fs::read(&path)?;
+        match is_longer {
+            true => log.extend(records(&["SET foreign value"])),
+            // As after a power failure: the start cuts this end off.
+            false => log
+                .last_chunk_mut::<5>()
+                .into_iter()
+                .for_each(|end| end.fill(0)),
+        }
+        fs::write(path, log)?;
+        replica = start_in_dir(&launch, dir)?;
+        ensure_same_data(&[&primary, &replica])?;
+        ensure_counts(&primary, copies, "0")?;
+    }
+    Ok(())
+}
+
+fn replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("appendonly", "yes");
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    fill(&mut primary.client()?)?;
+    replicate_from(&replica, primary.port())?;
     await_same_offset(&[&primary, &replica])?;
-    let dir = stop_with_snapshot(replica)?;
-    let mut log = fs::File::options()
-        .append(true)
-        .open(last_increment(dir.path())?)?;
-    log.write_all(&records(&["SET foreign value"]))?;
-    ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])?;
-    ensure_counts(&primary, "2", "0")
+    let script = "redis.set_repl(redis.REPL_REPLICA) redis.call('SET', 'unlogged', 1)";
+    primary.client()?.call(&["EVAL", script, "0"])?;
+    await_same_offset(&[&primary, &replica])?;
+    let primary = start_in_dir(&launch, stop_with_snapshot(primary)?)?;
+    replicate_from(&replica, primary.port())?;
+    ensure_same_data(&[&primary, &replica])
 }
 
 /// Each start gives the primary another replication ID.
 fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup) -> Result<()> {
-    for has_log in ["no", "yes"] {
+    for (has_log, crashes) in [("no", false), ("yes", false), ("yes", true)] {
         let launch = quick_replication(setup.launch()).option("appendonly", has_log);
         let (mut primary, replica) = (launch.start()?, launch.start()?);
         fill(&mut primary.client()?)?;
         replicate_from(&replica, primary.port())?;
         await_same_offset(&[&primary, &replica])?;
         let dir = stop_with_snapshot(replica)?;
+        if crashes {
+            primary.signal("KILL")?;
+            primary = start_in_dir(&launch, primary.into_dir())?;
+            let other = launch.start()?;
+            replicate_from(&other, primary.port())?;
+            await_replication(&other)?;
+        }
         for _ in 0..2 {
             primary = start_in_dir(&launch, stop_with_snapshot(primary)?)?;
         }

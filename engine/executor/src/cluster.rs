@@ -197,7 +197,7 @@ impl Engine {
                 .filter(is_sibling)
                 .any(|node| Some(node.id) == id)
         });
-        let contact = present.filter(|_| is_successor);
+        let contact = present.filter(|_| is_successor || self.cluster_tasks.primary == id);
         let contact = contact.and_then(|present| present.last_contact(now.monotonic));
         let is_known = self
             .cluster_tasks

@@ -131,9 +131,12 @@ impl Engine {
             let Some(conn) = self.clients.get_mut(*id) else {
                 return false;
             };
-            if self.replication.waits_for_acks() {
-                conn.delayed
-                    .time_out(overdue, logged, released, TOO_FEW_REPLICAS);
+            if self.replication.waits_for_acks()
+                && conn
+                    .delayed
+                    .time_out(overdue, logged, released, TOO_FEW_REPLICAS)
+            {
+                self.observed.stats.ack_timeouts += 1;
             }
             if let Some(error) = &unlogged {
                 conn.delayed.refuse_unlogged(logged, error.as_bytes());
@@ -543,6 +546,7 @@ impl CommandRunner<'_> {
         self.ctx.host.log(log_event::AOF_CLOSING, line);
         let Err(error) = self.ctx.persist.close(self.ctx.now) else {
             if let Some(position) = self.ctx.replication.position()
+                && !self.ctx.propagation.has_diverged()
                 && let Err(error) = self
                     .ctx
                     .persist

@@ -112,6 +112,7 @@ impl Counters {
             at: ctx.now.monotonic,
             out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
             rejected_connections: stats.rejected_connections,
+            ack_timeouts: stats.ack_timeouts,
             ended_clients: stats.evicted_clients,
             delayed_writes: ctx.persist.progress().delayed_fsyncs,
             busy_us: stats.turn_us,
@@ -168,6 +169,9 @@ fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
         ReplicationRestriction::Stalled => {
             "the process stood still, and another server may be the primary now"
         }
+        _ if view.growth(|it| it.ack_timeouts).is_some() => {
+            "in the last minute, too few replicas have acknowledged them for replication-mode"
+        }
         _ => return None,
     };
     Some(format!("Writes get errors: {why}"))
@@ -216,13 +220,14 @@ fn replication_log(view: &Look<'_, '_>) -> Option<String> {
 
 fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
     let primary = view.ctx.replication.primary.as_ref()?;
-    if primary.is_syncing() || !primary.was_online {
+    // The first attempt and a full resync take their time. But one that has failed before will probably fail again.
+    if (primary.is_syncing() || !primary.was_online) && !primary.has_failed() {
         return None;
     }
     let secs = primary.down_secs(view.ctx.now.monotonic)?;
     let (host, port) = (primary.host.to_text(), primary.port);
     Some(format!(
-        "No connection to the primary {host}:{port} for {secs} s, so the data may be old"
+        "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
     ))
 }
 

@@ -90,6 +90,8 @@ pub struct Propagation {
     pub targets: ChangeTargets,
     /// Where the log gets other bytes than the replicas, in order.
     log_edits: Vec<LogEdit>,
+    /// A script has kept a change from the log or from the replicas, at any time since the start.
+    has_diverged: bool,
     /// Records that replace the running command, and how many there are.
     replacement: Vec<u8>,
     replacement_records: usize,
@@ -443,6 +445,13 @@ impl Propagation {
         };
         let range = start..self.bytes.len();
         self.log_edits.push(LogEdit { range, replacement });
+        self.has_diverged = true;
+    }
+
+    /// Whether the log may have other data than the replicas, because of `redis.set_repl`.
+    #[must_use]
+    pub const fn has_diverged(&self) -> bool {
+        self.has_diverged
     }
 
     /// Records the removal of a key that the server itself removed: it expired or was evicted.

@@ -179,13 +179,18 @@ impl DelayedReplies {
     /// Ends the wait of replies that were delayed before `before`. Each reply to a write is replaced by
     /// `error`, because replicas have not acknowledged the write in time. Replies whose own write is not
     /// durable yet (offset `logged`) keep waiting, and so do those that wait for `nodes.conf` only: the replicas have
-    /// acknowledged everything before offset `released`.
-    pub fn time_out(&mut self, before: Micros, logged: u64, released: u64, error: &[u8]) {
+    /// acknowledged everything before offset `released`. Returns whether a write got the error.
+    pub fn time_out(&mut self, before: Micros, logged: u64, released: u64, error: &[u8]) -> bool {
         let overdue = |batch: &&mut Batch| {
             batch.since < before && batch.own_offset <= logged && batch.until_offset > released
         };
         let count = self.batches.iter_mut().take_while(overdue).count();
+        let has_writes = self
+            .batches
+            .range(..count)
+            .any(|it| !it.write_replies.is_empty());
         self.refuse(0..count, error);
+        has_writes
     }
 
     /// Ends the wait of all replies whose own write is not in the log (offset `logged`), which cannot be

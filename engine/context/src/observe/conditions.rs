@@ -29,6 +29,7 @@ pub(crate) struct Counters {
     pub(crate) at: Micros,
     pub(crate) out_of_memory: u64,
     pub(crate) rejected_connections: u64,
+    pub(crate) ack_timeouts: u64,
     pub(crate) ended_clients: u64,
     pub(crate) delayed_writes: u64,
     pub(crate) busy_us: u64,

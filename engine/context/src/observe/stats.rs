@@ -106,6 +106,8 @@ pub struct ServerStats {
     pub query_limit_closes: u64,
     /// Connections closed because of `maxmemory-clients`.
     pub evicted_clients: u64,
+    /// How often the writes of a client got errors, because too few replicas have acknowledged them in time.
+    pub ack_timeouts: u64,
     /// Number of failed authentications.
     pub auth_failures: u64,
     /// Number of requests whose command is not allowed to the user.

@@ -90,6 +90,15 @@ impl Ancestors {
         self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }
 
+    /// The history begins with data whose own history is unknown: they come from a log, after a crash.
+    pub fn add_unknown(&mut self) {
+        self.add(ReplicationId::NONE, 0);
+    }
+
+    fn ids(&self) -> impl Iterator<Item = ReplicationId> {
+        self.0.iter().flatten().map(|(id, _)| *id)
+    }
+
     /// Reads what [`fmt::Display`] writes.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
@@ -193,6 +202,18 @@ impl Holdings {
             .div_ceil(100)
     }
 
+    /// The history of `other`. If that begins with unknown data and has nothing in common with the one of these data, it may
+    /// continue them or not: then its previous ID says nothing.
+    fn comparable_history(&self, other: &ServerReport) -> History {
+        let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
+        let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);
+        let is_unknown = other.ancestors.include(ReplicationId::NONE, 0);
+        match is_unknown && !other.ancestors.ids().any(is_common) {
+            true => History::new(other.history.id),
+            false => other.history,
+        }
+    }
+
     /// Why these data must not be given up for those of `other`. `None` if they may.
     #[must_use]
     pub fn objection(&self, other: &ServerReport, sacrifice: Sacrifice) -> Option<Objection> {
@@ -200,7 +221,7 @@ impl Holdings {
         if sacrifice == Sacrifice::Everything || is_same || self.keys_min() == 0 {
             return None;
         }
-        let theirs = &other.history;
+        let theirs = &self.comparable_history(other);
         if let Some((own, end)) = self.place {
             if theirs.continues(own, end) || other.ancestors.include(own, end) {
                 return None;

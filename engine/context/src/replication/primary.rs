@@ -302,6 +302,12 @@ impl Primary {
         (RETRY, self.failures.note_error(error))
     }
 
+    /// Whether a connection or an attempt has ended with an error since the replica has last followed for a while.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        !self.failures.last_error.is_empty()
+    }
+
     /// When the data of this replica were last up to date. `None` if that is not known.
     #[must_use]
     pub fn last_contact(&self, now: Micros) -> Option<Micros> {

@@ -15,7 +15,7 @@ use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::{CmdError, CommandId, Effects, Group};
 use dovetail_context::conn::LOADER;
 use dovetail_dataset::rdb::Source as _;
-use dovetail_seam::aof::{LogError, LogItem, Reader, Tail};
+use dovetail_seam::aof::{self, LogError, LogItem, Reader, Tail};
 use dovetail_seam::base::Now;
 use dovetail_seam::config::PropagationError;
 use dovetail_seam::log_event;
@@ -150,6 +150,7 @@ impl Engine {
         let line = "AOF loaded anyway because aof-load-truncated is enabled";
         self.host.log(log_event::AOF_TRUNCATED, line);
         len = cut;
+        loading.parts[loading.index].len = cut;
         loading.end = log_end(len, &part.reader);
         Ok(SliceEnd::Done)
     }
@@ -207,7 +208,11 @@ impl CommandRunner<'_> {
                 continue;
             }
             let Ok(command) = self.find_command(&args) else {
-                return Err(unknown_command(word, name, start));
+                let why = unknown_command(word, name, start);
+                return Err(match args.try_get(1).filter(|_| aof::is_of_module(word)) {
+                    Some(key) => format!("{why}, for '{}': {}", shown(key), aof::MODULE_ADVICE),
+                    None => why,
+                });
             };
             match &mut part.queue {
                 Some(queue) => queue.push(QueuedRecord {

@@ -483,6 +483,7 @@ impl Engine {
             }
         }
         let log_place = self.persist.take_log_position(&loading.parts, &self.config);
+        let log_place = log_place.filter(|_| loading.failed == 0);
         let begun = self.persist.begin(
             now,
             self.propagation.end_offset(),

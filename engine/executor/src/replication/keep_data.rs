@@ -77,7 +77,7 @@ impl Engine {
             place: replication
                 .last_change
                 .map(|end| (replication.history.id, end)),
-            ancestors: replication.ancestors.clone(),
+            ancestors: replication.ancestors,
             keys: keys.saturating_sub(expired) as u64,
             keys_min_percent: u64::from(settings.replica_min_keys_percent),
             are_acknowledged: settings.replication_mode != ReplicationMode::Async

@@ -136,6 +136,9 @@ impl Engine {
                 self.replication.change_id(id);
             }
         }
+        if has_log && place.is_none() {
+            self.replication.ancestors.add_unknown();
+        }
         if replicaof.is_none() {
             // With `appendfsync always` each write is on disk before its reply is sent.
             let is_complete = has_log && self.config.persistence.appendfsync == AppendFsync::Always;

@@ -774,3 +774,20 @@ fn writes_are_accepted_as_soon_as_a_replica_is_good_again() {
     acknowledge(&mut rig, replica, offset);
     assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
 }
+
+#[test]
+fn a_replica_that_cannot_follow_needs_a_look() {
+    let (mut rig, client) = rig_with(&[]);
+    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
+    let (primary, _) = greet(&mut rig);
+    assert!(
+        !rig.run(client, &["INFO conditions"])
+            .contains("primary-lost")
+    );
+    rig.closed(primary);
+    rig.advance_ms(2000);
+    assert!(
+        rig.run(client, &["INFO conditions"])
+            .contains("primary-lost")
+    );
+}

@@ -81,7 +81,7 @@ fn a_receiver_of_redirected_messages_learns_no_name_that_it_may_not_read() {
         assert_eq!(rig.received(receiver), changed(&["a"]), "{mode}");
         rig.run(writer, &["SET b 1"]);
         assert_eq!(rig.received(receiver), ALL_CHANGED, "{mode}");
-        rig.run(client, &["QUIT"]);
+        rig.run(client, &["CLIENT TRACKING off"]);
     }
 }
 

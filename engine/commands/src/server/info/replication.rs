@@ -28,7 +28,7 @@ pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         None => out.put("second_repl_offset", -1),
     }
     if !replication.ancestors.is_empty() {
-        out.put("master_replid_ancestors", &replication.ancestors);
+        out.put("master_replid_ancestors", replication.ancestors);
     }
     let is_kept = replication.is_streaming;
     out.put("repl_backlog_active", u8::from(is_kept));
