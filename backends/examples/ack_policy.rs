@@ -3,9 +3,9 @@
 //!     cargo run -p dovetail-backends --example ack_policy
 //!
 //! To add a policy, copy this file to `backends/src/replication/<name>.rs`, add a row to `ACK_POLICIES`, and
-//! add the name to `ReplicationMode` in `engine/seam/src/config/choice.rs`.
+//! add the name to `ReplicationMode` in `engine/config/src/choice.rs`.
 
-use dovetail_engine::seam::base::ConnId;
+use dovetail_engine::base::ConnId;
 use dovetail_engine::seam::replication::{AckPolicy, AckPolicyEntry};
 
 /// The row for the table.

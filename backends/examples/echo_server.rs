@@ -5,11 +5,11 @@
 
 use dovetail_backends::poller::{ListenSocket, Sockets, choose, run_machine};
 use dovetail_backends::sys::{clock, socket};
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 
 /// A client: its unfinished input and its unsent replies.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 //!     cargo run -p dovetail-backends --example eviction_policy
 //!
 //! To add a policy, copy this file to `backends/src/eviction/<name>.rs`, add a row to `POLICIES`, and add the
-//! name to `MaxmemoryPolicy` in `engine/seam/src/config/choice.rs`. `dovetail-bench policy` then compares it
+//! name to `MaxmemoryPolicy` in `engine/config/src/choice.rs`. `dovetail-bench policy` then compares it
 //! with the others on real traces.
 
 use dovetail_engine::seam::eviction::{

@@ -6,8 +6,8 @@
 //! by files that you reach through the trait `Disk`, and add a row to the table in `mod.rs`. The conformance
 //! suite then ends the process at every single call to the disk and checks what is left.
 
+use dovetail_engine::base::Now;
 use dovetail_engine::embed::Embedded;
-use dovetail_engine::seam::base::Now;
 use dovetail_engine::seam::persistence::{
     LogStart, PersistError, PersistResult, Persistence, PersistenceEntry, Progress, Save, SaveKind,
     Settings, StoredFile, StoredFiles,

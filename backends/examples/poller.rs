@@ -6,7 +6,8 @@
 //! calls, and add a row to `POLLERS`. The comments say what each method must do. The conformance suite tests
 //! the same promises for every row.
 
-use dovetail_engine::seam::base::{ConnId, Endpoint, ListenerId, Micros, Now};
+use dovetail_engine::base::{ConnId, Endpoint, ListenerId, Micros, Now};
+use dovetail_engine::resp::ReplyBuf;
 use dovetail_engine::seam::event_loop::EventLoop;
 use dovetail_engine::seam::host::LoopHost;
 use dovetail_engine::seam::machine::LoopCounters;
@@ -14,7 +15,6 @@ use dovetail_engine::seam::poller::{
     CallCounts, Close, Event, Poller, Reading, SocketInfo, SocketOptions, SystemError, WaitOptions,
     Wake,
 };
-use dovetail_engine::seam::resp::ReplyBuf;
 use std::sync::Arc;
 
 /// The only connection.

@@ -5,8 +5,8 @@
 //! To send changes to other servers in a way of your own, copy this file and add your link to
 //! `Parts::replication_links`. The stream that replicas follow by `PSYNC` exists beside it.
 
+use dovetail_engine::base::Now;
 use dovetail_engine::embed::Embedded;
-use dovetail_engine::seam::base::Now;
 use dovetail_engine::seam::replication::{ChangeBatch, ReplicationLink};
 use std::cell::RefCell;
 use std::rc::Rc;

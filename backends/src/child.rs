@@ -12,7 +12,7 @@ use crate::sys::alloc::Account;
 use crate::sys::cpus::{self, Part};
 use crate::sys::process::{self, Exit, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, is_interrupted, signal};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
 use std::os::fd::{AsFd, BorrowedFd};

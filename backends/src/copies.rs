@@ -8,7 +8,7 @@
 use crate::child::{become_child, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, is_interrupted};
-use dovetail_seam::base::{ConnId, Now};
+use dovetail_base::{ConnId, Now};
 use dovetail_seam::host::{Conversation, CopyOutput, CopyProcess, HostError};
 use dovetail_seam::poller::{SystemError, Wake};
 use std::fmt;

@@ -8,7 +8,7 @@
 use crate::sys::alloc::Account;
 use crate::sys::clock;
 use crate::sys::cpus::{self, Part};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::Wake;
 use std::collections::BTreeMap;
 use std::fmt;

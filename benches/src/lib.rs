@@ -29,6 +29,8 @@ use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, Shared
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 pub use dovetail_backends as backends;
+pub use dovetail_base as base;
+pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 pub use dovetail_server::OpenLink;
 

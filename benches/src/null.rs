@@ -9,11 +9,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use anyhow::{Context as _, Result};
 use dovetail_backends::poller::{ListenSocket, Sockets, run_machine};
 use dovetail_backends::sys;
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 
 use crate::own;
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::poller::{POLLERS, PollerEntry, choose};
-use dovetail_seam::config::ReplicationMode;
+use dovetail_config::ReplicationMode;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::AckPolicyEntry;

@@ -7,9 +7,9 @@
     reason = "this program is outside the engine and may read clocks"
 )]
 
+use dovetail_base::{Micros, Now};
 use dovetail_engine::embed::Embedded;
 use dovetail_engine::parts;
-use dovetail_seam::base::{Micros, Now};
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

@@ -9,15 +9,20 @@
 //! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
 //! | [`context`] | what a command is, and what it uses besides the dataset |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
-//! | [`seam`] | time, the wire, directives, the log's format, and the traits that backends implement |
+//! | [`seam`] | the traits that backends implement, and the event loop |
+//! | [`config`], [`resp`] | the directives, and the Redis protocol |
+//! | [`base`] | time, ids and numbers |
 //! | `dovetail_memory` | records and collections, byte by byte |
 
 #![forbid(unsafe_code)]
 
+pub use dovetail_base as base;
 pub use dovetail_commands as commands;
+pub use dovetail_config as config;
 pub use dovetail_context as context;
 pub use dovetail_dataset as dataset;
 pub use dovetail_executor as executor;
+pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 
 pub use dovetail_executor::{Engine, Parts, embed};

@@ -151,9 +151,7 @@ pub(crate) fn version_line() -> String {
     format!(
         "Dovetail {} server v={} sha=00000000:0 malloc={} bits={}",
         env!("CARGO_PKG_VERSION"),
-        dovetail_seam::config::Config::default()
-            .process
-            .redis_version,
+        dovetail_config::Config::default().process.redis_version,
         dovetail_backends::sys::alloc::name(),
         usize::BITS
     )

@@ -12,12 +12,12 @@ use crate::config_file::reason;
 use crate::log::Log;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::{clock, entropy};
+use dovetail_base::Micros;
 use dovetail_cluster::{
     BusEvent, ClusterBus, ClusterHost, ClusterRecord, Journal, NodeAddress, Parts, Settings,
     Version,
 };
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::Config;
+use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::HostError;
 use files::{Done, Files, NodeFile};

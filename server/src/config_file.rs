@@ -3,11 +3,11 @@
 use crate::cli::{Defaults, Sources, StandardInput};
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
+use dovetail_acl::Catalog;
+use dovetail_base::glob::{self, CaseFold};
 use dovetail_commands::FAMILIES;
+use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
 use dovetail_context::command::{CommandTable, is_not_yet_here};
-use dovetail_seam::acl::{self, Catalog};
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::config::{Config, ConfigSource, LoadError, Text, text};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -183,7 +183,7 @@ impl ConfigSource for SourceFiles {
     }
 
     fn check_user(&self, words: &[&[u8]]) -> Result<(), String> {
-        acl::check_user(words, &self.catalog)
+        dovetail_acl::check_user(words, &self.catalog)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::listeners::Bind;
 use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
-use dovetail_seam::config::Config;
+use dovetail_config::Config;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};

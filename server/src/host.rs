@@ -24,8 +24,8 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::select::LIMIT;
 use dovetail_backends::sys::{alloc, clock, entropy, mallctl, signal};
-use dovetail_seam::base::{ConnId, Endpoint, ListenerId, Micros, Now};
-use dovetail_seam::config::Config;
+use dovetail_base::{ConnId, Endpoint, ListenerId, Micros, Now};
+use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::{
     AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, CopyOutput, CopyProcess, Host,

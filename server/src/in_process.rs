@@ -6,7 +6,7 @@ use crate::log::{Log, Role};
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::eventfd::Waker;
-use dovetail_seam::config::Config;
+use dovetail_config::Config;
 use dovetail_seam::poller::Wake as _;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -121,7 +121,7 @@ fn run_server(config: Config, flag: Arc<AtomicBool>, sender: &mpsc::Sender<Start
 mod tests {
     use super::*;
     use dovetail_backends::poller::POLLERS;
-    use dovetail_seam::config::{Addresses, Choice as _, LogLevel, PollerChoice, SavePoints, Text};
+    use dovetail_config::{Addresses, Choice as _, LogLevel, PollerChoice, SavePoints, Text};
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
 

@@ -8,8 +8,8 @@ use crate::log::Log;
 use dovetail_backends::poller::ListenSocket;
 use dovetail_backends::sys::socket::{self, Directions, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
-use dovetail_seam::base::{ListenerId, ListenerPurpose, Micros};
-use dovetail_seam::config::{Addresses, Config};
+use dovetail_base::{ListenerId, ListenerPurpose, Micros};
+use dovetail_config::{Addresses, Config};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::SystemError;
 use std::fmt;
@@ -507,14 +507,14 @@ impl Bind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::config::Text;
+    use dovetail_config::Text;
     use std::net::{TcpListener, TcpStream};
 
     fn config(port: u16, bind: &[&str]) -> Config {
         let mut config = Config::default();
         config.network.port = port;
         config.network.bind = Addresses(bind.iter().map(|word| Text::from(*word)).collect());
-        config.logging.loglevel = dovetail_seam::config::LogLevel::Nothing;
+        config.logging.loglevel = dovetail_config::LogLevel::Nothing;
         config
     }
 

@@ -6,7 +6,7 @@
 
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
-use dovetail_seam::config::{self, Config, LogFormat, LogTimestamp};
+use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
 use std::fmt::Write as _;
 use std::fs::{File, Metadata, OpenOptions};
@@ -77,7 +77,7 @@ struct LineFormat {
 /// What may change while the process runs. The logs of all its threads share it.
 #[derive(Clone, Copy, Debug)]
 struct Present {
-    level: config::LogLevel,
+    level: dovetail_config::LogLevel,
     line_format: LineFormat,
     role: Role,
 }
@@ -136,7 +136,7 @@ impl Log {
             file: Arc::new(Mutex::new(file.map(Arc::new))),
             syslog: Syslog::open(config)?.map(Arc::new),
             present: Arc::new(Mutex::new(Present {
-                level: config::LogLevel::Notice,
+                level: dovetail_config::LogLevel::Notice,
                 line_format: LineFormat {
                     format: LogFormat::Legacy,
                     timestamp: LogTimestamp::Legacy,
@@ -471,7 +471,7 @@ mod tests {
         let of_thread = log.for_thread();
         log.set_role(Role::Replica);
         of_thread.line(log_event::READY, "first");
-        config.logging.loglevel = config::LogLevel::Warning;
+        config.logging.loglevel = dovetail_config::LogLevel::Warning;
         log.apply(&config);
         of_thread.line(log_event::READY, "second");
         let text = std::fs::read_to_string(&path).unwrap();

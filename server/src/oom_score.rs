@@ -1,7 +1,7 @@
 //! The out-of-memory score of the process. When memory runs out, the kernel kills the process with the highest one.
 
 use crate::config_file::reason;
-use dovetail_seam::config::{Config, OomScoreAdj};
+use dovetail_config::{Config, OomScoreAdj};
 use std::fs;
 
 const FILE: &str = "/proc/self/oom_score_adj";
@@ -75,7 +75,7 @@ fn read() -> Result<i32, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::config::OomScores;
+    use dovetail_config::OomScores;
 
     #[test]
     fn score_depends_on_the_setting_and_the_role() {

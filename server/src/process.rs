@@ -5,7 +5,7 @@ use crate::log::Log;
 use anyhow::{Result, bail};
 use dovetail_backends::sys::cpus::{self, CpuSet, Part};
 use dovetail_backends::sys::process::{self as system, HugePages};
-use dovetail_seam::config::Config;
+use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -199,10 +199,10 @@ pub(crate) fn backlog_warning(config: &Config) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::config::Text;
+    use dovetail_config::Text;
 
     fn quiet(config: &mut Config) -> Log {
-        config.logging.loglevel = dovetail_seam::config::LogLevel::Nothing;
+        config.logging.loglevel = dovetail_config::LogLevel::Nothing;
         Log::open(config).unwrap()
     }
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use dovetail_backends::sys::eventfd::Waker;
-use dovetail_seam::config::Replication;
+use dovetail_config::Replication;
 use dovetail_seam::replication::ReplicationLink;
 use std::sync::Arc;
 

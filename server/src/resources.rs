@@ -7,7 +7,7 @@
 
 use dovetail_backends::container::Allowance;
 use dovetail_backends::sys::process as system;
-use dovetail_seam::config::{Config, MemoryOrPercent, memory_text};
+use dovetail_config::{Config, MemoryOrPercent, memory_text};
 use dovetail_seam::log_event::{self, LogEvent};
 
 /// The part of the memory for the data, in percent, if the server saves them.
@@ -124,7 +124,7 @@ fn percent(config: &Config) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::config::{MemoryLimit, SavePoints};
+    use dovetail_config::{MemoryLimit, SavePoints};
 
     const AUTO: MemoryLimit = MemoryLimit {
         bytes: 0,

@@ -1,6 +1,6 @@
 //! Starts the program again in the same process, for DEBUG RESTART and DEBUG CRASH-AND-RECOVER.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt as _;

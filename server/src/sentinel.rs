@@ -10,15 +10,15 @@ use crate::supervisor::Supervisor;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
 use anyhow::{Context as _, Result, anyhow};
+use dovetail_acl::Acl;
 use dovetail_backends::poller::choose::Chosen;
 use dovetail_backends::poller::{Sockets, choose, run_machine};
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::{clock, entropy};
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::Endpoint;
-use dovetail_seam::config::{self, Config, REDIS_VERSION, Security, TlsClientUser, text};
+use dovetail_base::Endpoint;
+use dovetail_config::{Config, REDIS_VERSION, Security, TlsClientUser, text};
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
@@ -266,11 +266,11 @@ impl SentinelHost for HostProcess {
         Some(socket.local_addr().ok()?.ip())
     }
 
-    fn log_level(&self) -> config::LogLevel {
+    fn log_level(&self) -> dovetail_config::LogLevel {
         self.config.logging.loglevel
     }
 
-    fn set_log_level(&mut self, level: config::LogLevel) {
+    fn set_log_level(&mut self, level: dovetail_config::LogLevel) {
         self.has_new_level |= level != self.config.logging.loglevel;
         self.config.logging.loglevel = level;
         self.log.apply(&self.config);

@@ -17,7 +17,7 @@ use crate::syslog::Syslog;
 use crate::title::Title;
 use anyhow::{Context as _, Result, anyhow};
 use dovetail_backends::sys::signal;
-use dovetail_seam::config::{Config, REDIS_VERSION};
+use dovetail_config::{Config, REDIS_VERSION};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_sentinel::Config as SentinelConfig;
 use std::ffi::OsString;

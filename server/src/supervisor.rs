@@ -7,8 +7,8 @@
 use crate::config_file::reason;
 use crate::log::Log;
 use dovetail_backends::sys::signal;
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::Supervision;
+use dovetail_base::Micros;
+use dovetail_config::Supervision;
 use dovetail_seam::log_event;
 use std::ffi::OsString;
 use std::io;

@@ -4,7 +4,7 @@
 
 use crate::log::MONTHS;
 use dovetail_backends::sys::clock::LocalTime;
-use dovetail_seam::config::{Config, SyslogFacility};
+use dovetail_config::{Config, SyslogFacility};
 use dovetail_seam::log_event::LogLevel;
 use std::io;
 use std::os::unix::net::UnixDatagram;

@@ -1,7 +1,7 @@
 //! The title of the server's process (`set-proc-title`, `proc-title-template`).
 
 use dovetail_backends::sys::title::ProcessTitle;
-use dovetail_seam::config::{Config, Text};
+use dovetail_config::{Config, Text};
 use std::path::Path;
 
 /// The title, and what stands for `{title}` in its template.

@@ -5,8 +5,8 @@
 
 use crate::log::Log;
 use dovetail_backends::tls::{Credentials, Peer, TlsHost};
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::Tls;
+use dovetail_base::Micros;
+use dovetail_config::Tls;
 use dovetail_seam::host::{HostError, TlsCertificates};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::SystemError;

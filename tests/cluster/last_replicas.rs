@@ -3,7 +3,7 @@
 use crate::life::dovetail;
 use crate::rig::Cluster;
 use anyhow::Result;
-use dovetail_seam::base::hash_slot::slot_of;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
 
 /// Writes a key, and waits until so many replicas have it on their disks. Returns its slot, and its primary.

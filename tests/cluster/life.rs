@@ -3,7 +3,7 @@
 use crate::rig::{Cluster, address};
 use crate::writers::{Writers, ensure_complete};
 use anyhow::{Context, Result, ensure};
-use dovetail_seam::base::hash_slot::slot_of;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::{NewerServer, launch_redis7, on_path};
 use dovetail_tests::process::Launch;

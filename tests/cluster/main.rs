@@ -15,8 +15,8 @@ mod start;
 mod writers;
 
 use anyhow::{Context, Result};
+use dovetail_base::Micros;
 use dovetail_cluster::{NodeAddress, NodeId, SlotSet};
-use dovetail_seam::base::Micros;
 use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
 use dovetail_tests::process::{Launch, Server, free_port};

@@ -3,14 +3,14 @@
 use anyhow::{Context, Result};
 use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, run_machine};
 use dovetail_backends::sys::{clock, socket};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_cluster::{
     BusEvent, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts, Settings,
 };
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use dovetail_tests::process::free_port;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, Sender, channel};

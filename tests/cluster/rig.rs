@@ -1,7 +1,7 @@
 //! Clusters of real processes, which the test makes with `redis-cli --cluster`.
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_seam::base::hash_slot::slot_of;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
 use dovetail_tests::client::Address;
 use dovetail_tests::deadline::until;

@@ -2,7 +2,7 @@
 
 use dovetail_backends::poller::{ListenSocket, Sockets};
 use dovetail_backends::sys::socket;
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Endpoint, Poller, SocketOptions, SystemError};
 use dovetail_tests::sim::{SimNetwork, SimPeer, SimPoller};
 use std::io::{ErrorKind, Read, Write};

@@ -9,7 +9,7 @@ use dovetail_backends::poller::poll::Poll;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::sys::process::{self, Forked};
 use dovetail_backends::sys::{clock, select, socket};
-use dovetail_seam::base::{ListenerId, Micros};
+use dovetail_base::{ListenerId, Micros};
 use dovetail_seam::poller::{Close, Endpoint};
 
 /// Set in the environment of the separate process.

@@ -1,8 +1,8 @@
 //! Checks that every policy for acknowledged writes keeps its contract, by comparison with a simple model.
 
 use dovetail_backends::replication::ACK_POLICIES;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::config::{Choice, ReplicationMode};
+use dovetail_base::ConnId;
+use dovetail_config::{Choice, ReplicationMode};
 use dovetail_seam::replication::AckPolicy;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};

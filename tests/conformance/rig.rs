@@ -1,11 +1,11 @@
 //! Drives one poller step by step and checks the contract after every event.
 
 use crate::environment::{Environment, Peer, ReadResult};
-use dovetail_seam::base::{ConnId, ListenerId, Micros};
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     Close, Endpoint, Event, Poller, Reading, SocketInfo, SystemError, WaitOptions,
 };
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

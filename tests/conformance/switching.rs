@@ -12,7 +12,7 @@ use dovetail_backends::poller::poll::Poll;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::threads::Threads;
 use dovetail_backends::poller::tls::Tls;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
 use dovetail_seam::poller::{Close, Endpoint, Poller as _, Reading, WaitOptions, Wake};
 use std::sync::Arc;
 

@@ -14,8 +14,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::clock::thread_time;
+use dovetail_base::Micros;
 use dovetail_cluster::{NodeView, SLOTS, Settings};
-use dovetail_seam::base::Micros;
 use dovetail_tests::sim::cluster::{BusProgram, Cluster, CrashKind, SlotHistory};
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};

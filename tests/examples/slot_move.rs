@@ -14,8 +14,8 @@
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::sys::epoll::Interest;
 use dovetail_backends::sys::poll::{self, Entry};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::hash_slot::slot_of;
+use dovetail_base::Micros;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::{patiently, until};
 use dovetail_tests::process::{Launch, Server, free_port};
 use std::collections::{BTreeMap, VecDeque};

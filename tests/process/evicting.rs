@@ -2,7 +2,7 @@
 //! evicted keys stay deleted after a restart.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_seam::config::{Choice, MaxmemoryPolicy};
+use dovetail_config::{Choice, MaxmemoryPolicy};
 use dovetail_tests::durable::{contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::process::has_io_threads;
 use dovetail_tests::{Client, Setup, each_poller, one_poller};

@@ -4,6 +4,8 @@ use std::fs;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
+use dovetail_base::DbIndex;
+use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::keyspace::{Expired, Keyspace};
 use dovetail_dataset::rdb::{
     ChecksumStatus, Compression, Event, ReadOptions, Reader, VerifyChecksum, WriteChecksum,
@@ -11,8 +13,6 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::HeapPages;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::{Encodings, RdbVersionCheck};
 use dovetail_tests::dataset::{FAR_DEADLINE, Words, command, many, numbered, streams};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, free_port};

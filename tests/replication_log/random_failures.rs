@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;

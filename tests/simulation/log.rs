@@ -3,8 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dovetail_seam::aof::{LogError, LogItem, Reader, Sealer, Tail, write};
-use dovetail_seam::base::rng::Rng;
+use dovetail_aof::{LogError, LogItem, Reader, Sealer, Tail, write};
+use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, FileId, Open, Sync};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 use std::path::{Path, PathBuf};

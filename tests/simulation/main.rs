@@ -9,8 +9,8 @@ mod recovery;
 mod seeds;
 mod snapshots;
 
+use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_engine::{Engine, parts};
-use dovetail_seam::base::{ListenerId, Micros, Now};
 use dovetail_seam::event_loop::{LoopEnd, LoopStart, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;

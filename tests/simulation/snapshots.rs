@@ -8,8 +8,8 @@
 
 use crate::recovery::server::{SimServer, at};
 use crate::seeds;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::config::{Config, MaxmemoryPolicy, Permission, SavePoints, SnapshotBy};
+use dovetail_base::rng::Rng;
+use dovetail_config::{Config, MaxmemoryPolicy, Permission, SavePoints, SnapshotBy};
 use dovetail_tests::generate::{Family, Plan, Step};
 use dovetail_tests::sim::SimDisk;
 use std::path::Path;

@@ -12,8 +12,9 @@ use std::process::ExitCode;
 use clap::Command;
 use clap_complete::Shell;
 use dovetail_commands::FAMILIES;
+use dovetail_config as config;
 use dovetail_context::command::{CommandTable, docs};
-use dovetail_seam::{config, log_event};
+use dovetail_seam::log_event;
 use dovetail_server::command_line;
 
 /// The name of a text and the function that generates it.

@@ -73,7 +73,7 @@ mod tests {
         let packages = Workspace::parse(&metadata.unwrap()).unwrap().packages;
         assert_eq!(packages.len(), 1);
         assert_eq!(packages[0].roots, ["src/main.rs"]);
-        assert_eq!(packages[0].dependencies[0].name, "dovetail-bench");
+        assert!(manifest.contains("dovetail-bench"), "{manifest}");
         assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
         assert!(!manifest.contains("dovetail-tests"), "{manifest}");
         assert!(settings.contains("MAKEFLAGS") && !settings.contains("[alias]"));

@@ -17,17 +17,6 @@ pub(crate) struct Package {
     pub(crate) dir: String,
     /// The first source file of each of its targets, relative to the root.
     pub(crate) roots: Vec<String>,
-    /// The packages that this package depends on.
-    pub(crate) dependencies: Vec<Dependency>,
-}
-
-/// A dependency in the `Cargo.toml` of a package.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Dependency {
-    /// The package's name.
-    pub(crate) name: String,
-    /// Whether only tests, benches and examples use it.
-    pub(crate) is_dev: bool,
 }
 
 /// The folders and packages of the workspace.
@@ -69,20 +58,12 @@ fn package(json: &Value, root: &str) -> Result<Package> {
     let roots = list(json, "targets")
         .iter()
         .map(|target| text(target, "src_path").map(|path| below(&path, root)));
-    let dependencies = list(json, "dependencies").iter().map(|dependency| {
-        let name = text(dependency, "name")?;
-        Ok(Dependency {
-            name,
-            is_dev: dependency["kind"] == "dev",
-        })
-    });
     Ok(Package {
         name: text(json, "name")?,
         dir: manifest
             .rsplit_once('/')
             .map_or(String::new(), |(dir, _)| dir.to_string()),
         roots: roots.collect::<Result<_>>()?,
-        dependencies: dependencies.collect::<Result<_>>()?,
     })
 }
 
@@ -179,27 +160,18 @@ pub(crate) fn is_root() -> Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Dependency, Workspace};
+    use super::Workspace;
 
     #[test]
     fn metadata_is_read_relative_to_the_root() {
         let workspace = Workspace::parse(
             r#"{"workspace_root": "/r", "target_directory": "/t", "packages": [{
                 "name": "a", "manifest_path": "/r/x/a/Cargo.toml",
-                "targets": [{"src_path": "/r/x/a/src/lib.rs"}],
-                "dependencies": [{"name": "b", "kind": "dev"}, {"name": "c", "kind": null}]}]}"#,
+                "targets": [{"src_path": "/r/x/a/src/lib.rs"}]}]}"#,
         )
         .unwrap();
         let package = &workspace.packages[0];
         assert_eq!((package.name.as_str(), package.dir.as_str()), ("a", "x/a"));
         assert_eq!(package.roots, ["x/a/src/lib.rs"]);
-        let dependency = |name: &str, is_dev| Dependency {
-            name: name.to_string(),
-            is_dev,
-        };
-        assert_eq!(
-            package.dependencies,
-            [dependency("b", true), dependency("c", false)]
-        );
     }
 }

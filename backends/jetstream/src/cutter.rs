@@ -8,10 +8,10 @@ use crate::message::{Changes, Part, Position};
 use crate::pipe::Received;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_u64;
 use dovetail_context::replication::ReplicationId;
-use dovetail_seam::aof::{LogItem, Reader};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::parse_u64;
 use dovetail_seam::replication::Boundary;
 
 /// A message has at most about this many bytes: the servers of NATS refuse more than 1 MiB.
@@ -175,8 +175,8 @@ impl Cutter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::aof::write::command;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_aof::write::command;
+    use dovetail_base::rng::Rng;
 
     const START: u64 = 50;
 

@@ -5,9 +5,9 @@
 
 use async_nats::HeaderMap;
 use bytes::Bytes;
+use dovetail_base::crc64::Crc64;
+use dovetail_base::number::parse_u64;
 use dovetail_context::replication::ReplicationId;
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::base::number::parse_u64;
 use std::fmt::{self, Write as _};
 
 /// The version of the format.
@@ -244,7 +244,7 @@ fn checksum<'a>(fields: impl Iterator<Item = &'a str>, payload: &[u8]) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     fn changes() -> Changes {
         Changes {

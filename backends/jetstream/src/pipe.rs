@@ -5,9 +5,9 @@
 //! Limits: the task waits while the engine has not taken [`TO_ENGINE_BYTES_MAX`].
 
 use bytes::Bytes;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{Boundary, LinkConnection, LinkEvent};
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -235,7 +235,7 @@ impl Drop for TaskEnd {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use dovetail_seam::base::DbIndex;
+    use dovetail_base::DbIndex;
 
     /// Counts how often the event loop is woken.
     #[derive(Debug, Default)]

@@ -6,11 +6,11 @@ use crate::message::Position;
 use crate::pipe::{Received, TaskEnd};
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::jetstream::object_store::ObjectInfo;
+use dovetail_aof::write::command;
 use dovetail_context::replication::{
     Ancestors, Handshake, Holdings, ReceiveState, ReplicaInfo, ReplicationId, Sacrifice,
     SnapshotEnd, SnapshotReceiver, Step,
 };
-use dovetail_seam::aof::write::command;
 use tokio::io::AsyncWriteExt as _;
 
 /// The server whose snapshots the followers can read.

@@ -7,7 +7,7 @@
 //! | `hybrid` | the same | an RDB snapshot |
 //!
 //! Shape: all file access goes through handles of the engine's [`Disk`](dovetail_seam::disk::Disk), which
-//! tests replace. Names and contents of the files: `seam::aof`, `docs/formats/aof.md`.
+//! tests replace. Names and contents of the files: `aof`, `docs/formats/aof.md`.
 
 mod background_save;
 mod files;

@@ -5,7 +5,7 @@
 use super::background_save::JobSave;
 use super::files::{self, Files};
 use super::log;
-use dovetail_seam::base::Now;
+use dovetail_base::Now;
 use dovetail_seam::persistence::{
     FileRole, Format, LogStart, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
     StoredFile, StoredFiles, unfinished_stem,

@@ -3,7 +3,7 @@
 use super::readiness::{Readiness, ReadySource};
 use crate::sys;
 use crate::sys::epoll::{Interest, Ready};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::BorrowedFd;
 

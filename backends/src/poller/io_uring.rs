@@ -20,12 +20,12 @@ use super::sockets::{
 use super::threads::Member;
 use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, Wait, features};
 use crate::sys::{clock, process, socket};
-use dovetail_seam::base::{ConnId, ListenerId, Micros};
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
     Wake,
 };
-use dovetail_seam::resp::ReplyBuf;
 use listeners::listener_token;
 use std::collections::VecDeque;
 use std::marker::PhantomData;

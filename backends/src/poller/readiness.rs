@@ -19,12 +19,12 @@ use super::sockets::{
 use super::threads::Member;
 use crate::sys::epoll::{Interest, Ready};
 use crate::sys::{Fd, clock, is_interrupted, process, socket, would_block};
-use dovetail_seam::base::{ConnId, ListenerId, Micros};
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
     Wake,
 };
-use dovetail_seam::resp::ReplyBuf;
 use listeners::listener_token;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;

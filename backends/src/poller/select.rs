@@ -4,7 +4,7 @@
 use super::readiness::{Readiness, ReadySource};
 use crate::sys::epoll::{Interest, Ready};
 use crate::sys::select::{LIMIT, Member, Set};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd, BorrowedFd};
 

@@ -11,11 +11,11 @@ use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
 use crate::sys::socket;
 use crate::tls::TlsHost;
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CertificateUsers, Endpoint, Event, Reading, SocketInfo, SocketOptions, SystemError,
 };
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd};

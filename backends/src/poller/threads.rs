@@ -24,13 +24,13 @@ use crate::sys::eventfd::Waker;
 use crate::sys::{clock, process};
 use balance::{Balance, Load, Server};
 use batches::Order;
+use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
-use dovetail_seam::base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, ThreadLoad,
     WaitOptions, Wake,
 };
-use dovetail_seam::resp::ReplyBuf;
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, IoThread, Noted, Place, served};
 use meter::Meter;

@@ -16,12 +16,12 @@ use super::sockets::{Fill, Output, REPLY_KEPT_BYTES, Sockets};
 use super::threads::Member;
 use crate::tls::reason::reason;
 use crate::tls::{Credentials, TlsHost};
-use dovetail_seam::base::{ConnId, ListenerId, Micros};
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
     Wake,
 };
-use dovetail_seam::resp::ReplyBuf;
 use session::Phase;
 pub use session::Session;
 pub use state::TlsState;

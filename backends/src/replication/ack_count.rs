@@ -1,6 +1,6 @@
 //! The policy that waits for a fixed number of replicas.
 
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::replication::AckPolicy;
 
 /// Releases a write as soon as `needed` replicas have acknowledged it.

@@ -3,7 +3,7 @@
 //! The stopwatch is read before and after every command, so it must be cheap. It uses the processor's
 //! time-stamp counter if that has a constant rate, and the kernel's clock otherwise.
 
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::OnceLock;
 use std::thread::JoinHandle;

@@ -1,7 +1,7 @@
 //! epoll(7): the kernel keeps a list of descriptors, each with interests and a token of the caller.
 
 use super::{Fd, checked, checked_count};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
 

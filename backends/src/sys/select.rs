@@ -2,7 +2,7 @@
 
 use super::checked_count;
 use super::epoll::timespec;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::RawFd;
 

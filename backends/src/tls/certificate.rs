@@ -3,7 +3,7 @@
 //!
 //! rustls verifies certificates, but tells none of this. Source: RFC 5280, section 4.1.
 
-use dovetail_seam::config::TlsClientUser;
+use dovetail_config::TlsClientUser;
 use dovetail_seam::host::Certificate;
 use pkcs8::der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use pkcs8::der::{Decode as _, Reader, Result, SliceReader, Tag, TagNumber, Tagged as _};

@@ -8,7 +8,7 @@ use super::codec::{Codec, ServerRules};
 use super::keys::read_key;
 use super::verify::{ClientVerifier, ServerVerifier, Trust};
 use super::{ciphers, files::Files};
-use dovetail_seam::config::{Text, Tls, TlsAuthClients, TlsClientUser};
+use dovetail_config::{Text, Tls, TlsAuthClients, TlsClientUser};
 use dovetail_seam::host::{Certificate, TlsCertificates};
 use dovetail_seam::poller::CertificateUsers;
 use rustls::crypto::ring;

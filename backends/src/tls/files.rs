@@ -1,6 +1,6 @@
 //! Reads the files of certificates and keys, and notices when they change.
 
-use dovetail_seam::config::Text;
+use dovetail_config::Text;
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io;

@@ -1,7 +1,7 @@
 //! An encrypted connection to the server that has the same settings as this program, for its health check.
 
 use super::credentials::client_of_itself;
-use dovetail_seam::config::Tls;
+use dovetail_config::Tls;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use std::io::{Read, Write};

@@ -26,7 +26,7 @@ mod verify;
 pub use credentials::Credentials;
 pub use itself::encrypt_to_itself;
 
-use dovetail_seam::base::{Endpoint, Micros};
+use dovetail_base::{Endpoint, Micros};
 use dovetail_seam::poller::SystemError;
 use std::sync::Arc;
 

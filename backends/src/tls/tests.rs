@@ -3,7 +3,7 @@
 use super::Credentials;
 use super::certificate::user_names;
 use super::codec::{Codec, Progress};
-use dovetail_seam::config::{Secret, Text, Tls, TlsAuthClients, TlsClientUser};
+use dovetail_config::{Secret, Text, Tls, TlsAuthClients, TlsClientUser};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject as _;

@@ -1,6 +1,6 @@
 //! An acknowledgement policy: which replicas must have a write before the client gets its reply.
 
-use dovetail_bench::seam::base::ConnId;
+use dovetail_bench::base::ConnId;
 use dovetail_bench::seam::replication::AckPolicy;
 
 /// The name in `compare`.

@@ -1,6 +1,6 @@
 //! A persistence: how the dataset is stored.
 
-use dovetail_bench::seam::base::{Micros, Now};
+use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_bench::seam::persistence::{
     FileRole, Fsync, LogFailure, LogStart, PersistError, PersistResult, Persistence, Progress,

@@ -10,9 +10,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Endpoint, Event, Poller, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use dovetail_backends::poller::epoll::Epoll;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, Poller as _, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 
 use super::background::{Worker, requests_due};
 use super::generator::{REPLY_TIMEOUT, index_by_slot, open_connections};

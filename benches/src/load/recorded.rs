@@ -8,7 +8,7 @@ use std::path::Path;
 
 use dovetail_engine::commands::FAMILIES;
 use dovetail_engine::context::command::{Flags, Group};
-use dovetail_seam::resp::words;
+use dovetail_resp::words;
 
 use super::request::Request;
 use crate::report::print_text;

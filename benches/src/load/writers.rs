@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
+use dovetail_resp::{ReplyBuf, Value, ValueReader};
 use dovetail_seam::poller::{Event, Poller};
-use dovetail_seam::resp::{ReplyBuf, Value, ValueReader};
 
 use super::client::encode;
 use super::generator::{REPLY_TIMEOUT, index_by_slot, open_connections, wait_options};

@@ -7,8 +7,8 @@
 use std::time::Instant;
 
 use anyhow::{Result, anyhow};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_engine::{Engine, parts};
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 use rand::SeedableRng as _;

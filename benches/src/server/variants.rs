@@ -1,6 +1,6 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
-use dovetail_seam::config::{Config, Source, Visibility, all, find};
+use dovetail_config::{Config, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
 use crate::own;

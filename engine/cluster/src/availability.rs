@@ -11,7 +11,7 @@ use crate::message::{Body, Gossip, GossipEntry, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::slots::SLOTS;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// After its start, a primary refuses clients for so long: it may have been replaced.
 const START_PAUSE: Micros = Micros::from_secs(2);

@@ -19,13 +19,13 @@ use crate::slots::SlotSet;
 use crate::table::NodeTable;
 use crate::traffic::Traffic;
 use crate::view::{ClusterView, NodeView};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, Micros, Now};
-use dovetail_seam::config::Config;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::Config;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::HostError;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! How clients are told where a node is.
 
 use crate::view::NodeView;
-use dovetail_seam::config::EndpointType;
+use dovetail_config::EndpointType;
 
 /// What decides how a client is told of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

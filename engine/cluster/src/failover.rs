@@ -9,7 +9,7 @@ use crate::host::BusEvent;
 use crate::links::LinkId;
 use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::collections::BTreeSet;
 
 /// The longest base delay before a replica stands, which Redis always uses.

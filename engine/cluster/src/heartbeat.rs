@@ -7,7 +7,7 @@ use crate::links::LinkId;
 use crate::message::{self, Body, Extension, Extensions, Gossip, GossipEntry, Header, Heartbeat};
 use crate::node::{Announced, ME, Node, NodeKey};
 use crate::node_id::NodeId;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::net::SocketAddr;
 
 /// How many ticks are between two PINGs to a random node.

@@ -10,7 +10,7 @@ use crate::message::{GossipEntry, Header, Heartbeat};
 use crate::node::{Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// How many nodes can be in a handshake at the same time. Gossip names the others again.
 const HANDSHAKES_MAX: usize = 2_000;

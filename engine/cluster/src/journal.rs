@@ -7,7 +7,7 @@
 //! written that file since, and the file counts. The last record has no text, when `nodes.conf` has everything: so a backup
 //! of that file can be restored.
 
-use dovetail_seam::base::crc64::checksum;
+use dovetail_base::crc64::checksum;
 use std::sync::Arc;
 
 /// Names the contents of a file. The later of two versions is the greater one.
@@ -196,7 +196,7 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     /// A disk with both files.
     #[derive(Default)]

@@ -5,11 +5,11 @@
 
 use crate::message::FrameReader;
 use crate::node::NodeKey;
-use dovetail_seam::base::{ConnId, Endpoint, Micros};
+use dovetail_base::{ConnId, Endpoint, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
 use dovetail_seam::poller::{Close, SocketInfo};
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 

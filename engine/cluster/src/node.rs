@@ -4,7 +4,7 @@ use crate::flags::NodeFlags;
 use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
 use crate::slots::SlotSet;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::ConnectTicket;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

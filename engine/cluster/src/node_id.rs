@@ -1,6 +1,6 @@
 //! The names of nodes and shards: 40 hexadecimal digits.
 
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::fmt;
 
 /// The length of a name as text.

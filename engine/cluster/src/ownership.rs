@@ -8,7 +8,7 @@ use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
 use crate::slots::{SlotBits, slots_in};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::collections::BTreeSet;
 
 impl ClusterBus {

@@ -6,7 +6,7 @@ use crate::host::BusEvent;
 use crate::links::LinkId;
 use crate::message::{self, Body, Extension, Extensions, Header, Heartbeat, Message, Published};
 use crate::node::{ME, NodeKey};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// The longest name that an extension may give to a node.
 const NAME_BYTES_MAX: usize = 255;

@@ -4,7 +4,7 @@ use crate::bus::ClusterBus;
 use crate::flags::NodeFlags;
 use crate::node::{ME, Node};
 use crate::node_id::NodeId;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
 /// How long a primary must have been without a working replica.

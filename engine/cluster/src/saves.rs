@@ -10,7 +10,7 @@ use crate::bus::ClusterBus;
 use crate::host::BusEvent;
 use crate::links::LinkId;
 use crate::view::ClusterView;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::host::HostError;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;

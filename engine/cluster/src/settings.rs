@@ -2,8 +2,8 @@
 
 use crate::node::Announced;
 use crate::nodes_conf::NodeAddress;
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::{ClusterConfigSave, Config};
+use dovetail_base::Micros;
+use dovetail_config::{ClusterConfigSave, Config};
 use std::net::IpAddr;
 
 /// The settings of a node.

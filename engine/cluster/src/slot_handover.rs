@@ -8,7 +8,7 @@ use crate::message::Heartbeat;
 use crate::node::{ME, Node};
 use crate::node_id::NodeId;
 use crate::slots::SlotSet;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 impl ClusterBus {
     /// Takes over slots whose owner has given them to this node.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub use dovetail_seam::base::hash_slot::SLOTS;
+pub use dovetail_base::hash_slot::SLOTS;
 
 /// The bytes of a set of slots in a message: slot `s` is bit `s % 8` of byte `s / 8`.
 pub type SlotBits = [u8; SLOTS as usize / 8];

@@ -6,7 +6,7 @@ use crate::flags::NodeFlags;
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::slots::{SLOTS, SlotSet};
-use dovetail_seam::base::map::{Map, map};
+use dovetail_base::map::{Map, map};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The table of nodes.

@@ -1,15 +1,15 @@
 //! ACL: the users, their rules, and the log of what was denied.
 //!
-//! Not here: the rules themselves and what the replies say about them (`seam::acl`), and whether a request is allowed
+//! Not here: the rules themselves and what the replies say about them (`acl`), and whether a request is allowed
 //! (`command::rights`).
 
+use dovetail_acl::{DEFAULT_USER, User, replies};
 use dovetail_context::command::ctx::HostError;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::rights::Request;
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_seam::acl::{DEFAULT_USER, User, replies};
-use dovetail_seam::resp::{Args, OwnedArgs};
+use dovetail_resp::{Args, OwnedArgs};
 use std::rc::Rc;
 
 const ANYONE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);

@@ -3,15 +3,15 @@
 //! Not here: CLIENT (`client`).
 
 use bytes::Bytes;
+use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::modes::{stop_tracking, unsubscribe_all, unwatch_all};
 use dovetail_context::command::options::{db_index, is};
 use dovetail_context::command::spec::{Databases, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::{Args, Protocol};
+use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 
 const ANYTIME: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);

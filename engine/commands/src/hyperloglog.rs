@@ -17,7 +17,7 @@ use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared, edit,
 };
 use dovetail_memory::NewBody;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const NOT_HYPERLOGLOG: CmdError =
     CmdError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");

@@ -1,6 +1,9 @@
 //! Publish and subscribe: channels, patterns, shard channels.
 
 use bytes::Bytes;
+use dovetail_aof::write::command as write_command;
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::map;
 use dovetail_cluster::message::Published;
 use dovetail_context::command::ctx::Publication;
 use dovetail_context::command::modes::{
@@ -10,10 +13,7 @@ use dovetail_context::command::spec::{Categories, Channels, Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::conn::Subscriptions;
 use dovetail_context::pubsub::Topic;
-use dovetail_seam::aof::write::command as write_command;
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::base::map;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const LISTEN: Flags = Flags::PUBSUB
     .union(Flags::NOSCRIPT)

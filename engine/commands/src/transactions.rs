@@ -12,7 +12,7 @@ use dovetail_context::command::{
 };
 use dovetail_context::conn::{Multi, SessionFlags};
 use dovetail_dataset::keyspace::Watched;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const ALWAYS: Flags = Flags::NOSCRIPT
     .union(Flags::LOADING)

@@ -6,9 +6,9 @@
 //! Cost: subscribing is O(1), unsubscribing O(subscribers of the name), matching O(patterns).
 
 use bytes::Bytes;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::base::map::{Map, map};
+use dovetail_base::ConnId;
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::map::{Map, map};
 use std::collections::BTreeMap;
 
 /// The kinds of subscriptions.

@@ -1,14 +1,14 @@
 //! Clients that connect and disconnect, and the limits on their input and output.
 
 use super::Engine;
+use dovetail_acl::{Denied, DeniedFor, DeniedIn};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::conn::{Clients, Conn, SessionFlags};
 use dovetail_context::pubsub::{Pubsub, Topic};
-use dovetail_seam::acl::{Denied, DeniedFor, DeniedIn};
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::{Reply, ReplyBuf};
 use dovetail_seam::log_event::{self, LogEvent, LogLevel, LogValue};
 use dovetail_seam::machine::{Action, Outbox};
 use dovetail_seam::poller::{CertificateUsers, Close, SocketInfo, SystemError};
-use dovetail_seam::resp::{Reply, ReplyBuf};
 
 /// The error for a client from another machine in protected mode.
 const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode because protected mode is \

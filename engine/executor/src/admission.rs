@@ -24,15 +24,15 @@
 
 use super::script::RunningScript;
 use super::{CommandRunner, evict};
+use dovetail_acl::{DeniedIn, User};
+use dovetail_base::hash_slot::slot_of;
 use dovetail_context::command::rights::{Denial, Request, error_at_exec};
 use dovetail_context::command::spec::{Flags, Traits};
 use dovetail_context::command::{CmdError, CommandId, Group};
 use dovetail_context::conn::{PauseScope, QueuedCommand, SessionFlags};
 use dovetail_context::persist::PersistRestriction;
 use dovetail_context::replication::ReplicationRestriction;
-use dovetail_seam::acl::{DeniedIn, User};
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::resp::{Args, Protocol};
+use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 
 /// Flags of commands on keys, which a MONITOR connection may not run.

@@ -10,6 +10,8 @@
 use super::call::CommandStart;
 use super::wait_end::WaitEnd;
 use super::{CommandRunner, Engine, Flow, NEVER};
+use dovetail_base::map::{Map, hasher};
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_context::command::ctx::{BlockedOn, UnblockReason, WakeOn};
 use dovetail_context::command::{CommandId, Outcome};
 use dovetail_context::conn::{Clients, SessionFlags};
@@ -17,10 +19,8 @@ use dovetail_context::persist::PersistRestriction;
 use dovetail_context::replication::ReplicationRestriction;
 use dovetail_dataset::keyspace::{Keyspace, Waiter};
 use dovetail_dataset::value::{Kind, kind_of};
-use dovetail_seam::base::map::{Map, hasher};
-use dovetail_seam::base::{ConnId, DbIndex, Micros, Now};
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, OwnedArgs, ReplyBuf};
 use std::collections::BTreeSet;
 
 /// One blocked client.

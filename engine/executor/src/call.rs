@@ -9,6 +9,7 @@ use super::redact::redacted;
 use super::requests::RequestEnd;
 use super::script::ScriptEnd;
 use super::{CommandRunner, Flow};
+use dovetail_base::DbIndex;
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::command::spec::{Flags, Traits};
@@ -18,10 +19,9 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_context::observe::slowlog::{EntryLimits, LoggedRun, RunCost};
 use dovetail_context::persist::PersistRestriction;
 use dovetail_dataset::keyspace::{Change, EventClasses, KeyEvent};
-use dovetail_seam::base::DbIndex;
+use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, OwnedArgs};
 
 /// Log lines show at most this many bytes of an error.
 const ERROR_LOGGED_MAX: usize = 256;

@@ -4,13 +4,13 @@
 //! concerns several parts.
 
 use super::{Engine, turn};
+use dovetail_base::number::parse_i64;
 use dovetail_context::conn::{Conn, SessionFlags};
 use dovetail_context::conn::{LOADER, PRIMARY};
 use dovetail_context::pubsub::Topic;
 use dovetail_context::replication::{Promotion, Stage};
 use dovetail_context::script::ChangeTargets;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::ReplyBuf;
+use dovetail_resp::ReplyBuf;
 
 /// Longer replies are not checked: tests would take much longer.
 const CHECKED_REPLY_BYTES: usize = 4096;

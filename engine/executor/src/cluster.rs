@@ -9,15 +9,15 @@
 
 use super::turn::Shutdown;
 use super::{CommandRunner, Engine, NEVER};
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::{
     ClusterBus, ClusterView, NodeId, NodeView, PublishedText, ReplicationStatus,
 };
+use dovetail_config::{ShutdownOptions, Text};
 use dovetail_context::command::ctx::Publication;
 use dovetail_context::command::roles;
 use dovetail_context::pubsub::Topic;
 use dovetail_context::replication::Sacrifice;
-use dovetail_seam::base::{Micros, Now};
-use dovetail_seam::config::{ShutdownOptions, Text};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::Event;

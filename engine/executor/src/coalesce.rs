@@ -9,10 +9,10 @@
 
 use super::Engine;
 use super::requests::{Frame, RunEnd, finish_frame};
+use dovetail_base::{ConnId, Now};
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::base::{ConnId, Now};
+use dovetail_resp::{Limits, Parser, Stop};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Limits, Parser, Stop};
 use std::ops::Range;
 
 /// Longer chunks are not collected: they are batches of their own.

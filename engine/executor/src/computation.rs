@@ -1,13 +1,13 @@
 //! Long computations on strings, in slices between the requests of other clients; see `conn::computation`.
 
 use super::{CommandRunner, Engine};
+use dovetail_base::ConnId;
 use dovetail_context::command::keys::find_key;
 use dovetail_context::command::{CommandId, Flags};
 use dovetail_context::conn::computation::Computation;
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::replication::Link;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// How long a computation runs in a turn, in nanoseconds. So long other clients wait.
 const SLICE_NANOS: u64 = 200_000;

@@ -2,10 +2,10 @@
 //! event loop waits for more events before it handles the first ones.
 
 use super::Engine;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::Config;
 use dovetail_context::command::conditions;
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::base::{ConnId, Micros, Now};
-use dovetail_seam::config::Config;
 use dovetail_seam::log_event;
 
 /// The least number of connections that a cycle checks.

@@ -10,14 +10,14 @@
 use super::call::CommandStart;
 use super::script::{BegunScript, RunningScript, ScriptEnd, SuspendedScript};
 use super::{CommandRunner, Engine, NEVER};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::command::{CmdError, CommandId};
 use dovetail_context::conn::{Partial, SessionFlags};
 use dovetail_context::script::{KillReason, Resume, ScriptRun, Words};
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, OwnedArgs, Stop};
 use dovetail_seam::host::{Conversation, CopyOutput, CopyProcess};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, LARGE_WORD_BYTES, Limits, OwnedArgs, Stop};
 
 /// The longest command for the debugger, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;

@@ -6,8 +6,8 @@
 //! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
 
 use super::{Engine, NEVER};
-use dovetail_seam::base::{DbIndex, Micros, Now};
-use dovetail_seam::config::Memory;
+use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_config::Memory;
 
 /// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;

@@ -4,15 +4,15 @@
 use super::CommandRunner;
 use super::redact::redacted;
 use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_context::command::CommandId;
 use dovetail_context::command::ctx::Publication;
 use dovetail_context::command::spec::Flags;
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::pubsub::Topic;
 use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
-use dovetail_seam::base::{ConnId, DbIndex};
+use dovetail_resp::{Args, OwnedArgs, Protocol, Reply, ReplyBuf};
 use dovetail_seam::poller::Endpoint;
-use dovetail_seam::resp::{Args, OwnedArgs, Protocol, Reply, ReplyBuf};
 use std::fmt::Write;
 
 /// One message, encoded for each protocol when it is first needed.

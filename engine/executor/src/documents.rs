@@ -3,10 +3,10 @@
 use super::Engine;
 use super::http::{Request, Response, Status};
 use super::persist::INTERNAL;
+use dovetail_base::{Micros, Now};
 use dovetail_context::command::document::Content;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::ReplyBuf;
 
 impl Engine {
     /// Responds to the next visitor, and disconnects those that take too long.

@@ -6,11 +6,11 @@
 
 use super::persist::INTERNAL;
 use super::{Engine, NEVER, cron};
+use dovetail_base::{Micros, Now};
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::Host;
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::ReplyBuf;
 
 /// Values of more pieces than this are freed by a thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;

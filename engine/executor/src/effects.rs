@@ -4,13 +4,13 @@
 use super::accept::drop_subscriptions;
 use super::turn::Shutdown;
 use super::{CommandRunner, Flow};
+use dovetail_config::ShutdownOptions;
 use dovetail_context::command::ctx::{BlockedOn, HostError, RESTART_FAILED, SHUTDOWN_FAILED};
 use dovetail_context::command::{CmdError, CommandId, Effects};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
-use dovetail_seam::config::ShutdownOptions;
+use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, Outbox};
-use dovetail_seam::resp::{Args, OwnedArgs};
 
 impl CommandRunner<'_> {
     /// Applies the effects of the command that has just run. Returns `Halt` if the connection is blocked

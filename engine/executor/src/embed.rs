@@ -1,16 +1,16 @@
 //! The engine as a library: without sockets and a process, for one caller.
 
 use super::{Engine, Parts};
+use dovetail_base::{ConnId, ListenerId, Now};
+use dovetail_config::Config;
 use dovetail_context::command::Spec;
 use dovetail_memory::HeapPages;
-use dovetail_seam::base::{ConnId, ListenerId, Now};
-use dovetail_seam::config::Config;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::disk::NullDisk;
 use dovetail_seam::host::{Host, HostError, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo, SystemError};
-use dovetail_seam::resp::ReplyBuf;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -250,7 +250,7 @@ mod tests {
 
     fn at(millis: u64) -> Now {
         Now {
-            monotonic: dovetail_seam::base::Micros::from_millis(millis),
+            monotonic: dovetail_base::Micros::from_millis(millis),
             unix_us: millis * 1000,
         }
     }

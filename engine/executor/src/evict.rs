@@ -8,12 +8,12 @@
 use super::duties::free_discarded;
 use super::persist::INTERNAL;
 use super::{CommandRunner, Engine};
+use dovetail_base::{Micros, Now};
 use dovetail_context::command::CmdError;
 use dovetail_context::command::spec::Flags;
 use dovetail_dataset::keyspace::Evicted;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::ReplyBuf;
 
 /// Steps of eviction that a command does for each point of tenacity, up to ten points.
 const STEPS_PER_POINT: u32 = 512;

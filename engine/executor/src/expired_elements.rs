@@ -9,7 +9,7 @@ use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::command::{CommandId, Flags, KeyFlags};
 use dovetail_dataset::keyspace::{ElementUse, ExpiredElements};
 use dovetail_dataset::value::Kind;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 impl CommandRunner<'_> {
     /// Removes expired elements from the keys of a command that writes.

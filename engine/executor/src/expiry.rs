@@ -7,9 +7,9 @@
 //! the time.
 
 use super::{Engine, cron};
+use dovetail_base::{DbIndex, Now};
+use dovetail_config::ExpiryCycle;
 use dovetail_dataset::keyspace::expire::Sampled;
-use dovetail_seam::base::{DbIndex, Now};
-use dovetail_seam::config::ExpiryCycle;
 
 /// The steps of the index that removing a key counts for.
 const STEPS_PER_KEY: u32 = 16;

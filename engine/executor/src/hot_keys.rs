@@ -1,14 +1,14 @@
 //! Counts the keys of commands, to know which ones are used most.
 
 use super::{CommandRunner, Engine};
+use dovetail_base::Now;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_context::command::CommandId;
 use dovetail_context::command::keys::find_key;
 use dovetail_context::command::spec::KeyFlags;
 use dovetail_context::observe::slot_usage::SlotUsage;
 use dovetail_context::observe::slowlog::RunCost;
-use dovetail_seam::base::Now;
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 impl CommandRunner<'_> {
     /// Counts the keys of a command that has just run.

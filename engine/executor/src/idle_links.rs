@@ -3,8 +3,8 @@
 
 use super::NEVER;
 use bytes::Bytes;
+use dovetail_base::{Endpoint, Micros};
 use dovetail_context::command::migration::Migration;
-use dovetail_seam::base::{Endpoint, Micros};
 use dovetail_seam::machine::ConnectTicket;
 
 /// How long a connection stays open without use.

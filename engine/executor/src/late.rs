@@ -1,13 +1,13 @@
 //! Finds out why replies are late: what their clients have waited for. See `observe::late`.
 
 use super::Engine;
+use dovetail_base::{ConnId, Now};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::observe::late::Watched;
 use dovetail_context::observe::slowlog::{
     EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry,
 };
-use dovetail_seam::base::{ConnId, Now};
-use dovetail_seam::resp::OwnedArgs;
+use dovetail_resp::OwnedArgs;
 
 impl Engine {
     /// A paused client is about to be resumed: its requests have waited since it sent them.

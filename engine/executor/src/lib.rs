@@ -54,7 +54,12 @@ mod wait_end;
 
 use block::Blocked;
 use cron::Cron;
+use dovetail_acl::Acl;
+use dovetail_base::crc64::checksum;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, ListenerPurpose, Micros, Now};
 use dovetail_cluster::ClusterBus;
+use dovetail_config::{Config, ShutdownOptions};
 use dovetail_context::command::ctx::Reload;
 use dovetail_context::command::{CommandTable, Ctx, Document, Effects, Propagation, Spec};
 use dovetail_context::conn::{Clients, SessionFlags};
@@ -67,11 +72,7 @@ use dovetail_context::slot_migration::SlotMigrations;
 use dovetail_context::tracking::Tracking;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::PageSource;
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::crc64::checksum;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, ListenerPurpose, Micros, Now};
-use dovetail_seam::config::{Config, ShutdownOptions};
+use dovetail_resp::{Parser, ReplyBuf};
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, HostError, ProcessInfo};
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
@@ -79,7 +80,6 @@ use dovetail_seam::outbound::OutboundConnections;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
-use dovetail_seam::resp::{Parser, ReplyBuf};
 use requests::Frame;
 use std::rc::Rc;
 
@@ -400,7 +400,7 @@ impl Engine {
         self.keyspace.set_touching(touching);
         CommandRunner {
             ctx: Ctx {
-                reply: dovetail_seam::resp::Reply { buf, protocol },
+                reply: dovetail_resp::Reply { buf, protocol },
                 keyspace: &mut self.keyspace,
                 db,
                 now,

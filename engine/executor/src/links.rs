@@ -7,13 +7,13 @@
 
 use super::outbound::Purpose;
 use super::{Engine, NEVER};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::conn::Conn;
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::{Action, ConnectTicket, Outbox};
 use dovetail_seam::poller::{Close, Endpoint, Event, Reading, SocketInfo};
 use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
-use dovetail_seam::resp::ReplyBuf;
 
 /// Events that are handled in a turn. Clients wait for the end of the turn.
 const EVENTS_PER_TURN: usize = 64;

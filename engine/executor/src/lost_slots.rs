@@ -3,16 +3,16 @@
 
 use super::slot_migration::TICK;
 use super::{CommandRunner, Engine, NEVER};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::modes::unsubscribe;
 use dovetail_context::command::{CmdError, CommandId};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::pubsub::Topic;
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::base::{DbIndex, Micros, Now};
+use dovetail_resp::Args;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Args;
 
 /// Keys that are deleted in a turn.
 const KEYS_PER_TURN: usize = 256;

@@ -1,11 +1,11 @@
 //! The limit on the memory of all clients together (`maxmemory-clients`), that on a single reply, and the memory in use.
 
 use super::Engine;
+use dovetail_base::ConnId;
+use dovetail_config::{ClientClass, MemoryOrPercent};
 use dovetail_context::command::client_info::describe as line;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::config::{ClientClass, MemoryOrPercent};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
-use dovetail_seam::resp::ReplyBuf;
 
 /// The smallest effective limit: a smaller one would also close the client that comes to raise it.
 const LIMIT_MIN: u64 = 128 << 10;

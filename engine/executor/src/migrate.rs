@@ -11,20 +11,20 @@
 use super::outbound::{ConnectionEvent, Purpose};
 use super::{CommandRunner, Engine};
 use bytes::Bytes;
+use dovetail_aof::write;
+use dovetail_base::number::{Digits, write_i64};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::command::migration::{Migration, OnConflict, SourceKeys};
 use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::command::{CmdError, Outcome};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::PartialDump;
-use dovetail_seam::aof::write;
-use dovetail_seam::base::number::{Digits, write_i64};
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Outbox};
 use dovetail_seam::outbound::{OutboundConnections, Target};
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::{Value, ValueReader};
 use std::collections::VecDeque;
 
 /// Bytes that are given to the poller at a time. The timeout starts again whenever they have been sent.

@@ -6,8 +6,8 @@ use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::{Flags, Traits};
 use dovetail_context::command::{CmdError, CommandId, roles};
 use dovetail_context::conn::{Multi, QueuedCommand, SessionFlags};
+use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, Mark, OwnedArgs, ReplyBuf};
 
 /// The client's state before EXEC.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 //! has no further events, not even `Ended`.
 
 use super::Engine;
-use dovetail_seam::base::{ConnId, Now};
+use dovetail_base::{ConnId, Now};
 use dovetail_seam::machine::{Action, ConnectTicket, Outbox};
 use dovetail_seam::poller::{Close, SystemError};
 

@@ -3,17 +3,17 @@
 
 use super::turn::Shutdown;
 use super::{CommandRunner, Engine};
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::{Changes, ShutdownOptions};
 use dovetail_context::command::ctx::BackgroundSave;
 use dovetail_context::command::{CmdError, roles};
 use dovetail_context::conn::{Conn, SessionFlags};
 use dovetail_context::observe::slowlog::RequestTimes;
 use dovetail_context::persist::RunningSave;
-use dovetail_seam::base::{ConnId, Micros, Now};
-use dovetail_seam::config::{Changes, ShutdownOptions};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::persistence::SaveKind;
-use dovetail_seam::resp::ReplyBuf;
 
 /// The connection id under which the server itself runs commands.
 pub(super) const INTERNAL: ConnId = ConnId {

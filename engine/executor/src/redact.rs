@@ -1,9 +1,9 @@
 //! Passwords in the arguments of commands, which MONITOR and the slow log must not show.
 
+use dovetail_config::Kind;
 use dovetail_context::command::options::is;
 use dovetail_context::command::table::Row;
-use dovetail_seam::config::{self, Kind};
-use dovetail_seam::resp::{Args, OwnedArgs};
+use dovetail_resp::{Args, OwnedArgs};
 
 /// The text that replaces a password.
 const REDACTED: &[u8] = b"(redacted)";
@@ -62,7 +62,7 @@ fn is_secret_setting(args: &Args<'_>, index: usize) -> bool {
     if index < 3 || index.is_multiple_of(2) {
         return false;
     }
-    let directive = config::find(args.get(index - 1));
+    let directive = dovetail_config::find(args.get(index - 1));
     directive.is_some_and(|(_, row)| matches!(row.kind, Kind::Secret) || row.name == "masteruser")
 }
 

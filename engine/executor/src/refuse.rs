@@ -7,8 +7,8 @@ use dovetail_context::command::modes::unwatch_all;
 use dovetail_context::command::table::LookupError;
 use dovetail_context::command::{CmdError, CommandId};
 use dovetail_context::conn::SessionFlags;
+use dovetail_resp::{Args, HTTP_WARNING, is_http};
 use dovetail_seam::log_event;
-use dovetail_seam::resp::{Args, HTTP_WARNING, is_http};
 
 /// The error for an unknown command repeats at most this much of its arguments.
 const UNKNOWN_WORDS_BYTES: usize = 128;

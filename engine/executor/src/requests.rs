@@ -8,15 +8,15 @@ use super::check::are_replies_whole;
 use super::turn::Shutdown;
 use super::{CommandRunner, Engine, Flow};
 use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_context::command::CommandId;
 use dovetail_context::command::table::LookupError;
 use dovetail_context::conn::{Partial, SessionFlags};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::Value;
-use dovetail_seam::base::{ConnId, DbIndex, Micros, Now};
+use dovetail_resp::{Args, Limits, Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, Outbox};
-use dovetail_seam::resp::{Args, Limits, Parser, ProtocolError, ReplyBuf, Stop};
 use std::ops::Range;
 
 /// The maximum number of requests that are parsed and prefetched together.
@@ -539,7 +539,7 @@ impl Engine {
             .map(|conn| conn.session.flags)
             .unwrap_or_default();
         if !flags.intersects(SessionFlags::REPLY_OFF) {
-            let mut reply = dovetail_seam::resp::Reply {
+            let mut reply = dovetail_resp::Reply {
                 buf: output,
                 protocol: Default::default(),
             };

@@ -16,6 +16,8 @@ use super::multi::{InterruptedTransaction, TransactionStart};
 use super::slots::ScriptSlots;
 use super::{CommandRunner, Engine, Flow};
 use bytes::Bytes;
+use dovetail_base::number::parse_i64;
+use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_context::command::spec::{Flags, Traits};
 use dovetail_context::command::{CmdError, CommandId, Outcome};
 use dovetail_context::conn::SessionFlags;
@@ -23,11 +25,9 @@ use dovetail_context::script::{
     BusyFunction, BusyScript, Callee, ChangeTargets, KillReason, LuaVm, NestedErrors, Resume,
     ScriptOutcome, ScriptRun, Yield, shebang,
 };
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::base::{ConnId, DbIndex, Now};
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, OwnedArgs, ReplyBuf};
 
 /// How long a slow script runs in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 2_000_000;

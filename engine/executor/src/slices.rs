@@ -3,8 +3,8 @@
 //! Not here: what a slice does (`context::persist`).
 
 use super::Engine;
+use dovetail_base::Now;
 use dovetail_context::persist::RunningSave;
-use dovetail_seam::base::Now;
 
 /// How long a slice takes, in nanoseconds. So long other clients wait in each turn.
 const SLICE_NANOS: u64 = 200_000;

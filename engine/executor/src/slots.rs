@@ -3,14 +3,14 @@
 //! Clients see the first error, so the checks have the order of Redis.
 
 use super::CommandRunner;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::NodeView;
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::command::spec::{Flags, Traits};
 use dovetail_context::command::{CmdError, CommandId, KeyFlags};
 use dovetail_context::conn::SessionFlags;
 use dovetail_dataset::keyspace::Key;
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 

@@ -33,12 +33,12 @@ mod unsupported_changes;
 mod visitors;
 
 use super::{Engine, Parts};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_commands::FAMILIES;
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
-use dovetail_seam::config::Locality;
+use dovetail_config::Locality;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{CertificateUsers, Close, Endpoint, Event, SocketInfo, SystemError};
-use dovetail_seam::resp::ReplyBuf;
 
 /// The other end of a connection: a client or another server.
 struct Peer {

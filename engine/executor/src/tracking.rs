@@ -7,6 +7,7 @@
 
 use super::deliver::EncodedMessage;
 use super::{CommandRunner, Engine, Flow};
+use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::command::modes::stop_tracking;
 use dovetail_context::command::options::is;
@@ -14,9 +15,8 @@ use dovetail_context::command::spec::{Find, Traits};
 use dovetail_context::command::{CommandId, Flags, KeyFlags, Spec};
 use dovetail_context::conn::{LOADER, SessionFlags};
 use dovetail_context::tracking::{Broadcast, CHANNEL, ChangedKeys, Writer};
-use dovetail_seam::base::{ConnId, DbIndex, Now};
+use dovetail_resp::{Args, Protocol, Reply};
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::{Args, Protocol, Reply};
 use std::collections::BTreeMap;
 
 /// After `tracking-table-max-keys` was lowered, at most this many keys are forgotten in a cycle of periodic work.

@@ -2,14 +2,14 @@
 //! turn is in [`duties`](super::duties).
 
 use super::Engine;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::ShutdownOptions;
 use dovetail_context::conn::{OUTPUT_UNCHECKED_BYTES, SessionFlags};
-use dovetail_seam::base::{ConnId, Micros, Now};
-use dovetail_seam::config::ShutdownOptions;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::StopSignal;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, Machine as _, Outbox};
 use dovetail_seam::poller::WaitOptions;
-use dovetail_seam::resp::ReplyBuf;
 
 /// Empty output buffers larger than this are freed.
 const SPARE_BYTES_MAX: usize = 64 * 1024;

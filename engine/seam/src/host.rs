@@ -4,9 +4,9 @@
 
 use super::disk::Disk;
 use super::poller::{SocketOptions, SystemError};
-use crate::base::{ConnId, Endpoint, ListenerId, Micros, Now};
-use crate::config::Config;
 use crate::log_event::{self, LogEvent, LogField};
+use dovetail_base::{ConnId, Endpoint, ListenerId, Micros, Now};
+use dovetail_config::Config;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

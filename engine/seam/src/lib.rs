@@ -11,13 +11,12 @@
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
 //!
 //! A trait says what must hold, never how. Its implementations do not limit or log.
+//!
+//! Beside the traits stands what each machine needs with them: the [`event_loop`], its [`outbound`] connections, and the
+//! events of its log ([`log_event`]).
 
 #![forbid(unsafe_code)]
 
-pub mod acl;
-pub mod aof;
-pub mod base;
-pub mod config;
 pub mod disk;
 pub mod event_loop;
 pub mod eviction;
@@ -28,5 +27,4 @@ pub mod outbound;
 pub mod persistence;
 pub mod poller;
 pub mod replication;
-pub mod resp;
 pub mod save_file;

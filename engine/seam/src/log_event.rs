@@ -3,7 +3,7 @@
 //! Programs that read the log find lines by the name of the event, so a name stays when the text changes. A line without
 //! an event does not compile, and `docs/operations/log-events.md` is generated from the table.
 
-use crate::config;
+use dovetail_config as config;
 use std::fmt::Write as _;
 
 /// How important a log line is.

@@ -7,8 +7,8 @@ use super::poller::{
     CallCounts, Close, Endpoint, Event, Reading, SocketOptions, SystemError, ThreadLoad,
     WaitOptions,
 };
-use crate::base::{ConnId, ListenerId, Now};
-use crate::resp::ReplyBuf;
+use dovetail_base::{ConnId, ListenerId, Now};
+use dovetail_resp::ReplyBuf;
 
 /// Identifies an outgoing connection before it has a [`ConnId`]. The machine chooses the number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,10 +6,10 @@
 //! Invariant: a connection that has ended, or that the machine has closed, has no row any more. Late events for
 //! it find nothing.
 
-use crate::base::ConnId;
 use crate::machine::{Action, ConnectTicket};
 use crate::poller::{Close, Endpoint, Reading, SystemError};
-use crate::resp::ReplyBuf;
+use dovetail_base::ConnId;
+use dovetail_resp::ReplyBuf;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The server to connect to.

@@ -28,7 +28,7 @@
 
 use super::disk::{Disk, DiskError};
 use super::save_file::{BackgroundSave, Packer};
-use crate::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use std::cell::RefCell;
 use std::fmt;
 use std::path::PathBuf;

@@ -25,9 +25,9 @@
 //!    one `AcceptFailed`; the poller then leaves the listener alone until a connection closes or some time
 //!    has passed, so that the loop does not spin.
 
-pub use crate::base::Endpoint;
-use crate::base::{ConnId, ListenerId, Micros};
-use crate::resp::ReplyBuf;
+pub use dovetail_base::Endpoint;
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_resp::ReplyBuf;
 use std::fmt;
 use std::net::IpAddr;
 

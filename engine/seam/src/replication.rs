@@ -19,17 +19,17 @@
 //!
 //! Offsets are positions in the stream of changes, in bytes.
 
-use crate::base::{ConnId, DbIndex};
-use crate::config::ReplicationMode;
-use crate::config::text::is_same;
-use crate::resp::ReplyBuf;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_config::ReplicationMode;
+use dovetail_config::text::is_same;
+use dovetail_resp::ReplyBuf;
 use std::fmt;
 
 /// The changes of a turn.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeBatch<'a> {
     /// Complete commands and complete transactions in the Redis protocol, in the order of execution. There is
-    /// a `SELECT` where the database changes. [`crate::aof::Reader`] reads them.
+    /// a `SELECT` where the database changes. [`dovetail_aof::Reader`] reads them.
     pub bytes: &'a [u8],
     /// The offset after the last byte.
     pub end_offset: u64,

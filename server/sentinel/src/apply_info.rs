@@ -6,7 +6,7 @@ use crate::node::{Node, NodeId};
 use crate::primary::{NextFailover, Primary, PrimaryId, Reconf, ReplicaId};
 use crate::sentinel::Sentinel;
 use crate::server_info::{Role, ServerInfo};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::log_event;
 
 /// The largest number of replicas per primary.

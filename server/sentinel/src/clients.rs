@@ -2,13 +2,13 @@
 
 use crate::commands::Call;
 use crate::sentinel::Sentinel;
-use dovetail_seam::acl::User;
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::base::{ConnId, Endpoint, Micros};
+use dovetail_acl::User;
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::{ConnId, Endpoint, Micros};
+use dovetail_resp::{Args, Limits, Parser, Protocol, Reply, ReplyBuf, Stop};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::{Close, SocketInfo};
-use dovetail_seam::resp::{Args, Limits, Parser, Protocol, Reply, ReplyBuf, Stop};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

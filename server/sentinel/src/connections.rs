@@ -4,11 +4,11 @@
 
 use crate::node::{ConnectionKind, NodeId};
 use crate::primary::PrimaryId;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::{BadReply, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
 use dovetail_seam::poller::{Close, Endpoint};
-use dovetail_seam::resp::{BadReply, Value, ValueReader};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 

@@ -7,9 +7,9 @@ use crate::node::{NodeId, PeerId};
 use crate::primary::{DownReport, Primary, PrimaryId, Vote};
 use crate::sentinel::Sentinel;
 use crate::server_info::Role;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Value;
 
 /// A down report of another sentinel is valid for this many ask periods.
 const DOWN_REPORT_PERIODS: u64 = 5;

@@ -12,7 +12,7 @@ use crate::primary::{NextFailover, PrimaryId, Reconf, ReplicaId};
 use crate::selection::ReplicaSelector;
 use crate::sentinel::Sentinel;
 use crate::vote::{ElectionState, RANDOM_DELAY_MAX};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::log_event::{self, LogEvent};
 
 /// How long the selection waits for replicas whose INFO is older than the failover.

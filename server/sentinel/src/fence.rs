@@ -14,9 +14,9 @@ use crate::node::NodeId;
 use crate::primary::{Primary, PrimaryId, Replica, ReplicaId};
 use crate::sentinel::Sentinel;
 use crate::server_info::{Copies, Role};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

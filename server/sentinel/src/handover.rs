@@ -9,9 +9,9 @@ use crate::node::NodeId;
 use crate::primary::{NextFailover, Primary, PrimaryId, ReplicaId};
 use crate::sentinel::Sentinel;
 use crate::server_info::Role;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
-use dovetail_seam::resp::Value;
 
 /// For how long the primary pauses writes at most. Then it continues to serve as the primary.
 const PAUSE_MAX: Micros = Micros::from_secs(5);

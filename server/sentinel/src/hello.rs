@@ -10,8 +10,8 @@ use crate::maintain::HELLO_CHANNEL;
 use crate::node::{NodeId, PeerId};
 use crate::primary::{Primary, PrimaryId};
 use crate::sentinel::Sentinel;
+use dovetail_resp::Value;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Value;
 
 /// The largest number of sentinels per primary. It is limited because any client that can publish can send
 /// hellos of sentinels that do not exist.

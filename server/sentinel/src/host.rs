@@ -3,7 +3,6 @@
 //! Calls are synchronous and short. The server implements the trait with the real system, the tests with
 //! a simulated one.
 
-use dovetail_seam::config;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_seam::poller::Endpoint;
@@ -29,11 +28,11 @@ pub trait SentinelHost: fmt::Debug {
         self.log(event, line);
     }
     /// The level of the least important lines that the log has.
-    fn log_level(&self) -> config::LogLevel {
-        config::LogLevel::Notice
+    fn log_level(&self) -> dovetail_config::LogLevel {
+        dovetail_config::LogLevel::Notice
     }
     /// Changes the log level. The next [`Self::save`] writes it to the file.
-    fn set_log_level(&mut self, _level: config::LogLevel) {}
+    fn set_log_level(&mut self, _level: dovetail_config::LogLevel) {}
     /// Signals that have arrived since the last call.
     fn notices(&mut self) -> Vec<StopSignal>;
     /// CPU time and memory that the process uses.

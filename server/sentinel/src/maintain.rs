@@ -5,11 +5,11 @@ use crate::connections::{ConnectionEvent, NodeConnection, PendingRequest};
 use crate::node::{ConnectionKind, NodeId};
 use crate::sentinel::Sentinel;
 use crate::server_info::ServerInfo;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::Value;
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
-use dovetail_seam::resp::Value;
 
 /// The channel on which sentinels publish their hellos.
 pub(crate) const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";

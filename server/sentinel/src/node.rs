@@ -4,7 +4,7 @@
 use crate::address::Address;
 use crate::primary::{PrimaryId, ReplicaId};
 use crate::server_info::{Role, ServerInfo};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::machine::ConnectTicket;
 
 /// Names another sentinel. Ids are never reused.

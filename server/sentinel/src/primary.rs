@@ -5,7 +5,7 @@ use crate::config::{PrimaryConfig, Settings};
 use crate::failover::Failover;
 use crate::node::{Node, PeerId};
 use crate::server_info::Role;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
 /// Names a primary. Ids are never reused.

@@ -5,7 +5,7 @@ use crate::address::Address;
 use crate::host::ScriptEnd;
 use crate::primary::PrimaryId;
 use crate::sentinel::Sentinel;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::log_event;
 use std::collections::VecDeque;
 

@@ -2,7 +2,7 @@
 
 use crate::primary::{Primary, Replica, ReplicaId};
 use crate::timers::Timers;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::cmp::Reverse;
 
 impl Primary {

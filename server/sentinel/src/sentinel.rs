@@ -15,15 +15,15 @@ use crate::scripts::Scripts;
 use crate::server_info::Role;
 use crate::tilt::Tilt;
 use crate::timers::Timers;
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, Micros, Now};
-use dovetail_seam::config::{Security, rewrite_users};
+use dovetail_acl::Acl;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::{Security, rewrite_users};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, StopSignal};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The timer ticks 10 to 19 times a second. The rate is random, so that sentinels that were started

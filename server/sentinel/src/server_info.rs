@@ -1,7 +1,7 @@
 //! Parses the fields of an INFO reply that a sentinel needs.
 
 use crate::address::Address;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// The largest number of replicas that is read from one INFO.
 const REPLICAS_MAX: usize = 1024;

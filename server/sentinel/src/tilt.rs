@@ -5,7 +5,7 @@
 //! stands still while the machine is suspended.
 
 use crate::sentinel::Sentinel;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::log_event;
 
 /// Whether TILT is on, and the clocks of the last turn.

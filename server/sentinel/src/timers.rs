@@ -1,6 +1,6 @@
 //! All periods and timeouts of a sentinel. SENTINEL DEBUG shows and sets them.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// Defines the struct of all periods, and the table of their names.
 macro_rules! timers {

@@ -6,7 +6,7 @@
 
 use crate::primary::{NextFailover, Primary, PrimaryId};
 use crate::sentinel::Sentinel;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::log_event;
 use std::collections::BTreeMap;
 

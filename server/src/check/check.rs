@@ -5,10 +5,10 @@ use super::log::{self, Reading};
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::snapshot;
 use super::source::SourceFile;
+use dovetail_aof::names::BaseFormat;
+use dovetail_aof::{Manifest, Tail};
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind, Source as _};
-use dovetail_seam::aof::names::BaseFormat;
-use dovetail_seam::aof::{Manifest, Tail};
-use dovetail_seam::resp::words;
+use dovetail_resp::words;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -305,7 +305,7 @@ fn check_log(
     };
     let outcome = log::read(source, start.next, how).map_err(reading)?;
     let mut names = outcome.log.names.rows().map(|(name, _)| name);
-    let of_module = names.find(|name| dovetail_seam::aof::is_of_module(name));
+    let of_module = names.find(|name| dovetail_aof::is_of_module(name));
     let of_module = of_module.map(|name| name.escape_ascii().to_string());
     drop(names);
     report.log = Some(outcome.log);

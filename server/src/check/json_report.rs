@@ -6,8 +6,8 @@ use super::log::Log;
 use super::repair::Cut;
 use super::report::{Checked, Damage, FileReport, Role, Status, Verdict};
 use super::snapshot::{Database, Excerpt, Snapshot, type_name};
+use dovetail_aof::{LogError, Tail};
 use dovetail_dataset::rdb::{ChecksumStatus, RdbError, value_types};
-use dovetail_seam::aof::{LogError, Tail};
 
 /// The results for one path of the command line.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 
 use super::counts::{Count, Tally};
 use super::source::SourceFile;
+use dovetail_aof::{LogError, LogItem, Reader, Tail};
 use dovetail_dataset::rdb::Source as _;
-use dovetail_seam::aof::{LogError, LogItem, Reader, Tail};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -13,7 +13,7 @@
 //! | `repair` | truncates damaged logs, after asking |
 //! | `preview` | shows the commands that a truncation removes |
 //!
-//! Not here: the command line, which is in the library (`command_line::check`), and the file formats, which are in `dataset::rdb` and `seam::aof`.
+//! Not here: the command line, which is in the library (`command_line::check`), and the file formats, which are in `dataset::rdb` and `aof`.
 
 #![forbid(unsafe_code)]
 

@@ -5,7 +5,7 @@ use super::log::EnclosedCommands;
 use super::preview::first_words;
 use super::report::{Checked, FileReport, Role, Status, Unreadable, Verdict};
 use super::text_report::{date_text, enclosed_text, grouped, plural};
-use dovetail_seam::aof::Manifest;
+use dovetail_aof::Manifest;
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};

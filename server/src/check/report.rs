@@ -2,8 +2,8 @@
 
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
+use dovetail_aof::{LogError, ManifestError, Tail};
 use dovetail_dataset::rdb::RdbError;
-use dovetail_seam::aof::{LogError, ManifestError, Tail};
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -175,7 +175,7 @@ impl fmt::Display for Verdict {
             Self::Module(name) => write!(
                 out,
                 "not readable by this version: it has the command {name}, but {}",
-                dovetail_seam::aof::MODULE_ADVICE
+                dovetail_aof::MODULE_ADVICE
             ),
             Self::Unreadable(why) => write!(out, "not readable: {why}"),
         }

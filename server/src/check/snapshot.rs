@@ -2,15 +2,15 @@
 
 use super::counts::{Biggest, Count};
 use super::source::SourceFile;
+use dovetail_aof::names::BaseFormat;
+use dovetail_base::crc64::Crc64;
+use dovetail_base::map;
+use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::rdb::{
     Batch, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader, Source as _,
     VerifyChecksum, value_types,
 };
 use dovetail_dataset::value::restore::Limits;
-use dovetail_seam::aof::names::BaseFormat;
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::base::map;
-use dovetail_seam::config::{Encodings, RdbVersionCheck};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;

@@ -5,8 +5,8 @@ use super::log::Log;
 use super::report::{Checked, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
 use dovetail_backends::sys::clock::{LocalTime, local_time};
+use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
-use dovetail_seam::config::text::quote_if_needed;
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 

@@ -3,8 +3,8 @@
 use crate::config_file::{self, reason, sync_folder};
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::clock;
+use dovetail_base::Micros;
 use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
-use dovetail_seam::base::Micros;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};

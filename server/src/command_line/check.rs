@@ -84,7 +84,7 @@ pub fn command() -> Command {
 }
 
 /// The default of the server's directive.
-const WORD_BYTES: u64 = dovetail_seam::aof::record::WORD_BYTES_MAX;
+const WORD_BYTES: u64 = dovetail_aof::record::WORD_BYTES_MAX;
 
 /// The formats of `--convert`. All but the first are also values of the directive `rdb-format`.
 const FORMATS: [(&str, Format); 4] = [

@@ -2,7 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, ValueParser};
 use clap::{Arg, ArgAction, Command, ValueHint};
-use dovetail_seam::config::{self, Config, Directive, Effect, Kind, Visibility};
+use dovetail_config::{Config, Directive, Effect, Kind, Visibility};
 
 /// The directives that `--help` shows. The manual page has all of them.
 const COMMON: &[&str] = &[
@@ -49,7 +49,7 @@ end. The exit status is 0 after an orderly shutdown and 1 after an error.";
 /// The options of `dovetail-server`.
 #[must_use]
 pub fn command() -> Command {
-    let rows = config::all().filter(|row| {
+    let rows = dovetail_config::all().filter(|row| {
         let is_here = matches!(row.effect, Effect::Live) && row.visibility != Visibility::Hidden;
         // The lines `sentinel ...` of a file are no option, but there is a flag with this name.
         is_here && row.name != "sentinel"

@@ -2,7 +2,7 @@
 
 use crate::environment::{Environment, Peer, ReadResult};
 use crate::rig::Rig;
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
 pub(crate) fn close_now_ends_an_idle_connection_at_once<S: Environment>() {

@@ -2,8 +2,8 @@
 
 use crate::environment::{Environment, Peer};
 use crate::rig::{Arrived, Rig, pattern};
-use dovetail_seam::base::ConnId;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::ConnId;
+use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Endpoint, Poller, Reading};
 
 /// Longer values get a buffer of their own. The engine has a higher limit; this one finds more orders of events.

@@ -2,7 +2,7 @@
 
 use crate::environment::Environment;
 use crate::rig::Rig;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::{Close, Poller, WaitOptions};
 
 pub(crate) fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: Environment>() {

@@ -2,7 +2,7 @@
 
 use crate::environment::{Environment, Peer};
 use crate::rig::{Arrived, Rig, pattern};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
 pub(crate) fn pausing_reads_loses_no_bytes<S: Environment>() {

@@ -2,8 +2,8 @@
 
 use crate::environment::{Environment, Peer, ReadResult};
 use crate::rig::{Rig, pattern};
-use dovetail_seam::base::ConnId;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::ConnId;
+use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Close, Endpoint, Reading};
 
 /// The number of turns with traffic.

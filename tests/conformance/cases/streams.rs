@@ -3,8 +3,8 @@
 use crate::environment::{Environment, Peer, ReadResult};
 use crate::rig::{Rig, pattern};
 use bytes::Bytes;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::Poller;
-use dovetail_seam::resp::ReplyBuf;
 
 /// Sends all received bytes back until `peer` has received `len` bytes.
 fn echo_until<S: Environment>(rig: &mut Rig<S>, peer: &mut S::Peer, len: usize) -> Vec<u8> {

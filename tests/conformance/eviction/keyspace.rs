@@ -1,10 +1,10 @@
 //! Tests of every eviction policy with the real keyspace.
 
 use dovetail_backends::eviction::POLICIES;
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_dataset::keyspace::evict::{Evicted, Policy};
 use dovetail_dataset::keyspace::{Db, Deadline, Keyspace};
 use dovetail_memory::{HeapPages, NewBody};
-use dovetail_seam::base::{DbIndex, Micros, Now};
 use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Scope};
 use std::rc::Rc;
 

@@ -8,7 +8,7 @@ mod quality;
 mod textbook;
 mod traces;
 
-use dovetail_seam::config::{Choice, MaxmemoryPolicy};
+use dovetail_config::{Choice, MaxmemoryPolicy};
 
 /// Makes one module per policy with one test per case.
 macro_rules! conforms {

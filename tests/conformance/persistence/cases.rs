@@ -2,7 +2,7 @@
 
 use super::rig::{FOLDER, Integrity, LOG, PID, Rig, SNAPSHOT, whole};
 use super::{TestFolder, logs};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{FileRole, Format, Fsync, SaveKind, StoredFile};
 

@@ -3,7 +3,7 @@
 
 use super::rig::{Integrity, LOG, Rig, SNAPSHOT, record, whole};
 use super::{SimulatedFolder, logs};
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, SaveKind};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 

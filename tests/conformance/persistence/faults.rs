@@ -2,7 +2,7 @@
 
 use super::rig::{Integrity, Rig, SNAPSHOT, whole};
 use super::{SimulatedFolder, logs};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::persistence::{
     Format, Fsync, LogEnd, LogFailure, LogStart, PersistError, Progress, SaveKind,
 };

@@ -1,10 +1,10 @@
 //! A persistence member on a disk, its dataset, and the steps that several cases need.
 
 use super::{SimulatedFolder, TestFolder};
+use dovetail_aof::names::BaseFormat;
+use dovetail_aof::{LogItem, Reader, write};
+use dovetail_base::{Micros, Now};
 use dovetail_dataset::rdb::{Compression, WriteChecksum, WriteOptions, Writer, empty_snapshot};
-use dovetail_seam::aof::names::BaseFormat;
-use dovetail_seam::aof::{LogItem, Reader, write};
-use dovetail_seam::base::{Micros, Now};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{
     FileRole, Format, Fsync, LogEnd, LogStart, PersistResult, Persistence, PersistenceEntry,

@@ -2,11 +2,11 @@
 
 use super::TestFolder;
 use super::rig::{FOLDER, Integrity, LOG, Rig, SNAPSHOT, record, whole};
+use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Event, ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::HeapPages;
-use dovetail_seam::config::{Encodings, RdbVersionCheck};
 use dovetail_seam::persistence::{FileRole, Format, Fsync, LogEnd, PersistError, SaveKind};
 use std::rc::Rc;
 

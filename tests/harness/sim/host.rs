@@ -10,9 +10,9 @@ mod child;
 
 use super::disk::SimDisk;
 use child::Child;
-use dovetail_seam::base::ListenerId;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::config::Config;
+use dovetail_base::ListenerId;
+use dovetail_base::rng::Rng;
+use dovetail_config::Config;
 use dovetail_seam::host::{
     ChildEnd, ChildProgress, Host, HostError, Job, Output, ProcessStats, StopSignal,
 };

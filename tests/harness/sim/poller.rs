@@ -5,12 +5,12 @@
 //! happen, the caller advances the clock.
 
 use super::net::{Side, SimListenSocket, SimNetwork, Transfer};
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketInfo, SocketOptions, SystemError,
     WaitOptions, Wake,
 };
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;

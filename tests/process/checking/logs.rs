@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_seam::aof::{Sealer, write};
+use dovetail_aof::{Sealer, write};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::ShortError;
 

@@ -216,7 +216,7 @@ fn an_unknown_value_type_is_not_reported_as_damage() -> Result<(), ShortError> {
     let mut foreign = whole[..9].to_vec();
     foreign.extend_from_slice(b"\x00\x01a\x01b\x07\x06module");
     foreign.extend_from_slice(b"\x81\x00\x00\x00\x00\x00\x00\x04\x01\x00\xff");
-    let sum = dovetail_seam::base::crc64::checksum(&foreign);
+    let sum = dovetail_base::crc64::checksum(&foreign);
     foreign.extend_from_slice(&sum.to_le_bytes());
     let (_dir, path) = file_of("foreign.rdb", &foreign)?;
     let answer = check(&[], &path)?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_seam::aof::write;
+use dovetail_aof::write;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::ShortError;
 

@@ -2,7 +2,7 @@
 
 use super::Writers;
 use super::writer::DATABASES;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, Discovery, NodeId, ServerProgram};

@@ -3,8 +3,8 @@
 use super::run;
 use super::sentinel_failover::{any, split};
 use super::slot_group::SlotGroup;
+use dovetail_base::Micros;
 use dovetail_cluster::{FailoverMode, SLOTS, SlotChange};
-use dovetail_seam::base::Micros;
 use dovetail_tests::setup::is_long;
 use dovetail_tests::sim::cluster::{BusProgram, Cluster, CrashAtSave, CrashKind};
 

@@ -21,7 +21,7 @@ mod writer;
 
 use crate::seeds;
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::sim::cluster::{ClientProgram, Cluster, Discovery, NodeId};
 use std::cell::RefCell;
 use std::rc::Rc;

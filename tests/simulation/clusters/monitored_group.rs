@@ -1,7 +1,7 @@
 //! A group of servers with the sentinels that watch it.
 
 use super::group::{Group, Topology, replication_state};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{
     Cluster, CrashAtSave, Discovery, NodeId, SentinelHistory, SentinelProgram,

@@ -2,7 +2,7 @@
 
 use super::group::{Group, SOON, Topology, replication_state};
 use super::monitored_group::{MonitoredGroup, NAME};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};

@@ -2,7 +2,7 @@
 
 use super::group::{Group, Topology};
 use super::{ensure_nothing_lost, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 

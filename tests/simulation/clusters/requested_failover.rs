@@ -4,7 +4,7 @@
 use super::group::SOON;
 use super::monitored_group::{MonitoredGroup, NAME};
 use super::{ensure_nothing_lost, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 

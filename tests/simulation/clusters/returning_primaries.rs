@@ -4,7 +4,7 @@ use super::group::{Group, SOON, Topology, replication_state};
 use super::monitored_group::MonitoredGroup;
 use super::slot_servers::SlotServers;
 use super::{Writers, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 use std::path::Path;

@@ -3,7 +3,7 @@
 use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
 use super::{ensure_nothing_lost, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 

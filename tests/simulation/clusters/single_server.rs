@@ -1,7 +1,7 @@
 //! A single server with clients, under crashes and broken connections.
 
 use super::{Writers, ensure_nothing_lost, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, Discovery, ServerProgram};
 
 const SECOND: Micros = Micros::from_secs(1);

@@ -1,7 +1,7 @@
 //! Nodes that share the hash slots: creates them, and compares what they know.
 
+use dovetail_base::Micros;
 use dovetail_cluster::{ClusterView, NodeAddress, SLOTS, Settings, SlotSet};
-use dovetail_seam::base::Micros;
 use dovetail_tests::sim::cluster::{BusProgram, Cluster, NodeId, SlotHistory};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -3,7 +3,7 @@
 use super::sentinel_failover::split;
 use super::slot_servers::{SlotServers, ask, owned_slots};
 use super::{ensure_nothing_lost, run};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 

@@ -3,8 +3,8 @@
 use super::group::{SOON, replication_state};
 use super::sentinel_failover::split;
 use super::{Writers, ensure_nothing_lost, run};
+use dovetail_base::Micros;
 use dovetail_cluster::{SLOTS, Settings};
-use dovetail_seam::base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{

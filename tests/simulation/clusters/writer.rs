@@ -1,9 +1,9 @@
 //! A workload that appends increasing numbers to a list of its own and remembers which ones were
 //! acknowledged. In the end it checks the list.
 
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::Value;
+use dovetail_base::Micros;
+use dovetail_base::rng::Rng;
+use dovetail_resp::Value;
 use dovetail_tests::sim::cluster::{Request, Workload};
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -3,13 +3,13 @@
 use super::model::{Data, Model, Value, reply_len, text_request};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
+use dovetail_config::Config;
 use dovetail_engine::{Engine, Parts, parts};
-use dovetail_seam::base::{ConnId, ListenerId, Micros, Now};
-use dovetail_seam::config::Config;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
-use dovetail_seam::resp::ReplyBuf;
 use dovetail_tests::sim::{SimDisk, SimProcess};
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -2,7 +2,7 @@
 
 use super::model::text_request;
 use super::server::{ReplyBytes, SimServer, at};
-use dovetail_seam::config::{AppendFsync, Config};
+use dovetail_config::{AppendFsync, Config};
 use dovetail_tests::sim::{Call, SimDisk};
 
 const NOW_US: u64 = 1_000_000;

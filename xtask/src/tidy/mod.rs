@@ -5,6 +5,7 @@
 
 mod arrows;
 mod code;
+mod knots;
 mod log_events;
 mod modules;
 mod text;
@@ -136,6 +137,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
     }
     modules::check(tree, &reached, &mut findings);
     arrows::check(tree, &reached, &mut findings);
+    knots::check(tree, &reached, &mut findings);
     log_events::check(tree, &mut findings);
     findings.sort();
     findings.dedup();
@@ -176,7 +178,7 @@ fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::{SourceFile, Tree, check};
-    use crate::workspace::{Dependency, Package};
+    use crate::workspace::Package;
 
     /// A workspace with one package in `engine/` and these files.
     pub(super) fn tree(files: &[(&str, &str)]) -> Tree {
@@ -185,22 +187,17 @@ mod tests {
             text: (*text).to_string(),
         });
         Tree {
-            packages: vec![package("dovetail-engine", "engine", &[])],
+            packages: vec![package("dovetail-engine", "engine")],
             files: files.collect(),
         }
     }
 
-    /// A package with a library and these dependencies.
-    pub(super) fn package(name: &str, dir: &str, dependencies: &[&str]) -> Package {
-        let dependency = |name: &&str| Dependency {
-            name: (*name).to_string(),
-            is_dev: false,
-        };
+    /// A package with a library.
+    pub(super) fn package(name: &str, dir: &str) -> Package {
         Package {
             name: name.to_string(),
             dir: dir.to_string(),
             roots: vec![format!("{dir}/src/lib.rs")],
-            dependencies: dependencies.iter().map(dependency).collect(),
         }
     }
 

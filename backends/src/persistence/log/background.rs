@@ -10,7 +10,7 @@ use super::super::background_save::JobSave;
 use super::super::files::Files;
 use super::super::rdb;
 use super::{Log, folder};
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::persistence::{
     Fsync, LogStart, PersistResult, Persistence, Progress, Save, SaveKind, Settings, StoredFile,

@@ -5,7 +5,7 @@ use super::super::rdb;
 use super::folder::{CommitError, Folder};
 use super::writer::LogWriter;
 use super::{AwaitingBase, Increment, Log, OpenLog};
-use dovetail_seam::aof::{Manifest, ManifestEntry, Sealer};
+use dovetail_aof::{Manifest, ManifestEntry, Sealer};
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{
     FileRole, Format, LogEnd, PersistError, PersistResult, StoredFile, StoredFiles,

@@ -7,8 +7,8 @@
 //! Files without any manifest are different: they are a log whose manifest was lost, so loading fails.
 
 use super::super::files::Files;
-use dovetail_seam::aof::names::{self, BaseFormat, FileKind as Kind};
-use dovetail_seam::aof::{Manifest, ManifestEntry};
+use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
+use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::disk::{DiskError, DiskResult};
 use dovetail_seam::persistence::{
     FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings, StoredFile,

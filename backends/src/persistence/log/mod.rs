@@ -21,7 +21,7 @@ mod writer;
 use super::files::Files;
 use super::rdb;
 pub(super) use background::BackgroundLog;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::persistence::{
     Format, Fsync, LogFailure, LogStart, PersistError, PersistResult, Progress, Settings,
     StoredFile, StoredFiles,

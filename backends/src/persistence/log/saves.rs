@@ -2,8 +2,8 @@
 
 use super::folder::{CommitError, PlacedBase};
 use super::{AwaitingBase, Increment, Log, OpenLog};
-use dovetail_seam::aof::ManifestEntry;
-use dovetail_seam::base::Now;
+use dovetail_aof::ManifestEntry;
+use dovetail_base::Now;
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{PersistError, PersistResult, Save};
 

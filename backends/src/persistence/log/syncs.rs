@@ -6,7 +6,7 @@
 //! replaces the files up to the failed generation.
 
 use super::super::files::Files;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, FileId, FinishedSync, Sync};
 use std::collections::VecDeque;
 use std::path::PathBuf;

@@ -5,8 +5,8 @@
 
 use super::super::files::Files;
 use super::syncs::{SyncTracker, Target};
-use dovetail_seam::aof::{Sealer, write};
-use dovetail_seam::base::{Micros, Now};
+use dovetail_aof::{Sealer, write};
+use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, DiskResult, FileId};
 use dovetail_seam::persistence::{Fsync, Settings};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use super::{ACCEPT_PAUSE, Choice, NO_CONN_SLOT, Uring};
 use crate::poller::sockets::PendingEvent;
 use crate::sys::ring::Outcome;
 use crate::sys::{Fd, clock, is_out_of_resources, socket};
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::SystemError;
 use std::os::fd::AsFd;
 

@@ -4,7 +4,7 @@ use super::{Choice, DIRECT_BYTES, Processed, Uring, unsent};
 use crate::poller::sockets::{Conn, Kept, PendingEvent, Phase};
 use crate::sys::poll;
 use crate::sys::ring::{Filled, Lease, Shots};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 

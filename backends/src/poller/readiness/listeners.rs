@@ -3,7 +3,7 @@
 use super::{ACCEPT_PAUSE, NO_CONN_SLOT, Readiness, ReadySource};
 use crate::sys::epoll::Interest;
 use crate::sys::{clock, is_out_of_resources, socket, would_block};
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Event, SystemError};
 use std::os::fd::AsFd;
 

@@ -4,7 +4,7 @@
 //! advance: clients may run on the same machine, and containers share it. So threads are tried for a moment, and stay
 //! only if more is received with them. Now and then, the event loop is tried alone again.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// How long the load is measured before anything is decided.
 const WINDOW: Micros = Micros::from_millis(20);

@@ -3,9 +3,9 @@
 use super::exchange::Batch;
 use crate::poller::sockets::{Conn, Fill, PendingEvent, REPLY_KEPT_BYTES};
 use crate::poller::tls::Session;
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{CallCounts, Close, Reading};
-use dovetail_seam::resp::ReplyBuf;
 
 /// Larger buffers are freed instead of reused.
 const KEPT_BYTES: usize = 256 * 1024;

@@ -9,7 +9,7 @@ use crate::poller::sockets::{Fill, PendingEvent};
 use crate::poller::tls::TlsState;
 use crate::sys::clock::ThreadClock;
 use crate::sys::eventfd::Waker;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
 use dovetail_seam::poller::{CallCounts, SystemError, ThreadLoad};
 use std::sync::Arc;
 

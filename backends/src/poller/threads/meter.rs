@@ -1,6 +1,6 @@
 //! Measures how full a thread is.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// How often the threads are measured.
 const INTERVAL: Micros = Micros::from_secs(1);

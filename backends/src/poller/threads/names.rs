@@ -1,7 +1,7 @@
 //! The connections of an I/O thread: under which ids the machine and the poller know them, and whether their input waits.
 
 use crate::poller::sockets::{PendingEvent, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::Reading;
 
 /// The ids of the connections: those of the machine, called names here, and those of this thread's poller.

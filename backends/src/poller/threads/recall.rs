@@ -4,7 +4,7 @@ use super::batches::{Ending, Note, Notes};
 use super::io_thread::{IoThread, Place};
 use super::worker::{FAILED, Returned};
 use crate::poller::sockets::{PendingEvent, Phase, Sockets};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::SystemError;
 use std::collections::{BTreeMap, VecDeque};
 

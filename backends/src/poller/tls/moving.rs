@@ -6,7 +6,7 @@
 use super::session::{Phase, Session};
 use super::state::{Pending, TlsState};
 use crate::poller::sockets::Fill;
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use dovetail_seam::poller::Event;
 use std::sync::Arc;
 

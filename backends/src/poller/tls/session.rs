@@ -3,7 +3,7 @@
 use crate::poller::sockets::{Fill, Output};
 use crate::tls::Peer;
 use crate::tls::codec::Codec;
-use dovetail_seam::base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Reading, SocketInfo, SystemError};
 use std::fmt;
 

@@ -6,7 +6,7 @@ use crate::sys::clock;
 use crate::tls::codec::Codec;
 use crate::tls::reason::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW, reason};
 use crate::tls::{Credentials, Peer, TlsHost};
-use dovetail_seam::base::{ConnId, Endpoint, ListenerId, ListenerPurpose, Micros};
+use dovetail_base::{ConnId, Endpoint, ListenerId, ListenerPurpose, Micros};
 use dovetail_seam::poller::{Event, Reading, SocketInfo, SystemError};
 use rustls::pki_types::ServerName;
 use std::collections::VecDeque;

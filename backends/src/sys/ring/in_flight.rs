@@ -3,7 +3,7 @@
 use super::pool::{Lease, Pool};
 use super::{ACCEPT, CANCELLATION, HELD, TRY_SEND};
 use crate::sys::{Fd, socket};
-use dovetail_seam::resp::ReplyBuf;
+use dovetail_resp::ReplyBuf;
 use io_uring::cqueue;
 use std::io::IoSlice;
 

@@ -17,9 +17,9 @@ pub use probe::features;
 
 use super::epoll::timespec;
 use super::last_error;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{CallCounts, SystemError};
-use dovetail_seam::resp::ReplyBuf;
 use in_flight::{Header, InFlight, KernelMemory};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;

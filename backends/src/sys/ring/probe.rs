@@ -2,9 +2,9 @@
 
 use super::{Completion, Features, FinishedSend, Outcome, Ring, Shots, Wait};
 use crate::sys::{Fd, checked};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::SystemError;
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, FromRawFd};
 use std::sync::OnceLock;

@@ -11,6 +11,8 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::keyspace::{Deadline, Expired, Keyspace};
 use dovetail_dataset::rdb::{
     Batch, ChecksumStatus, Compression, Event, ReadOptions, Reader, VerifyChecksum, WriteChecksum,
@@ -19,8 +21,6 @@ use dovetail_dataset::rdb::{
 use dovetail_dataset::value::restore::Limits;
 use dovetail_dataset::value::string::{TAG_STRING, body_of};
 use dovetail_memory::HeapPages;
-use dovetail_seam::base::{DbIndex, Micros, Now};
-use dovetail_seam::config::{Encodings, RdbVersionCheck};
 use serde::Serialize;
 
 use super::Plan;

@@ -7,7 +7,7 @@ use crate::message::{
     self, Body, Extension, Extensions, FrameReader, Gossip, GossipEntry, Header, Message, Published,
 };
 use crate::slots::SLOTS;
-use dovetail_seam::base::{Endpoint, ListenerId};
+use dovetail_base::{Endpoint, ListenerId};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::SocketInfo;
 use std::net::SocketAddr;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::node_id::ID_DIGITS;
 use crate::slots::{SlotSet, slots_in};
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use sha2::{Digest, Sha256};
 
 /// Messages that Redis 7.0.15, Redis 8.0.6 and Valkey 9.1.2 have sent to each other.

@@ -61,7 +61,7 @@ fn ones(byte: u8) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     fn is_set(bytes: &[u8], bit: usize) -> bool {
         bytes[bit / 8] & (0x80 >> (bit % 8)) != 0

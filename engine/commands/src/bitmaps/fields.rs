@@ -1,6 +1,7 @@
 //! BITFIELD and BITFIELD_RO: integers of any width at any position of a string.
 
 use super::{CHANGE, GROW, READ, bit_offset, check_growth};
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::read;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Traits;
@@ -12,8 +13,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::edit;
 use dovetail_memory::EntryMut;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(1) for each operation";
 
@@ -388,7 +388,7 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     fn field(offset: usize, bits: u32, is_signed: bool) -> Field {
         Field {

@@ -12,13 +12,13 @@ pub use fields::SPECS as FIELD_SPECS;
 pub use operations::SPECS as OPERATION_SPECS;
 pub use ranges::SPECS as RANGE_SPECS;
 
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::{notify_write, read_number};
 use dovetail_context::command::string_edits::{LengthLimit, create_padded, text_of};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const CHANGE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);

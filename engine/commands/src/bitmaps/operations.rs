@@ -6,6 +6,7 @@
 
 use super::{GROW, READ};
 use bytes::Bytes;
+use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{notify_key_miss, notify_write, remove_if_exists};
 use dovetail_context::command::options::is;
 use dovetail_context::command::string_edits::text_of;
@@ -16,8 +17,7 @@ use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared,
 };
 use dovetail_memory::NewBody;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The length of a block: two of them, and a part of a source, fit into the first-level cache.
 const BLOCK_BYTES: usize = 4096;

@@ -9,7 +9,7 @@ use dovetail_context::command::string_edits::{clip, is_reversed, text_of};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_context::conn::computation::{STEP_BYTES, Steps};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 const COST: &str = "O(N) where N is the length of the range";

@@ -1,12 +1,12 @@
 //! Which connections CLIENT LIST shows and CLIENT KILL closes.
 
 use super::client_id;
+use dovetail_base::number::parse_i64;
+use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Options};
 use dovetail_context::conn::{Conn, SessionFlags};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::base::{ConnId, DbIndex, Endpoint, Micros};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// SKIPME: whether the filter skips the connection that sent the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

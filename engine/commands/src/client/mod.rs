@@ -4,15 +4,15 @@ mod filter;
 mod modes;
 mod tracking;
 
+use dovetail_base::number::parse_i64;
+use dovetail_base::{ConnId, Micros};
 use dovetail_context::command::client_info;
 use dovetail_context::command::ctx::UnblockReason;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::conn::{Pause, PauseScope, SessionFlags};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::base::{ConnId, Micros};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use filter::Filter;
 
 const PLAIN: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);

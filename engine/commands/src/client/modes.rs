@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_context::conn::{ReplyMode, SessionFlags};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// Parses ON or OFF.
 fn switch(word: &[u8]) -> Result<bool, CmdError> {

@@ -1,12 +1,12 @@
 //! CLIENT TRACKING and its relatives: client-side caching.
 
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::modes::{stop_tracking, update_tracking};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::tracking::{self, Exception, Mode};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const OTHER_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, \
     and then re-enabling it with a different mode.";

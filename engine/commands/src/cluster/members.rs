@@ -1,12 +1,12 @@
 //! CLUSTER subcommands about nodes: the members of the cluster, and the role of this node.
 
 use super::{bus, finish, has_keys, node_id, refusal};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome, roles};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::net::IpAddr;
 
 /// How much higher the port of the cluster bus of a node is than its port for clients, if CLUSTER MEET does not name it.

@@ -2,13 +2,13 @@
 //! out; see `context::slot_migration`.
 
 use super::{bus, replicas};
+use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_cluster::{ClusterView, NodeId, SLOTS, SlotSet};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::slot_migration::{Job, Operation, Stage};
-use dovetail_seam::base::number::{parse_i64, parse_u64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::rc::Rc;
 
 const NO_RANGES: CmdError = CmdError::fixed("ERR No slot ranges specified");

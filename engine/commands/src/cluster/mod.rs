@@ -13,11 +13,11 @@ mod slot_stats;
 mod slots;
 mod topology;
 
+use dovetail_base::number::parse_i64;
 use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS, SlotSet};
 use dovetail_context::command::spec::{Categories, Databases, Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const OPERATORS: Flags = Flags::ADMIN
     .union(Flags::STALE)

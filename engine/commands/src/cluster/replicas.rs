@@ -2,12 +2,12 @@
 
 use super::bus;
 use super::migration::{establishment, is_option, view};
+use dovetail_base::number::parse_u64;
 use dovetail_cluster::{NodeId, OpenSlot, SLOTS, SlotSet};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_context::slot_migration::{Job, Operation, Stage};
-use dovetail_seam::base::number::parse_u64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// CLUSTER SYNCSLOTS from the primary. A primary of another kind may send more; that concerns nothing here.
 pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

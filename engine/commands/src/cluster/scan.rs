@@ -5,13 +5,13 @@
 //! a replica that has replaced it, begins the slot again.
 
 use super::{bus, slot};
+use dovetail_base::hash_slot::{slot_of, tag_of};
 use dovetail_cluster::{ClusterView, SLOTS};
 use dovetail_context::command::options::is;
 use dovetail_context::command::scan::{ScanCommand, ScanOptions, reply_scan_at};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::kind_of;
-use dovetail_seam::base::hash_slot::{slot_of, tag_of};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// How much of the name of this process a cursor has.
 const NAME_LETTERS: usize = 8;

@@ -3,7 +3,7 @@
 use super::require_cluster;
 use dovetail_context::command::{Ctx, Outcome};
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// ASKING
 pub(super) fn asking(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {

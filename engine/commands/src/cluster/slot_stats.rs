@@ -1,11 +1,11 @@
 //! CLUSTER SLOT-STATS: figures about single slots, to find those that have more than their share.
 
 use super::{bus, slot};
+use dovetail_base::number::parse_i64;
 use dovetail_cluster::SLOTS;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::cmp::Reverse;
 
 /// The names of the figures. Only the first one is always known; the others need `cluster-slot-stats-enabled`.

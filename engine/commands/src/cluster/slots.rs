@@ -1,14 +1,14 @@
 //! CLUSTER subcommands about hash slots: their owners, and their keys.
 
 use super::{add_once, bus, finish, has_keys, node_id, refusal, require_cluster, slot};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Db;
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::base::{DbIndex, Micros};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// CLUSTER ADDSLOTS slot [slot ...]
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

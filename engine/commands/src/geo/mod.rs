@@ -8,14 +8,14 @@ mod search;
 
 pub use search::SPECS as SEARCH_SPECS;
 
+use dovetail_base::double::DoubleText;
+use dovetail_base::number::Digits;
 use dovetail_context::command::collections::read;
 use dovetail_context::command::ctx::NullReply;
 use dovetail_context::command::options::{double, is};
 use dovetail_context::command::sorted_sets::{AddOptions, add_members, zset_of};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_seam::base::double::DoubleText;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use geometry::Point;
 
 const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);

@@ -2,11 +2,11 @@
 
 use super::geometry::{Point, Shape};
 use super::{Unit, point_at};
+use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Options};
 use dovetail_dataset::value::zset::ZsetRef;
-use dovetail_seam::base::number::{parse_double, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// Which of the commands it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

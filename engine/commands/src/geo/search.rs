@@ -3,6 +3,7 @@
 use super::geometry::{Area, Point, Shape, bits_of};
 use super::request::{Details, Form, Limit, Order, Request, Target};
 use super::{READ, Unit, reply_distance, reply_point};
+use dovetail_base::double::DoubleText;
 use dovetail_context::command::collections::{notify_key_miss, reply_item};
 use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::command::sorted_sets::{rules, store_result, zset_of};
@@ -10,8 +11,7 @@ use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::double::DoubleText;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 

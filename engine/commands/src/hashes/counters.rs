@@ -1,6 +1,8 @@
 //! Hashes: incrementing numbers in fields.
 
 use super::{hash_of, limits, set_fields};
+use dovetail_base::long_double::LongDouble;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::elements::record_kept_deadlines;
 use dovetail_context::command::options::integer;
@@ -9,9 +11,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::expiring::{deadline_of, is_expiring_tag};
 use dovetail_dataset::value::hash::{self, HashRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::long_double::LongDouble;
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

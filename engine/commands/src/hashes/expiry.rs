@@ -11,7 +11,7 @@ use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(N) where N is the number of fields named";
 const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];

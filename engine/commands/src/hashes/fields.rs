@@ -6,7 +6,7 @@ use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::{Item, hash, with_text};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

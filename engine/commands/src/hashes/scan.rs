@@ -1,6 +1,7 @@
 //! Hashes: HSCAN, and random fields.
 
 use super::hash_of;
+use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{read, reply_item};
 use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::scan::{
@@ -9,8 +10,7 @@ use dovetail_context::command::scan::{
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -4,7 +4,7 @@ use super::{delete, notify_key_miss};
 use dovetail_context::command::batch::each_key;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::value::kind_of;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const SUMMED: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const REMOVED: &[Keys] = &[Keys::all(KeyFlags::RM.union(KeyFlags::DELETE))];

@@ -2,6 +2,7 @@
 
 use super::notify_key_miss;
 use bytes::Bytes;
+use dovetail_base::number::Digits;
 use dovetail_context::command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_context::command::expire::{Unit, to_unix_ms};
 use dovetail_context::command::options::integer;
@@ -16,8 +17,7 @@ use dovetail_dataset::rdb::dump::{
 };
 use dovetail_dataset::rdb::{Compression, Usage};
 use dovetail_dataset::value::restore::Limits;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::borrow::Cow;
 
 /// The commands of this file.

@@ -1,13 +1,13 @@
 //! Keys: reading, setting and removing expire times.
 
 use super::{delete, notify_key_miss};
+use dovetail_base::number::Digits;
 use dovetail_context::command::expire::{Unit, add_jitter, to_unix_ms};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];
 const UPDATE: &[Keys] = &[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))];

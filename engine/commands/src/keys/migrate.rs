@@ -2,6 +2,7 @@
 
 use super::notify_key_miss;
 use bytes::Bytes;
+use dovetail_base::{Endpoint, Micros};
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::migration::{Migration, OnConflict, SourceKeys};
 use dovetail_context::command::options::integer;
@@ -9,8 +10,7 @@ use dovetail_context::command::spec::{Begin, Find, Traits};
 use dovetail_context::command::{
     Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
-use dovetail_seam::base::{Endpoint, Micros};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const LEAVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 /// The default timeout, in milliseconds.

@@ -20,10 +20,10 @@ pub use sort::SPECS as SORT_SPECS;
 pub use transfer::SPECS as TRANSFER_SPECS;
 pub use wait::SPECS as WAIT_SPECS;
 
+use dovetail_base::DbIndex;
 use dovetail_context::command::Ctx;
 use dovetail_context::command::collections::notify_key_miss;
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
-use dovetail_seam::base::DbIndex;
 
 /// Whether there is a record for `key`. For assertions after a change: it is no access to the key.
 fn is_stored(keyspace: &Keyspace, db: DbIndex, key: &Key<'_>) -> bool {

@@ -6,7 +6,7 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Out
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
 use dovetail_memory::Body;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const KEY: &[Keys] = &[Keys::at(2, KeyFlags::RO)];
 

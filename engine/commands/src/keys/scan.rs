@@ -1,13 +1,13 @@
 //! KEYS, SCAN and RANDOMKEY.
 
+use dovetail_base::glob::{CaseFold, matches};
 use dovetail_context::command::options::is;
 use dovetail_context::command::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{Categories, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::kind_of;
-use dovetail_seam::base::glob::{CaseFold, matches};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -2,6 +2,9 @@
 //! other keys.
 
 use super::notify_key_miss;
+use dovetail_base::DbIndex;
+use dovetail_base::double::{after_space, parse_score};
+use dovetail_base::hash_slot::slot_of;
 use dovetail_context::command::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
 };
@@ -18,10 +21,7 @@ use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_dataset::value::{Kind, kind_of, with_text};
 use dovetail_memory::Lookup;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::double::{after_space, parse_score};
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::cmp::Ordering;
 use std::ops::Range;
 

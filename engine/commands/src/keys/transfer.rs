@@ -1,15 +1,15 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
 use super::{is_stored, notify_key_miss};
+use dovetail_base::DbIndex;
+use dovetail_base::number::Digits;
 use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::Databases;
 use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const LEAVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 const OVERWRITTEN: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);

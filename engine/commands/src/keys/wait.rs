@@ -1,12 +1,12 @@
 //! WAIT and WAITAOF: waiting until replicas or disks have the writes of this connection.
 
+use dovetail_base::Micros;
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
 use dovetail_context::command::options::{integer, integer_within};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)

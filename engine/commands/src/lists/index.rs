@@ -12,7 +12,7 @@ use dovetail_context::command::{
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

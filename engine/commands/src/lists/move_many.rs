@@ -2,6 +2,7 @@
 
 use super::push_pop::{end_of, pop_event, push_to};
 use super::{is_emptied, limits, list_of};
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_context::command::collections::{has_elements, remove_emptied, wait_deadline};
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
@@ -11,8 +12,7 @@ use dovetail_context::command::{
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 const COST: &str = "O(N) where N is the number of elements moved";

@@ -1,6 +1,8 @@
 //! Lists: pushing, popping and moving elements at both ends, including the blocking commands.
 
 use super::{has_len, is_emptied, limits, list_of};
+use dovetail_base::Micros;
+use dovetail_base::number::Digits;
 use dovetail_context::command::collections::{
     MultiPop, first_existing, has_elements, non_negative, notify_write, remove_emptied, reply_item,
     wait_deadline,
@@ -12,9 +14,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_memory::Lookup;
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -1,13 +1,13 @@
 //! FAILOVER: a replica becomes the primary.
 
+use dovetail_base::Micros;
+use dovetail_base::number::parse_u64;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::roles::{self, replica_address};
 use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
 use dovetail_context::replication::{Failover, Handover, Stage};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::parse_u64;
+use dovetail_resp::Args;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Args;
 
 /// The arguments of FAILOVER.
 #[derive(Debug, Default)]

@@ -3,6 +3,8 @@
 mod failover;
 
 use bytes::Bytes;
+use dovetail_base::number::parse_u64;
+use dovetail_config::Text;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Categories;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
@@ -10,10 +12,8 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_context::replication::{
     COMPLETE, Failover, Link, Offer, ReplicationId, Sacrifice, SnapshotParts, Stage,
 };
-use dovetail_seam::base::number::parse_u64;
-use dovetail_seam::config::Text;
+use dovetail_resp::{Args, words};
 use dovetail_seam::log_event::{self, LogLevel};
-use dovetail_seam::resp::{Args, words};
 
 const OPERATORS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)

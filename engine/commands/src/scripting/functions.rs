@@ -3,6 +3,7 @@
 //! The log and the replicas get the commands that change libraries as they are, and the changes that functions make.
 
 use super::{Access, Kind, READS, READS_AND_WRITES, RUNS, error_line, key_count, kill_running};
+use dovetail_base::glob::{self, CaseFold};
 use dovetail_context::command::error::UNREADABLE_FOOTER;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
@@ -14,9 +15,8 @@ use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{
     FunctionPayloadError, dump_functions, for_older_servers, restore_functions,
 };
-use dovetail_seam::base::glob::{self, CaseFold};
+use dovetail_resp::{Args, Reply};
 use dovetail_seam::log_event;
-use dovetail_seam::resp::{Args, Reply};
 use std::borrow::Cow;
 
 const SYNTAX: &str = "function numkeys [key [key ...]] [arg [arg ...]]";

@@ -4,13 +4,13 @@
 
 pub mod functions;
 
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::script::{Callee, ScriptRun};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const RUNS: Flags = Flags::NOSCRIPT
     .union(Flags::STALE)

@@ -1,5 +1,6 @@
 //! COMMAND: descriptions of all commands, for clients and their libraries.
 
+use dovetail_base::glob::{self, CaseFold};
 use dovetail_context::command::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Begin, Categories, Find, Handler};
@@ -7,8 +8,7 @@ use dovetail_context::command::table::Row;
 use dovetail_context::command::{
     CmdError, CommandId, CommandTable, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs,
 };
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::resp::{Args, OwnedArgs, Reply};
+use dovetail_resp::{Args, OwnedArgs, Reply};
 
 const ORDER: &[&str] = &["nondeterministic_output_order"];
 

@@ -1,14 +1,14 @@
 //! CONFIG: reads and changes settings, and writes them back to the configuration file.
 
+use dovetail_config::{
+    Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
+};
 use dovetail_context::command::ctx::HostError;
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec, roles};
 use dovetail_context::replication::ResyncCounts;
-use dovetail_seam::config::{
-    Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
-};
+use dovetail_resp::Args;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Args;
 
 const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 

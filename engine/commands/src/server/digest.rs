@@ -1,9 +1,9 @@
 //! A digest of the dataset: equal datasets have equal digests, in whatever order they were written.
 
+use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::{Db, Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
 use dovetail_dataset::value::{Item, commands_of, with_text};
-use dovetail_seam::base::DbIndex;
 use sha1_smol::Sha1;
 
 /// A digest; all zeros for an empty dataset or a missing key.

@@ -1,12 +1,12 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Categories, Databases};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Keyspace};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of keys";
 

@@ -3,14 +3,14 @@
 //! Source: redis.io/commands/hotkeys, and replies of Redis 8.6. LIST is an addition: its entries are those of HOTKEYS GET
 //! in Valkey 9.2.
 
+use dovetail_base::Micros;
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::{Options, is};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::observe::hot_keys::{Session, SessionOptions, SessionUsage};
 use dovetail_context::observe::top_keys::TopKey;
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// How many keys a session reports without COUNT.
 const COUNT: usize = 10;

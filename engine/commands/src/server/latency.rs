@@ -3,7 +3,7 @@
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, CommandId, Ctx, Group, Outcome, Spec};
 use dovetail_context::observe::latency::EventTimes;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const MANY: &str = "nondeterministic_output";
 const ALL_NODES: &str = "request_policy:all_nodes";

@@ -1,10 +1,10 @@
 //! LOLWUT: a random drawing and the version.
 
+use dovetail_base::rng::Rng;
+use dovetail_config::REDIS_VERSION;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{Ctx, Flags, Group, Outcome, Spec};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::config::REDIS_VERSION;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)

@@ -8,7 +8,7 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::{Value, string};
 use dovetail_memory::{Body, heap_bytes};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[Spec::new("memory", -2, super::missing_subcommand)

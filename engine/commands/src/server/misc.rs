@@ -2,7 +2,7 @@
 
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -18,9 +18,9 @@ pub mod shutdown;
 pub mod slowlog;
 pub mod status;
 
+use dovetail_config::{Locality, Permission};
 use dovetail_context::command::{CmdError, Ctx, Flags, Outcome};
-use dovetail_seam::config::{Locality, Permission};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The flags of commands that run in any state of the server.
 const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE);

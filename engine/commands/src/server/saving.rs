@@ -4,7 +4,7 @@ use dovetail_context::command::ctx::BackgroundSave;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Categories;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The flags of all commands that start a save.
 const SAVES: Flags = Flags::ADMIN

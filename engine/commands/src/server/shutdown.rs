@@ -1,11 +1,11 @@
 //! SHUTDOWN: ends the process.
 
+use dovetail_config::ShutdownOptions;
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
-use dovetail_seam::config::ShutdownOptions;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)

@@ -1,11 +1,11 @@
 //! SLOWLOG and COMMANDLOG: commands that were slow, or had a large request or reply.
 
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::observe::slowlog::{RequestTimes, SlowEntry, SlowLog};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The default count of SLOWLOG GET.
 const SHOWN: usize = 10;

@@ -1,6 +1,7 @@
 //! Sets: union, intersection and difference.
 
 use super::{limits, set_of};
+use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
@@ -9,8 +10,7 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Out
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 pub(super) const INTER_COST: &str =

@@ -4,7 +4,7 @@ use dovetail_context::command::elements::{self, MEMBERS, add_with_deadline, repl
 use dovetail_context::command::expire::Unit;
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of members named";
 const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];

@@ -9,7 +9,7 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Out
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

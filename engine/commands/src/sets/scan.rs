@@ -1,6 +1,7 @@
 //! Sets: SSCAN, SRANDMEMBER and SPOP.
 
 use super::set_of;
+use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{
     has_elements, non_negative, read, remove_emptied, reply_item,
 };
@@ -12,8 +13,7 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Out
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

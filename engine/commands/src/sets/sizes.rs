@@ -10,7 +10,7 @@ use dovetail_context::command::{
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::with_text;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::cmp::Reverse;
 use std::ops::Range;
 

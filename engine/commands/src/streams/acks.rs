@@ -10,7 +10,7 @@ use dovetail_context::command::{
 };
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, StreamId};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

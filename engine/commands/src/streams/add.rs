@@ -4,6 +4,7 @@ use super::idempotent::{Origin, is_addition};
 use super::removal::{MISSING, Removed};
 use super::trim::{References, TrimOptions, Trimmed};
 use super::{INVALID_ID, find, id, node_limits, reply_id, stream_mut, stream_of};
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{
@@ -13,8 +14,7 @@ use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
 use dovetail_memory::{Lookup, NewBody};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 /// The commands of this file.

@@ -4,14 +4,14 @@ use super::read_group::Claimed;
 use super::{
     edit, edit_group, find, id, no_group, note_seen, peek, range_start, reply_entry, reply_id,
 };
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

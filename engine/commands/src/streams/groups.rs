@@ -11,7 +11,7 @@ use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
 use dovetail_memory::NewBody;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)

@@ -4,13 +4,13 @@
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
 use super::{Stream, find, id, stream_mut};
+use dovetail_base::number::Digits;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::value::stream::{Producers, Retention, StreamId};
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_128;

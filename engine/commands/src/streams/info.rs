@@ -3,14 +3,14 @@
 use super::groups::no_such_group;
 use super::idempotent::retention;
 use super::{reply_entries, reply_entry, reply_id, stream_of};
+use dovetail_base::DbIndex;
+use dovetail_config::ClaimedVersion;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs};
 use dovetail_dataset::keyspace::{Key, Keyspace};
 use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::ClaimedVersion;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::at(2, KeyFlags::RO.union(KeyFlags::ACCESS))];
 

@@ -28,13 +28,13 @@ pub use pending::SPECS as PENDING_SPECS;
 pub use read::SPECS as READ_SPECS;
 pub use read_group::SPECS as READ_GROUP_SPECS;
 
+use dovetail_base::DbIndex;
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};
 use dovetail_memory::Body;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 
 const INVALID_ID: CmdError =
     CmdError::fixed("ERR Invalid stream ID specified as stream command argument");

@@ -1,12 +1,12 @@
 //! Streams: XPENDING, the entries of a consumer group that no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, stream_of};
+use dovetail_base::number::Digits;
 use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::value::stream::{self, Delivery, Pending, StreamId};
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[Spec::new("xpending", -3, xpending)

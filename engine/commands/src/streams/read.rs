@@ -10,7 +10,7 @@ use dovetail_context::command::{
 };
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::stream::{Stream, StreamId};
-use dovetail_seam::resp::{Args, OwnedArgs, Reply};
+use dovetail_resp::{Args, OwnedArgs, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -4,13 +4,13 @@ use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
     find, id, no_group, reply_entry, reply_id, reply_id_and_fields, report_new_consumer, stream_mut,
 };
+use dovetail_base::Micros;
+use dovetail_base::number::Digits;
 use dovetail_context::command::ctx::WakeOn;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -1,12 +1,12 @@
 //! Streams: what XREAD and XREADGROUP have in common: their arguments, and the limits of their replies.
 
+use dovetail_base::Micros;
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Begin, Find};
 use dovetail_context::command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 /// The keys after STREAMS. They are the first half of the words there; the ids follow.

@@ -3,11 +3,11 @@
 use super::idempotent::OriginWords;
 use super::removal::Removed;
 use super::{INVALID_ID, node_limits};
+use dovetail_base::number::Digits;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// What happens to the references that consumer groups have to a removed entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::keyspace::Entry;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The length of a digest in a request and in a reply.

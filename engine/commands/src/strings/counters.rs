@@ -1,13 +1,13 @@
 //! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT.
 
 use super::{CHANGE, GROW, notify_write, propagate_set, text_of};
+use dovetail_base::long_double::LongDouble;
 use dovetail_context::command::options::integer;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
-use dovetail_seam::base::long_double::LongDouble;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const FLAGS: Flags = GROW.union(Flags::FAST);
 

@@ -8,7 +8,7 @@ use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, append as append_to, edit};
 use dovetail_memory::EntryMut;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

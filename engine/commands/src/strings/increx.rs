@@ -2,15 +2,15 @@
 
 use super::options::Timing;
 use super::{CHANGE, GROW, delete, notify_write, propagate_set, text_of};
+use dovetail_base::long_double::LongDouble;
+use dovetail_base::number::{Digits, parse_double};
 use dovetail_context::command::expire::{Unit, add_jitter, deadline};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
-use dovetail_seam::base::long_double::LongDouble;
-use dovetail_seam::base::number::{Digits, parse_double};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use std::cmp::Ordering;
 
 /// The commands of this file.

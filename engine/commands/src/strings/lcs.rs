@@ -9,7 +9,7 @@ use dovetail_context::command::options::integer;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)

@@ -2,12 +2,12 @@
 
 use super::options::{Accepts, SetOptions, When};
 use super::{GROW, INSERT, OVERWRITE, READ, notify_key_miss, propagate_set, reply_text, store};
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::batch::each_key;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 const MANY: &str = "O(N) where N is the number of keys";

@@ -20,6 +20,7 @@ pub use lcs::SPECS as LCS_SPECS;
 pub use many::SPECS as MANY_SPECS;
 pub use set::SPECS as SET_SPECS;
 
+use dovetail_base::number::Digits;
 use dovetail_context::command::collections::notify_key_miss;
 use dovetail_context::command::expire::{add_jitter, deadline};
 use dovetail_context::command::spec::Traits;
@@ -29,8 +30,7 @@ use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};
 use dovetail_memory::NewBody;
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use options::{Accepts, SetOptions, Timing};
 
 const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);

@@ -5,7 +5,7 @@ use dovetail_context::command::expire::{Unit, add_jitter, deadline};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Options};
 use dovetail_dataset::keyspace::Deadline;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// Which options a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::{
 use dovetail_context::command::expire::{Unit, add_jitter, deadline};
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Stored};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

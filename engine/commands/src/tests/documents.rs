@@ -4,7 +4,7 @@ use crate::FAMILIES;
 use dovetail_context::command::docs::syntax::{self, Argument};
 use dovetail_context::command::docs::{arguments_of, render_markdown, write_all};
 use dovetail_context::command::{CommandId, CommandTable};
-use dovetail_seam::resp::{Protocol, Reply, ReplyBuf};
+use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
 fn table() -> CommandTable {
     CommandTable::new(FAMILIES)

@@ -1,6 +1,7 @@
 //! Sorted sets: union, intersection and difference. The inputs may also be sets.
 
 use super::{Scores, propagate_add, reply_head, reply_member, score_at, store_result};
+use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{count_limit, notify_key_miss};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{
@@ -10,8 +11,7 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::cmp::Reverse;
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! Sorted sets: the bounds of ranges by score and by name, such as `(5` and `[a`.
 
+use dovetail_base::double::parse_bound;
 use dovetail_context::command::CmdError;
 use dovetail_dataset::value::zset::ZsetRef;
-use dovetail_seam::base::double::parse_bound;
 use std::ops::Range;
 
 /// The ranks from `start` to `end`; empty if the bounds are reversed.

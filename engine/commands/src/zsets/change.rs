@@ -10,7 +10,7 @@ use dovetail_context::command::sorted_sets::{AddOptions, add_members};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 const RANGE_COST: &str =

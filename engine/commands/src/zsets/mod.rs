@@ -22,12 +22,12 @@ pub use read::SPECS as READ_SPECS;
 pub use scan::SPECS as SCAN_SPECS;
 pub use transfer::SPECS as TRANSFER_SPECS;
 
+use dovetail_base::double::{DoubleText, parse_score};
 use dovetail_context::command::collections::reply_item;
 use dovetail_context::command::sorted_sets::{rules, store_result, zset_of};
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::value::Item;
-use dovetail_seam::base::double::{DoubleText, parse_score};
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 
 /// `word` as a score.
 #[inline]

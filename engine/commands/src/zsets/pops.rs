@@ -1,6 +1,7 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
 use super::{Scores, reply_head, reply_member, zset_of};
+use dovetail_base::number::Digits;
 use dovetail_context::command::collections::{
     MultiPop, first_existing, has_elements, non_negative, remove_emptied, reply_item, wait_deadline,
 };
@@ -10,8 +11,7 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Out
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
-use dovetail_seam::base::number::Digits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const COST: &str =
     "O(M*log(N)) where N is the size of the sorted set and M the number of members taken";

@@ -9,7 +9,7 @@ use dovetail_context::command::{
 };
 use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 const COST: &str =

@@ -6,7 +6,7 @@ use dovetail_context::command::collections::{read, read_number};
 use dovetail_context::command::ctx::NullReply;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(log(N)) where N is the size of the sorted set";
 

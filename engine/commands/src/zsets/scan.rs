@@ -1,6 +1,9 @@
 //! Sorted sets: ZSCAN, and random members.
 
 use super::{Scores, reply_member, zset_of};
+use dovetail_base::double::DoubleText;
+use dovetail_base::map::set;
+use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{read, reply_item};
 use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::scan::{
@@ -10,10 +13,7 @@ use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::base::double::DoubleText;
-use dovetail_seam::base::map::set;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// The commands of this file.
 pub const SPECS: &[Spec] = &[

@@ -3,6 +3,7 @@
 use super::bounds::ScoreRange;
 use super::pops::end_of;
 use super::{propagate_add, rules, zset_of};
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::{
     has_elements, non_negative, notify_write, remove_emptied, wait_deadline,
 };
@@ -14,8 +15,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_memory::Lookup;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 const COST: &str =
     "O(M*log(N)) where N is the size of the larger sorted set and M the number of members moved";

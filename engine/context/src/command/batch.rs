@@ -2,7 +2,7 @@
 
 use super::Ctx;
 use dovetail_dataset::keyspace::Key;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::ops::Range;
 
 /// How many keys are prefetched together.

@@ -3,8 +3,8 @@
 use super::CommandTable;
 use crate::conn::{Conn, SessionFlags};
 use crate::tracking::Tracking;
-use dovetail_seam::base::Now;
-use dovetail_seam::resp::Protocol;
+use dovetail_base::Now;
+use dovetail_resp::Protocol;
 use std::fmt::Write;
 
 /// Returns the line, without a line end.

@@ -2,13 +2,13 @@
 
 use super::options::is;
 use super::{CmdError, Ctx, Options, Outcome};
+use dovetail_base::Micros;
+use dovetail_base::long_double::LongDouble;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::{Item, elements_of};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::long_double::LongDouble;
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 /// The maximum number of elements in one record of [`propagate_stored`].

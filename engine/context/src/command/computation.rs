@@ -5,7 +5,7 @@ use crate::conn::SessionFlags;
 use crate::conn::computation::{Computation, Steps};
 use bytes::Bytes;
 use dovetail_dataset::value::string::INLINE_BYTES_MAX;
-use dovetail_seam::resp::{Args, OwnedArgs};
+use dovetail_resp::{Args, OwnedArgs};
 use std::any::Any;
 use std::ops::Range;
 

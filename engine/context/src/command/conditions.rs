@@ -9,8 +9,8 @@ use super::roles::replica_address;
 use crate::observe::conditions::{Condition, Counters};
 use crate::persist::PersistRestriction;
 use crate::replication::ReplicationRestriction;
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::MaxmemoryPolicy;
+use dovetail_base::Micros;
+use dovetail_config::MaxmemoryPolicy;
 use dovetail_seam::log_event;
 
 /// The time between two looks.

@@ -18,20 +18,20 @@ use crate::script::Scripts;
 use crate::slot_migration::SlotMigrations;
 use crate::tracking::Tracking;
 use bytes::Bytes;
+use dovetail_acl::Acl;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, DbIndex, Endpoint, ListenerId, Micros, Now};
 use dovetail_cluster::{ClientSide, ClusterBus};
+use dovetail_config::{Changes, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::rdb::dump::FooterCheck;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, DbIndex, Endpoint, ListenerId, Micros, Now};
-use dovetail_seam::config::{Changes, Config, ShutdownOptions};
+use dovetail_resp::{Args, OwnedArgs, Reply};
 /// Types for handlers that call [`Ctx::host`].
 pub use dovetail_seam::host::{
     AllocatorRequest, AllocatorValue, HostError, ProcessStats, TlsCertificates,
 };
 use dovetail_seam::host::{Host, ProcessInfo};
-use dovetail_seam::resp::{Args, OwnedArgs, Reply};
 use std::ops::Range;
 
 /// A message to be delivered to the subscribers of a channel.

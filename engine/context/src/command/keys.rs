@@ -2,8 +2,8 @@
 
 use super::options::is;
 use super::spec::{Begin, Find, Flags, KeyFlags, Keys, Spec, Traits};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_base::number::parse_i64;
+use dovetail_resp::Args;
 
 /// A key of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

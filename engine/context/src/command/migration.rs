@@ -1,7 +1,7 @@
 //! The parsed arguments of MIGRATE.
 
 use bytes::Bytes;
-use dovetail_seam::base::{DbIndex, Endpoint, Micros};
+use dovetail_base::{DbIndex, Endpoint, Micros};
 
 /// What this server does with the keys once the other server has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use super::Ctx;
 use crate::conn::{SessionFlags, Subscriptions};
 use crate::pubsub::Topic;
 use bytes::Bytes;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::base::map::Set;
+use dovetail_base::ConnId;
+use dovetail_base::map::Set;
 
 /// Stops watching all keys.
 pub fn unwatch_all(ctx: &mut Ctx<'_>) {

@@ -1,9 +1,9 @@
 //! A reader for the options of a command: word by word, with conversion to numbers.
 
 use super::{CmdError, Ctx};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::{parse_double, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_base::DbIndex;
+use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_resp::Args;
 
 /// The words of a request that have not been read yet.
 #[derive(Clone, Copy, Debug)]

@@ -16,11 +16,11 @@ use crate::persist::Persist;
 use crate::persist::key_commands::write_key;
 use crate::replication::Replication;
 use crate::script::ChangeTargets;
+use dovetail_aof::write;
+use dovetail_base::{DbIndex, Now};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_seam::aof::write;
-use dovetail_seam::base::{DbIndex, Now};
+use dovetail_resp::Args;
 use dovetail_seam::replication::ChangeBatch;
-use dovetail_seam::resp::Args;
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -533,7 +533,7 @@ const KEPT_BYTES: usize = 64 * 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::resp::OwnedArgs;
+    use dovetail_resp::OwnedArgs;
 
     fn record(changes: &mut Propagation, log: bool, replicas: bool, word: &str) {
         changes.targets = ChangeTargets { log, replicas };

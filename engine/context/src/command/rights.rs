@@ -1,15 +1,15 @@
 //! Whether the rules of a user allow a request.
 //!
-//! The command's row says which keys, channels and databases a request uses, and how. The rules are in `seam::acl`.
+//! The command's row says which keys, channels and databases a request uses, and how. The rules are in `acl`.
 
 use super::keys::{KeyWord, Occurrence, find_key, find_option, resolved_flags};
 use super::spec::{Channels, Databases, Flags, KeyFlags, Traits};
 use super::table::Row;
 use super::{CmdError, CommandId, Ctx, client_info};
-use dovetail_seam::acl::{Denied, DeniedFor, DeniedIn, KeyAccess, Selector, User};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_acl::{Denied, DeniedFor, DeniedIn, KeyAccess, Selector, User};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_i64;
+use dovetail_resp::Args;
 use std::rc::Rc;
 
 /// A request, as far as permissions are concerned.

@@ -10,8 +10,8 @@ use crate::conn::{Clients, SessionFlags};
 use crate::replication::{
     Fence, History, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
 };
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::{ReplicaOf, ShutdownOptions, Text};
+use dovetail_base::Micros;
+use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;

@@ -3,9 +3,9 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
+use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 /// What an empty element takes in a reply: `$0\r\n\r\n`.
 const ELEMENT_BYTES_MIN: u64 = 6;

@@ -2,10 +2,10 @@
 
 use super::options::{integer, is};
 use super::{CmdError, Options};
-use dovetail_seam::base::double::after_space;
-use dovetail_seam::base::glob::{CaseFold, matches};
-use dovetail_seam::base::number::{Digits, parse_u64};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_base::double::after_space;
+use dovetail_base::glob::{CaseFold, matches};
+use dovetail_base::number::{Digits, parse_u64};
+use dovetail_resp::{Args, Reply};
 
 /// The default of COUNT.
 const COUNT_DEFAULT: u64 = 10;

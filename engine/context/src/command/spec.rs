@@ -2,10 +2,10 @@
 //! from it.
 
 use super::{Ctx, Outcome};
-use dovetail_seam::base::bit_set::bit_set;
-use dovetail_seam::resp::Args;
+use dovetail_base::bit_set::bit_set;
+use dovetail_resp::Args;
 
-pub use dovetail_seam::acl::Categories;
+pub use dovetail_acl::Categories;
 
 /// The function that runs a command. It first checks all arguments, then reads the keys, then changes
 /// them and replies.

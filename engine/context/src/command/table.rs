@@ -5,9 +5,9 @@
 
 use super::is_not_yet_here;
 use super::spec::{Flags, Spec};
-use dovetail_seam::acl::{Catalog, CommandFacts};
-use dovetail_seam::base::nearest::nearest;
-use dovetail_seam::resp::Args;
+use dovetail_acl::{Catalog, CommandFacts};
+use dovetail_base::nearest::nearest;
+use dovetail_resp::Args;
 
 /// The position of a command in the table.
 pub type CommandId = u16;

@@ -5,7 +5,7 @@
 //! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
 
 use super::{Clients, Conn, SessionFlags};
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
 use std::cmp::Reverse;
 
 /// Connections with any of these flags are not closed because of `maxmemory-clients`. Replicas have a limit

@@ -11,8 +11,8 @@
 
 use super::{Clients, PRIMARY};
 use bytes::Bytes;
-use dovetail_seam::base::{ConnId, DbIndex};
-use dovetail_seam::resp::{Args, OwnedArgs};
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_resp::{Args, OwnedArgs};
 use std::any::Any;
 use std::fmt::Debug;
 

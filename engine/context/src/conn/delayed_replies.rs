@@ -1,7 +1,7 @@
 //! Replies that must wait: for the append-only file, for acknowledgements of replicas, or for `nodes.conf`.
 
-use dovetail_seam::base::Micros;
-use dovetail_seam::resp::ReplyBuf;
+use dovetail_base::Micros;
+use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::ops::Range;
 

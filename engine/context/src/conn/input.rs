@@ -1,6 +1,6 @@
 //! Received bytes of an incomplete request.
 
-use dovetail_seam::resp::Parser;
+use dovetail_resp::Parser;
 
 /// The unfinished input of a connection.
 #[derive(Debug, Default)]

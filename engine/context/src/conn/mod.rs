@@ -22,9 +22,9 @@ pub use pause::{HeldSlots, Pause, PauseScope};
 pub use session::{ReplyMode, Session, SessionFlags, Subscriptions};
 pub use table::Clients;
 
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::SocketInfo;
-use dovetail_seam::resp::ReplyBuf;
 
 /// Output limits are not checked for shorter output, unless the client does not read.
 pub const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;

@@ -1,7 +1,7 @@
 //! The state of a transaction between MULTI and EXEC.
 
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::OwnedArgs;
+use dovetail_base::DbIndex;
+use dovetail_resp::OwnedArgs;
 
 /// A queued command.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! What delays the commands of clients: CLIENT PAUSE, and hash slots that move to another node.
 
+use dovetail_base::Micros;
 use dovetail_cluster::SlotSet;
-use dovetail_seam::base::Micros;
 
 /// Which commands CLIENT PAUSE delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use super::multi::Multi;
 use bytes::Bytes;
+use dovetail_acl::User;
+use dovetail_base::map::Set;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_config::ClientClass;
 use dovetail_dataset::keyspace::Watched;
-use dovetail_seam::acl::User;
-use dovetail_seam::base::map::Set;
-use dovetail_seam::base::{DbIndex, Micros};
-use dovetail_seam::config::ClientClass;
+use dovetail_resp::Protocol;
 use dovetail_seam::poller::{Endpoint, SocketInfo};
-use dovetail_seam::resp::Protocol;
 use std::rc::Rc;
 
 /// Modes of a connection, one bit each. If no flag of [`Self::SLOW_PATH`] is set, a command skips most

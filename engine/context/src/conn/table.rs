@@ -3,9 +3,9 @@
 use super::client_memory::{EXEMPT, MemoryTotals};
 use super::computation::Computations;
 use super::{Conn, HeldSlots, Pause, SessionFlags};
+use dovetail_base::map::{Map, map};
+use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
-use dovetail_seam::base::map::{Map, map};
-use dovetail_seam::base::{ConnId, Micros};
 use std::ops::Range;
 
 /// The list of this turn's replies to writes keeps room for this many.

@@ -3,8 +3,8 @@
 //! Invariant: what a connection gets without asking, its present user may get.
 
 use super::{Clients, Session, SessionFlags};
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::{ConnId, DbIndex};
+use dovetail_acl::Acl;
+use dovetail_base::{ConnId, DbIndex};
 use std::rc::Rc;
 
 impl Clients {

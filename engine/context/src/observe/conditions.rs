@@ -2,7 +2,7 @@
 //!
 //! `command::conditions` looks once a second which conditions hold. Whoever shows the list only reads it.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::collections::VecDeque;
 
 /// A condition that holds now.

@@ -7,8 +7,8 @@
 
 use super::slowlog::RunCost;
 use super::top_keys::{TopKey, TopKeys};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{DbIndex, Micros, Now};
+use dovetail_base::rng::Rng;
+use dovetail_base::{DbIndex, Micros, Now};
 
 /// After this many counted commands, the average gap between them doubles.
 const SAME_GAP_COMMANDS: u32 = 16;

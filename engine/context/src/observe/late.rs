@@ -4,7 +4,7 @@
 //! one of those that wait at the same time is watched. So a slow disk makes one entry, and not one for each client.
 
 use super::slowlog::{RequestTimes, SlowEntry, SlowLog};
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
 
 /// A request whose reply was not sent yet.
 #[derive(Debug)]

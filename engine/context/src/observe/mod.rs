@@ -11,8 +11,8 @@ pub mod stats;
 pub mod top_keys;
 
 use conditions::Conditions;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::config::Config;
+use dovetail_base::ConnId;
+use dovetail_config::Config;
 use hot_keys::HotKeys;
 use late::LateReplies;
 use latency::LatencyMonitor;

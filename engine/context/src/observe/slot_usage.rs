@@ -1,7 +1,7 @@
 //! What the requests for each hash slot cost, for CLUSTER SLOT-STATS. Without `cluster-slot-stats-enabled` there are no
 //! such figures, and no command pays for them.
 
-use dovetail_seam::base::hash_slot::SLOTS;
+use dovetail_base::hash_slot::SLOTS;
 
 /// What the requests for one slot have cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

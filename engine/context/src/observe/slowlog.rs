@@ -1,8 +1,8 @@
 //! The slow log, and the logs of large requests and replies.
 
 use bytes::Bytes;
-use dovetail_seam::config::Config;
-use dovetail_seam::resp::Args;
+use dovetail_config::Config;
+use dovetail_resp::Args;
 use std::collections::VecDeque;
 
 /// How much of a command an entry keeps.
@@ -206,7 +206,7 @@ fn cut_word(word: &[u8], most: usize) -> Box<[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::resp::OwnedArgs;
+    use dovetail_resp::OwnedArgs;
 
     fn add(log: &mut SlowLog, words: &[&[u8]]) {
         let owned = OwnedArgs::from_words(words);

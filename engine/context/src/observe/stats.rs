@@ -1,7 +1,7 @@
 //! Counters for INFO.
 
 use super::histogram::Histogram;
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::machine::LoopCounters;
 use dovetail_seam::poller::ThreadLoad;
 

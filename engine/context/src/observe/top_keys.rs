@@ -5,7 +5,7 @@
 //! always here.
 //! Source: Metwally, Agrawal, El Abbadi: Efficient Computation of Frequent and Top-k Elements in Data Streams (2005).
 
-use dovetail_seam::base::DbIndex;
+use dovetail_base::DbIndex;
 use std::cmp::Reverse;
 
 /// Longer names are cut, so that clients cannot fill the memory with them.

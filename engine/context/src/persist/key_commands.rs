@@ -1,5 +1,7 @@
 //! Writes a key as the commands that create it: for the append-only file, and for a node of a cluster that gets its slot.
 
+use dovetail_aof::write as log;
+use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::parts::PartStart;
@@ -8,8 +10,6 @@ use dovetail_dataset::value::rebuild::{
 };
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_seam::aof::write as log;
-use dovetail_seam::base::number::Digits;
 
 /// Elements per command when a large value is written as commands.
 const ITEMS_PER_COMMAND: usize = 64;

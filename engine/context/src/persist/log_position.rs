@@ -5,8 +5,8 @@
 
 use super::Persist;
 use crate::replication::{Ancestors, ReplicationId, StreamPosition};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::Config;
+use dovetail_base::DbIndex;
+use dovetail_config::Config;
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@
 //! Shape: [`Persist`] holds the configured [`dovetail_seam::persistence`] implementation and at most one
 //! running save. The executor passes it the changes of each turn and asks which replies may be sent.
 //! Commands start saves and check their results.
-//! Not here: loading (`executor::load`), file formats (`dataset::rdb`, `seam::aof`), file names and the order
+//! Not here: loading (`executor::load`), file formats (`dataset::rdb`, `aof`), file names and the order
 //! of file operations (the implementation).
 
 mod begin_save;
@@ -19,10 +19,10 @@ pub use key_commands::{StringBatch, write_key_part};
 pub use save::{FinishedSave, SaveContext};
 pub use schedule::DueSave;
 
+use dovetail_base::{Micros, Now};
+use dovetail_config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::LoadCounts;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
-use dovetail_seam::base::{Micros, Now};
-use dovetail_seam::config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_seam::disk::{DiskError, Open};
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};

@@ -2,8 +2,8 @@
 //! saves.
 
 use super::Persist;
-use dovetail_seam::base::{Micros, Now};
-use dovetail_seam::config::{Config, SavePoint};
+use dovetail_base::{Micros, Now};
+use dovetail_config::{Config, SavePoint};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::persistence::{LogFailure, SaveKind};
 

@@ -10,10 +10,10 @@
 use super::write_dataset::{SnapshotOptions, write_head};
 use crate::script::Functions;
 use bytes::Bytes;
+use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
 use dovetail_dataset::rdb::{Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
-use dovetail_seam::base::{DbIndex, Micros};
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};

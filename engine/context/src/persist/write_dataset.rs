@@ -6,11 +6,11 @@
 use super::key_commands::{CommandOutput, write_key};
 use crate::replication::{SnapshotParts, StreamPosition};
 use crate::script::Functions;
+use dovetail_aof::write as log;
+use dovetail_base::DbIndex;
+use dovetail_config::{MaxmemoryPolicy, REDIS_VERSION};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{Format as RdbFormat, Sink, WriteOptions, Writer};
-use dovetail_seam::aof::write as log;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::{MaxmemoryPolicy, REDIS_VERSION};
 use dovetail_seam::disk::{Disk, DiskError, DiskResult};
 use dovetail_seam::host::ProgressReporter;
 use dovetail_seam::persistence::{Format, Save, SaveKind};

@@ -6,7 +6,7 @@
 //! Units: offsets are bytes since the start of the stream.
 
 use bytes::Bytes;
-use dovetail_seam::resp::ReplyBuf;
+use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 
 /// Size of a block.

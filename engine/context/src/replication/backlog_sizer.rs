@@ -5,7 +5,7 @@
 //! a minute. It is limited by a share of the memory and by the size of the dataset: when more than the
 //! dataset was written, a full resync sends less.
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 
 /// Minimum size in bytes, even if the share of memory is smaller.
 const BYTES_MIN: u64 = 1 << 20;

@@ -4,8 +4,8 @@
 //! FAILOVER, this server then becomes a replica of the target and asks it to promote itself
 //! ([`Promotion`]).
 
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::ShutdownOptions;
+use dovetail_base::Micros;
+use dovetail_config::ShutdownOptions;
 
 /// A FAILOVER that waits until the target has all changes.
 #[derive(Clone, Debug, PartialEq, Eq)]

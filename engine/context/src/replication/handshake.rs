@@ -7,8 +7,8 @@
 use super::ReplicationId;
 use super::keep_data::ServerReport;
 use super::snapshot_receiver::SnapshotEnd;
-use dovetail_seam::aof::write::command;
-use dovetail_seam::base::number::parse_u64;
+use dovetail_aof::write::command;
+use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;
 
 /// The reply to an offer of data by a primary that has all its writes on its disk.

@@ -1,6 +1,6 @@
 //! The replication ID of a stream, and the ID that it had before a failover.
 
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::fmt;
 
 /// Length of a replication ID.

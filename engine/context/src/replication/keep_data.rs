@@ -7,7 +7,7 @@
 //! Not here: what follows from an objection (`executor::replication::keep_data`).
 
 use super::history::{History, ReplicationId};
-use dovetail_seam::base::number::parse_u64;
+use dovetail_base::number::parse_u64;
 use std::fmt;
 
 /// What a server says about itself in INFO.

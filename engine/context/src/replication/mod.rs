@@ -33,8 +33,8 @@ pub use replicas::{FileTransfer, Replica, Replicas, SnapshotParts, Stage, SyncCo
 pub use restart_check::{Offer, RestartCheck};
 pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 
-use dovetail_seam::base::{ConnId, DbIndex, Micros};
-use dovetail_seam::config::Config;
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_config::Config;
 use dovetail_seam::replication::{
     ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
 };

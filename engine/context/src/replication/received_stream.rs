@@ -2,8 +2,8 @@
 //! appended to the backlog.
 
 use super::Backlog;
-use dovetail_seam::aof::Reader;
-use dovetail_seam::resp::OwnedArgs;
+use dovetail_aof::Reader;
+use dovetail_resp::OwnedArgs;
 
 /// The incoming replication stream.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use super::{Backlog, ReplicationId};
 use bytes::Bytes;
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
 
 /// The state of a replica.

@@ -5,8 +5,8 @@
 //! server may have new data of its own.
 
 use super::ReplicationId;
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::Text;
+use dovetail_base::Micros;
+use dovetail_config::Text;
 
 /// The number of offers that are kept.
 const OFFERS_MAX: usize = 64;

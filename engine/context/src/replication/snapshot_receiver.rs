@@ -5,7 +5,7 @@
 //! Invariant: a snapshot is only complete if its checksum is correct, or if the primary has turned
 //! checksums off.
 
-use dovetail_seam::base::crc64::Crc64;
+use dovetail_base::crc64::Crc64;
 
 /// Length of the marker after a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
@@ -154,7 +154,7 @@ impl SnapshotReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::crc64::checksum;
+    use dovetail_base::crc64::checksum;
 
     const MARK: [u8; MARK_BYTES] = [b'm'; MARK_BYTES];
 

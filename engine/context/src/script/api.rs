@@ -7,10 +7,10 @@ use super::lua_vm::{EngineLink, Environment};
 use super::pace;
 use super::raise::{self, ScriptError};
 use super::random::Random;
-use dovetail_seam::base::double::DoubleText;
-use dovetail_seam::base::number::write_i64;
+use dovetail_base::double::DoubleText;
+use dovetail_base::number::write_i64;
+use dovetail_resp::Protocol;
 use dovetail_seam::log_event::LogLevel;
-use dovetail_seam::resp::Protocol;
 use mlua::{Lua, MultiValue, Scope, Table, Value};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -373,7 +373,7 @@ pub(super) fn log_and_version<'s, 'e>(
     for (name, value) in constants {
         table.raw_set(name, value)?;
     }
-    table.raw_set("REDIS_VERSION", dovetail_seam::config::REDIS_VERSION)?;
+    table.raw_set("REDIS_VERSION", dovetail_config::REDIS_VERSION)?;
     Ok(table)
 }
 

@@ -7,7 +7,7 @@ use super::lua_vm::{Environment, LuaVm};
 use super::shebang::{self, Declared};
 use super::{BusyScript, Callee, ScriptRun};
 use bytes::Bytes;
-use dovetail_seam::base::map::{self, Map};
+use dovetail_base::map::{self, Map};
 
 /// The name of a script: the SHA1 of its source in lower-case hex digits.
 pub type Sha = [u8; 40];

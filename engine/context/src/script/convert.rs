@@ -3,7 +3,7 @@
 
 use super::exchange::{NestedErrors, ScriptOutcome};
 use super::libraries::{double, format_general};
-use dovetail_seam::resp::{Protocol, Reply};
+use dovetail_resp::{Protocol, Reply};
 use mlua::{Lua, LuaString, Table, Value};
 
 /// How many Lua values the conversion may refer to at a time. It refers to one for each array around the
@@ -127,7 +127,7 @@ impl<'a> Wire<'a> {
 }
 
 fn integer(text: &[u8]) -> i64 {
-    let number = dovetail_seam::base::number::parse_i64(text);
+    let number = dovetail_base::number::parse_i64(text);
     debug_assert!(
         number.is_some(),
         "a reply has {} in place of a number",

@@ -5,8 +5,8 @@
 
 use super::debugger::Transcript;
 use super::shebang::Declared;
+use dovetail_resp::{Args, Protocol, ReplyBuf, Span};
 use dovetail_seam::log_event::LogLevel;
-use dovetail_seam::resp::{Args, Protocol, ReplyBuf, Span};
 use std::cell::{Cell, RefCell};
 
 /// What the VM yields to the executor: a request of the script, or a result.

@@ -12,7 +12,7 @@ use super::exchange::{KillReason, Registration, Resume, ScriptOutcome, Yield};
 use super::lua_vm::{Environment, LuaVm};
 use super::shebang::{self, Declared};
 use bytes::Bytes;
-use dovetail_seam::base::map::{self, Map};
+use dovetail_base::map::{self, Map};
 use dovetail_seam::log_event::LogLevel;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -15,7 +15,7 @@ use super::raise::{self, ScriptError};
 use super::{convert, libraries, register};
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 use mlua::{
     BString, Either, Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, Scope, StdLib, Table,
     Value, VmState,
@@ -352,7 +352,7 @@ pub(super) struct CompiledScripts {
     /// Whether the next script can use these tables again: the last one did not change them.
     reusable: Cell<bool>,
     running: Cell<bool>,
-    protocol: Cell<dovetail_seam::resp::Protocol>,
+    protocol: Cell<dovetail_resp::Protocol>,
 }
 
 impl CompiledScripts {

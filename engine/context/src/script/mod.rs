@@ -34,8 +34,8 @@ pub use lua_vm::{Environment, LuaVm, MEMORY_BYTES_MAX};
 pub use shebang::Declared;
 
 use bytes::Bytes;
-use dovetail_seam::base::Now;
-use dovetail_seam::resp::Protocol;
+use dovetail_base::Now;
+use dovetail_resp::Protocol;
 use std::rc::Rc;
 
 /// A script that has run longer than `busy-reply-threshold`.

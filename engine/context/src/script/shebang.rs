@@ -1,7 +1,7 @@
 //! Parses the first line of a script with its flags (`#!lua flags=no-writes,allow-stale`), and that of a library
 //! with its name (`#!lua name=mylib`).
 
-use dovetail_seam::resp::words;
+use dovetail_resp::words;
 
 /// The flags that a script or a function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::{
     Callee, Declared, Environment, KillReason, LuaVm, Resume, ScriptOutcome, ScriptRun, Scripts,
     Yield, shebang,
 };
-use dovetail_seam::resp::Protocol;
+use dovetail_resp::Protocol;
 
 fn begin(scripts: &mut Scripts, source: &str) -> Yield {
     let script = scripts.find_or_compile(source.as_bytes()).unwrap();

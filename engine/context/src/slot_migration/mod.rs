@@ -26,8 +26,8 @@ mod transfer;
 
 pub use transfer::{ChangedKey, Place, Step, Transfer};
 
+use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
-use dovetail_seam::base::{ConnId, Micros};
 use std::collections::VecDeque;
 
 /// How long the target may use the permission to take over, from its request on.

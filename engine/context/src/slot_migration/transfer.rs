@@ -5,10 +5,10 @@
 //! it. A large key is sent in parts, and its writers wait meanwhile. If it changes nevertheless, it is sent again.
 //! Invariant: a key that the target lacks, or has in an older state, is in `missing`, is `begun`, or was not read yet.
 
+use dovetail_base::DbIndex;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::SlotSet;
 use dovetail_dataset::value::parts::PartStart;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::hash_slot::slot_of;
 use std::collections::BTreeMap;
 
 /// A key and its database.
@@ -204,7 +204,7 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     const DB: DbIndex = DbIndex(0);
 

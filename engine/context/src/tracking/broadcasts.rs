@@ -2,7 +2,7 @@
 //!
 //! The changes of a turn are collected, so that a client gets one message for each of its prefixes.
 
-use dovetail_seam::base::{ConnId, DbIndex};
+use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeMap;
 
 /// Changed keys by database, each with its writer.

@@ -13,10 +13,10 @@ mod read_keys;
 pub use broadcasts::{Broadcast, Broadcasts, ChangedKeys, Writer};
 pub use read_keys::{ReadKeys, ReaderNumber};
 
+use dovetail_base::map::{Map, map};
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::Key;
 use dovetail_memory::PageSource;
-use dovetail_seam::base::map::{Map, map};
-use dovetail_seam::base::{ConnId, DbIndex};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 

@@ -4,9 +4,9 @@
 //! of its readers, four bytes each. A name of 14 bytes with one reader takes about 40 bytes.
 //! Numbers of clients that have disconnected stay until the key changes or the list of its readers grows.
 
+use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::{Key, KeyName};
 use dovetail_memory::{Body, Lookup, NewBody, PageSource, Store};
-use dovetail_seam::base::DbIndex;
 use std::convert::Infallible;
 use std::fmt;
 use std::rc::Rc;

@@ -8,8 +8,8 @@
 use super::common::Common;
 use super::{Db, Entry, Keyspace};
 use crate::value::Value;
+use dovetail_base::DbIndex;
 use dovetail_memory::{Body, Capture, Store};
-use dovetail_seam::base::DbIndex;
 use std::fmt;
 use std::rc::Rc;
 

@@ -14,8 +14,8 @@ use super::waiters::Waiters;
 use super::watch::Watch;
 use crate::value::kind_of_tag;
 use ahash::RandomState;
-use dovetail_seam::base::{ConnId, DbIndex};
-pub use dovetail_seam::config::EventClasses;
+use dovetail_base::{ConnId, DbIndex};
+pub use dovetail_config::EventClasses;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -311,8 +311,8 @@ mod tests {
     use super::*;
     use crate::keyspace::{Deadline, Keyspace};
     use crate::value::string::{TAG_STRING, body_of};
+    use dovetail_base::Now;
     use dovetail_memory::HeapPages;
-    use dovetail_seam::base::Now;
 
     const DB: DbIndex = DbIndex(0);
     const CLIENT: ConnId = ConnId {

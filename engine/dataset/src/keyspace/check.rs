@@ -2,7 +2,7 @@
 
 use super::evict::Evictor;
 use super::{Db, Keyspace, Watched};
-use dovetail_seam::base::{ConnId, DbIndex};
+use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeSet;
 
 /// A blocked client in the queue of a key.

@@ -4,7 +4,7 @@ use super::access::AccessTracker;
 use super::changes::{Changes, EventClasses};
 use super::own_deadlines::OwnDeadlines;
 use crate::value::Value;
-use dovetail_seam::base::{DbIndex, Now};
+use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -12,11 +12,11 @@ use super::key::{Key, KeyHasher};
 use crate::rdb::Usage;
 use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_stored};
 use crate::value::{self, Value};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{
     AccessBits, Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry,
 };
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::base::{ConnId, DbIndex};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;

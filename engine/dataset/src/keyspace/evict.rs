@@ -5,9 +5,9 @@ use super::{Db, Keyspace};
 use crate::rdb::Usage;
 use crate::value::Value;
 use ahash::RandomState;
+use dovetail_base::DbIndex;
+use dovetail_config::{EventClasses, MaxmemoryPolicy, Memory};
 use dovetail_memory::{Among, EntryRef, Newcomers, Store};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::{EventClasses, MaxmemoryPolicy, Memory};
 use dovetail_seam::eviction::{
     EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, PolicySettings, Resident, Residents,
     Scope, Touch, Victim,

@@ -3,9 +3,9 @@
 
 use super::Keyspace;
 use crate::value::Value;
+use dovetail_base::DbIndex;
+use dovetail_config::EventClasses;
 use dovetail_memory::{Draw, Due};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::config::EventClasses;
 
 /// The result of [`Keyspace::expire_sampled`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,8 +154,8 @@ mod tests {
     use super::*;
     use crate::keyspace::Deadline;
     use crate::value::string::{TAG_STRING, body_of};
+    use dovetail_base::Now;
     use dovetail_memory::HeapPages;
-    use dovetail_seam::base::Now;
     use std::rc::Rc;
 
     #[test]

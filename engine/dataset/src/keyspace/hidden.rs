@@ -1,8 +1,8 @@
 //! Hash slots whose keys clients cannot see in lists, because another node owns them.
 
 use super::Keyspace;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::hash_slot::{SLOTS, slot_of};
+use dovetail_base::DbIndex;
+use dovetail_base::hash_slot::{SLOTS, slot_of};
 
 /// Hash slots whose keys clients cannot see, as bits: they arrive from another node, or are being removed.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Keys and their hashes.
 
 use ahash::RandomState;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::map::hasher;
 use dovetail_memory::{group_in, hash_with_group, place_in_group};
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::base::map::hasher;
 
 /// Computes the hashes of keys. In a cluster, the hash of a key has its hash slot in bits that the table does not need.
 #[derive(Clone, Debug)]

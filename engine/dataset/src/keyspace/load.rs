@@ -4,8 +4,8 @@ use super::{Db, Key, Keyspace};
 use crate::rdb::{Batch, Usage};
 use crate::value::expiring::{is_expiring_tag, note_stored};
 use crate::value::tag_fits;
+use dovetail_base::DbIndex;
 use dovetail_memory::Lookup;
-use dovetail_seam::base::DbIndex;
 
 /// Minimum size of a key in a snapshot: type, key and value.
 const KEY_BYTES_MIN: u64 = 3;

@@ -39,9 +39,9 @@ pub use load::{Duplicate, Expired, LoadCounts};
 pub use watch::Watched;
 
 use ahash::RandomState;
+use dovetail_base::map::Set;
+use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_memory::PageSource;
-use dovetail_seam::base::map::Set;
-use dovetail_seam::base::{ConnId, DbIndex, Now};
 use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry};
 use std::rc::Rc;
 

@@ -5,7 +5,7 @@
 //! Invariant: only a key that still has the noted deadline is removed. The primary may have replaced it.
 
 use super::Keyspace;
-use dovetail_seam::base::DbIndex;
+use dovetail_base::DbIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! The keys of one hash slot: counting, listing and removing them. Only the nodes of a cluster need this.
 
 use super::{Change, Db, Entry, EventClasses, Keyspace};
-use dovetail_seam::base::DbIndex;
+use dovetail_base::DbIndex;
 
 const NO_SLOTS: &str = "only a keyspace with slots knows the keys of a slot";
 
@@ -75,9 +75,9 @@ mod tests {
     use super::*;
     use crate::keyspace::Deadline;
     use crate::value::string::{TAG_STRING, body_of};
+    use dovetail_base::Now;
+    use dovetail_base::hash_slot::slot_of;
     use dovetail_memory::HeapPages;
-    use dovetail_seam::base::Now;
-    use dovetail_seam::base::hash_slot::slot_of;
     use std::collections::BTreeSet;
     use std::rc::Rc;
 

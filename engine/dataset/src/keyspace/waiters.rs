@@ -1,8 +1,8 @@
 //! Queues of blocked clients, one for each key that they wait for, in the order of their tickets.
 
 use ahash::RandomState;
-use dovetail_seam::base::ConnId;
-use dovetail_seam::base::map::Map;
+use dovetail_base::ConnId;
+use dovetail_base::map::Map;
 use std::collections::BTreeMap;
 
 /// The blocked clients of one database.

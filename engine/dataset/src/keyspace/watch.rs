@@ -1,8 +1,8 @@
 //! The keys that clients watch with WATCH.
 
 use ahash::RandomState;
-use dovetail_seam::base::map::Map;
-use dovetail_seam::base::{ConnId, DbIndex};
+use dovetail_base::map::Map;
+use dovetail_base::{ConnId, DbIndex};
 
 /// A watched key, as its client stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::value::expiring::{Expired, each, is_expiring_tag, summary};
 use crate::value::{Kind, Value, kind_of};
+use dovetail_config::RdbFormat;
 use dovetail_memory::{Body, EntryRef};
-use dovetail_seam::config::RdbFormat;
 
 /// The RDB version of Redis 5.0 to 6.2.
 const VERSION_REDIS_6: u16 = 9;

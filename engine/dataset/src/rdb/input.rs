@@ -5,9 +5,9 @@
 
 use super::error::{RdbErrorKind, StepError, StepResult};
 use bytes::Bytes;
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::base::lzf;
-use dovetail_seam::base::number::Digits;
+use dovetail_base::crc64::Crc64;
+use dovetail_base::lzf;
+use dovetail_base::number::Digits;
 use std::ops::Range;
 
 /// Where a reader gets its bytes.

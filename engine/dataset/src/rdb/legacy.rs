@@ -4,8 +4,8 @@ use super::error::{RdbErrorKind, StepError};
 use super::input::{Input, Source};
 use crate::value::restore::InvalidValue;
 use crate::value::{Item, item_of};
+use dovetail_base::double::parse_score;
 use dovetail_memory::listpack::{EMPTY, Encoded, Listpack, push};
-use dovetail_seam::base::double::parse_score;
 
 /// Bytes of the header of a ziplist: total length, offset of the last element, number of elements.
 const ZIPLIST_HEAD: usize = 10;

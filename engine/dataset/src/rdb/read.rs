@@ -11,9 +11,9 @@ use super::{PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue, Limits};
 use crate::value::stream::Producers;
 use crate::value::{Value, elements_in_record};
+use dovetail_base::crc64::Crc64;
+use dovetail_config::RdbVersionCheck;
 use dovetail_memory::NewBody;
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::config::RdbVersionCheck;
 use std::ops::Range;
 
 /// In the data of a module, a number follows.

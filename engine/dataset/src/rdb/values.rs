@@ -19,8 +19,8 @@ use crate::value::restore::{
 use crate::value::set::set_from_intset;
 use crate::value::stream::StreamLoader;
 use crate::value::{Item, Kind, string::INLINE_BYTES_MAX, with_text};
+use dovetail_config::RdbVersionCheck;
 use dovetail_memory::listpack::foreign;
-use dovetail_seam::config::RdbVersionCheck;
 use stream::GroupsReader;
 
 /// The maximum number of elements that one step reads.

@@ -18,13 +18,13 @@ use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::stream::StreamId;
 use crate::value::{Item, Kind, TAG_SET_INTSET, TAG_STREAM, Value, kind_of, kind_of_tag};
 use bytes::Bytes;
+use dovetail_base::Now;
+use dovetail_base::crc64::Crc64;
+use dovetail_base::lzf::Compressor;
+use dovetail_base::number::{Digits, parse_i64};
+use dovetail_config::REDIS_VERSION;
 use dovetail_memory::listpack::{FILE_EXTRA_BYTES, Listpack};
 use dovetail_memory::{Body, EntryRef};
-use dovetail_seam::base::Now;
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::base::lzf::Compressor;
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::config::REDIS_VERSION;
 use dovetail_seam::save_file::LongText;
 
 /// The approximate size of a chunk.

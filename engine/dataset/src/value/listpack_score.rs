@@ -1,7 +1,7 @@
 //! Converts the scores of sorted sets from and to elements of listpacks, for loading values.
 
 use super::{Item, zset};
-use dovetail_seam::base::double::{DoubleText, integral, parse_score};
+use dovetail_base::double::{DoubleText, integral, parse_score};
 
 /// The score in `item`; `None` if it is not a number.
 #[must_use]

@@ -23,11 +23,11 @@ pub mod table;
 pub mod zset;
 
 use bytes::Bytes;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
-use dovetail_seam::base::number::{Digits, parse_i64};
 use expiring::{is_expiring_tag, packed, tag_for};
 use list::List;
 use rebuild::CommandSink;

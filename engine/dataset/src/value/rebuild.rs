@@ -4,8 +4,8 @@ use super::parts::PartStart;
 use super::table::Table;
 use super::zset::{Direction, ZsetRef};
 use super::{Item, Kind, Value, commands_of, kind_of, stream, with_text};
+use dovetail_base::double::DoubleText;
 use dovetail_memory::{Body, EntryRef};
-use dovetail_seam::base::double::DoubleText;
 use std::ops::Range;
 
 /// How many elements [`commands_from`] writes at least, if there are so many.

@@ -13,10 +13,10 @@ use super::{
 use super::{kind_of_tag, listpack_score, with_text};
 use ahash::RandomState;
 use bytes::Bytes;
+use dovetail_base::number::parse_i64;
+use dovetail_config::Encodings;
 use dovetail_memory::Shape;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, HEAD_BYTES, Listpack, foreign};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::config::Encodings;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 

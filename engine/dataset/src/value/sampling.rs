@@ -48,7 +48,7 @@ impl SelectionSampler {
 #[cfg(test)]
 mod tests {
     use super::SelectionSampler;
-    use dovetail_seam::base::rng::Rng;
+    use dovetail_base::rng::Rng;
 
     #[test]
     fn the_wanted_number_is_selected_and_all_elements_equally_often() {

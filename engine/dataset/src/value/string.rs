@@ -6,8 +6,8 @@
 use super::rebuild::{AddCommand, CommandSink, Order, Word};
 use super::{Item, Kind, Value, kind_of};
 use bytes::{Bytes, BytesMut};
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
-use dovetail_seam::base::number::{Digits, parse_i64};
 
 /// Strings up to this length are stored in the record.
 pub const INLINE_BYTES_MAX: usize = 2048;

@@ -6,8 +6,8 @@ mod deadlines;
 
 use super::sampling::{Random, SelectionSampler};
 use ahash::RandomState;
+use dovetail_base::map::Set;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
-use dovetail_seam::base::map::Set;
 use std::ops::Range;
 
 /// [`Table::sample_distinct`] visits all fields once if at least one in this many is wanted. Otherwise it

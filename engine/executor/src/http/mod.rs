@@ -9,10 +9,10 @@
 mod request;
 mod response;
 
-use dovetail_seam::base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::{Close, Reading};
-use dovetail_seam::resp::ReplyBuf;
 pub(crate) use request::Request;
 use request::{HEAD_BYTES_MAX, Parsed};
 pub(crate) use response::{Response, Status};

@@ -1,7 +1,7 @@
 //! Writes HTTP responses.
 
 use bytes::Bytes;
-use dovetail_seam::resp::ReplyBuf;
+use dovetail_resp::ReplyBuf;
 
 /// What the status line says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

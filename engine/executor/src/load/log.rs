@@ -11,17 +11,17 @@ use super::{LoadResult, Loading, SliceEnd};
 use crate::script::ScriptEnd;
 use crate::{CommandRunner, Engine};
 
+use dovetail_aof::{LogError, LogItem, Reader, Tail};
+use dovetail_base::Now;
+use dovetail_config::PropagationError;
 use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::{CmdError, CommandId, Effects, Group};
 use dovetail_context::conn::LOADER;
 use dovetail_dataset::rdb::Source as _;
-use dovetail_seam::aof::{self, LogError, LogItem, Reader, Tail};
-use dovetail_seam::base::Now;
-use dovetail_seam::config::PropagationError;
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::persistence::{LogEnd, StoredFile};
-use dovetail_seam::resp::{Args, OwnedArgs, ReplyBuf};
 
 /// Log lines show at most this many bytes of a command's name.
 const WORD_LOGGED_MAX: usize = 64;
@@ -209,10 +209,16 @@ impl CommandRunner<'_> {
             }
             let Ok(command) = self.find_command(&args) else {
                 let why = unknown_command(word, name, start);
-                return Err(match args.try_get(1).filter(|_| aof::is_of_module(word)) {
-                    Some(key) => format!("{why}, for '{}': {}", shown(key), aof::MODULE_ADVICE),
-                    None => why,
-                });
+                return Err(
+                    match args.try_get(1).filter(|_| dovetail_aof::is_of_module(word)) {
+                        Some(key) => format!(
+                            "{why}, for '{}': {}",
+                            shown(key),
+                            dovetail_aof::MODULE_ADVICE
+                        ),
+                        None => why,
+                    },
+                );
             };
             match &mut part.queue {
                 Some(queue) => queue.push(QueuedRecord {

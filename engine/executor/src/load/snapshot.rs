@@ -5,13 +5,13 @@ use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition};
 use crate::Engine;
 use bytes::Bytes;
+use dovetail_base::number::parse_u64;
+use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
 use dovetail_dataset::keyspace::Expired;
 use dovetail_dataset::rdb::{Event, PushReader, ReadOptions, Reader, SkippedKeys};
-use dovetail_seam::base::number::parse_u64;
-use dovetail_seam::base::{DbIndex, Now};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
 

@@ -1,7 +1,7 @@
 //! Reads a stored file from its beginning to its end.
 
+use dovetail_aof::names::BaseFormat;
 use dovetail_dataset::rdb::Source;
-use dovetail_seam::aof::names::BaseFormat;
 use dovetail_seam::disk::{DiskError, FileId, Open};
 use dovetail_seam::persistence::SharedDisk;
 use std::path::Path;

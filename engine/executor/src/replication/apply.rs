@@ -11,19 +11,19 @@ use super::super::call::error_text;
 use super::super::turn::Shutdown;
 use super::super::{CommandRunner, Engine};
 use super::follow::LinkFailure;
+use dovetail_aof::LogItem;
+use dovetail_base::Now;
+use dovetail_base::number::parse_u64;
+use dovetail_config::PropagationError;
 use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, CommandId, Flags, Group};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::replication::{FailureKind, Link, Stream};
-use dovetail_seam::aof::LogItem;
-use dovetail_seam::base::Now;
-use dovetail_seam::base::number::parse_u64;
-use dovetail_seam::config::PropagationError;
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::poller::Reading;
-use dovetail_seam::resp::{Args, OwnedArgs, ReplyBuf};
 
 /// The buffer for replies, which are not sent, is freed if it is larger than this.
 const REPLY_BYTES_MAX: usize = 16 << 10;

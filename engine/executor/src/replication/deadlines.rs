@@ -5,12 +5,12 @@
 //! tells it to remove the elements that expire.
 
 use super::super::Engine;
+use dovetail_base::DbIndex;
+use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::expiring::{is_expiring_tag, scan_deadlines};
 use dovetail_dataset::value::rebuild::DeadlineCommand;
 use dovetail_dataset::value::{Kind, kind_of};
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::number::Digits;
 
 /// Buckets of keys or elements that are visited in a turn.
 const STEPS_PER_TURN: u32 = 64;

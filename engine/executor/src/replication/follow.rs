@@ -12,7 +12,11 @@ use super::super::{Engine, NEVER};
 use super::LoggedOffsets;
 use super::keep_data::refusal;
 use bytes::Bytes;
+use dovetail_aof::Reader;
+use dovetail_aof::write::command;
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::OpenSlot;
+use dovetail_config::DisklessLoad;
 use dovetail_context::conn::PRIMARY;
 use dovetail_context::replication::{
     Backlog, FailureKind, Handshake, History, Link, Promotion, ReceiveState, ReceivedFile,
@@ -20,10 +24,6 @@ use dovetail_context::replication::{
 };
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
-use dovetail_seam::aof::Reader;
-use dovetail_seam::aof::write::command;
-use dovetail_seam::base::{DbIndex, Micros, Now};
-use dovetail_seam::config::DisklessLoad;
 use dovetail_seam::disk::{DiskError, FileId, Open};
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event::{self, LogLevel};

@@ -4,13 +4,13 @@
 //! server accepts no writes.
 
 use super::super::{CommandRunner, Engine};
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::ClusterBus;
+use dovetail_config::Text;
 use dovetail_context::command::ctx::{BlockedOn, UnblockReason};
 use dovetail_context::command::roles::{self, replica_address};
 use dovetail_context::persist::RunningSave;
 use dovetail_context::replication::{Promotion, Replica, Sacrifice};
-use dovetail_seam::base::{Micros, Now};
-use dovetail_seam::config::Text;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::persistence::SaveKind;

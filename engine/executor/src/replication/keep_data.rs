@@ -8,8 +8,8 @@
 use super::super::Engine;
 use super::follow::LinkFailure;
 use dovetail_cluster::NodeId;
+use dovetail_config::ReplicationMode;
 use dovetail_context::replication::{Holdings, Link, Promotion, Sacrifice};
-use dovetail_seam::config::ReplicationMode;
 use dovetail_seam::machine::ConnectTicket;
 
 impl Engine {

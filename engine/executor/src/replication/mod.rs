@@ -19,12 +19,12 @@ mod stall;
 
 use super::persist::INTERNAL;
 use super::{Engine, NEVER};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::command::ctx::{BlockedOn, UnblockReason};
 use dovetail_context::conn::SessionFlags;
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
-use dovetail_seam::resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 

@@ -7,11 +7,11 @@
 //! Not here: the errors that clients get, which are in `context::replication`.
 
 use super::super::{Engine, NEVER};
+use dovetail_base::{Micros, Now};
+use dovetail_config::ReplicationMode;
 use dovetail_context::command::roles;
 use dovetail_context::replication::{Loan, Offer, RestartCheck, Sacrifice};
 use dovetail_dataset::keyspace::Db;
-use dovetail_seam::base::{Micros, Now};
-use dovetail_seam::config::ReplicationMode;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};

@@ -7,13 +7,13 @@
 
 use super::super::Engine;
 use bytes::Bytes;
+use dovetail_base::{ConnId, Now};
 use dovetail_context::command::roles::{self, replica_address};
 use dovetail_context::persist::FinishedSave;
 use dovetail_context::replication::{
     FileTransfer, Primary, Replica, ReplicationId, SnapshotParts, Stage, SyncCommand,
 };
 use dovetail_dataset::rdb::Format;
-use dovetail_seam::base::{ConnId, Now};
 use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};

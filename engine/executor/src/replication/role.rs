@@ -2,12 +2,12 @@
 //! start.
 
 use super::super::{CommandRunner, Engine};
+use dovetail_base::Now;
+use dovetail_config::AppendFsync;
 use dovetail_context::command::ctx::{BlockedOn, UnblockReason};
 use dovetail_context::command::roles;
 use dovetail_context::conn::{Conn, PRIMARY, SessionFlags};
 use dovetail_context::replication::{Link, ReplicationId, Sacrifice, StreamPosition};
-use dovetail_seam::base::Now;
-use dovetail_seam::config::AppendFsync;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::poller::{Close, Endpoint, SocketInfo};

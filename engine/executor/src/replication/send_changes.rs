@@ -1,9 +1,9 @@
 //! Sending changes to replicas, and checking every second whether they are alive.
 
 use super::super::Engine;
+use dovetail_aof::write::command;
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::replication::{Replica, Replication, ResyncCounts, Stage};
-use dovetail_seam::aof::write::command;
-use dovetail_seam::base::{ConnId, Micros, Now};
 use dovetail_seam::log_event;
 
 /// The limit for unsent bytes of a connection. Below it, the replica gets more changes, at most

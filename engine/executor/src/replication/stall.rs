@@ -9,9 +9,9 @@
 //! Not here: the error that clients get, which is in `context::replication`.
 
 use super::super::{Engine, NEVER};
+use dovetail_base::{Micros, Now};
 use dovetail_context::conn::Conn;
 use dovetail_context::replication::{Replica, Stall};
-use dovetail_seam::base::{Micros, Now};
 use dovetail_seam::log_event;
 
 /// How long writes are refused if no replica or Sentinel sends anything.

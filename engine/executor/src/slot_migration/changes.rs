@@ -2,14 +2,14 @@
 
 use super::super::Engine;
 use super::export::Export;
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::number::parse_u64;
+use dovetail_base::{DbIndex, Now};
 use dovetail_context::command::Flags;
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::command::spec::{KeyFlags, Traits};
 use dovetail_context::slot_migration::{ChangedKey, Place};
-use dovetail_seam::aof::{LogItem, Reader};
-use dovetail_seam::base::number::parse_u64;
-use dovetail_seam::base::{DbIndex, Now};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The changes of this node, as the log and the replicas get them.
 #[derive(Debug)]

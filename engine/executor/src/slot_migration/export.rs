@@ -10,17 +10,17 @@ use super::super::Engine;
 use super::super::outbound::Purpose;
 use super::pace::Pace;
 use super::{ACK_PERIOD, NEVER, write_sync};
+use dovetail_aof::write;
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_context::persist::{StringBatch, write_key_part};
 use dovetail_context::slot_migration::{ChangedKey, GRANT_VALID_FOR, Place, Stage, Step, Transfer};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::parts::PartStart;
-use dovetail_seam::aof::write;
-use dovetail_seam::base::{DbIndex, Micros, Now};
+use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Outbox};
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::{Args, ValueReader};
 use std::rc::Rc;
 
 /// Bytes of keys that are added to the queue at a time, at least and at most.

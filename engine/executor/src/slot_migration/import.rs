@@ -11,18 +11,18 @@ use super::super::call::error_text;
 use super::super::{CommandRunner, Engine};
 use super::pace::Pace;
 use super::{NEVER, write_sync};
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::conn::{Conn, IMPORTER, SessionFlags};
 use dovetail_context::slot_migration::{GRANT_VALID_FOR, Stage};
 use dovetail_dataset::keyspace::EventClasses;
-use dovetail_seam::aof::{LogItem, Reader};
-use dovetail_seam::base::hash_slot::slot_of;
-use dovetail_seam::base::{ConnId, DbIndex, Micros, Now};
+use dovetail_resp::{Args, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, Outbox};
 use dovetail_seam::poller::{Endpoint, Reading, SocketInfo};
-use dovetail_seam::resp::{Args, ReplyBuf};
 
 /// The poller stops to read when this many bytes have arrived that were not executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;

@@ -14,11 +14,11 @@ mod target;
 
 use super::{Engine, NEVER};
 use changes::ChangeFeed;
+use dovetail_aof::write::command;
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_context::conn::HeldSlots;
 use dovetail_context::slot_migration::{Operation, Stage};
-use dovetail_seam::aof::write::command;
-use dovetail_seam::base::{Micros, Now};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::Target;

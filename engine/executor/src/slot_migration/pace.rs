@@ -3,7 +3,7 @@
 //! A thread that never sleeps gets the processor late when it needs it at once, and so do the threads that share the
 //! processor with it. Clients would wait some milliseconds for their replies while slots move.
 
-use dovetail_seam::base::{Micros, Now};
+use dovetail_base::{Micros, Now};
 
 /// The pause after a slice.
 const REST: Micros = Micros(100);

@@ -6,10 +6,10 @@
 
 use super::super::Engine;
 use super::write_sync;
+use dovetail_aof::write::command;
 use dovetail_cluster::{NodeId, OpenSlot, SlotSet};
 use dovetail_context::replication::{Replica, Stage as SyncStage};
 use dovetail_context::slot_migration::Stage;
-use dovetail_seam::aof::write::command;
 
 /// What SETSLOT calls the state of this slot.
 const fn open_word(open: &OpenSlot) -> &'static [u8] {

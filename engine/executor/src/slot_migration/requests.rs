@@ -5,12 +5,12 @@
 
 use super::super::Engine;
 use super::super::outbound::{ConnectionEvent, Purpose};
+use dovetail_aof::write::command;
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::NodeId;
-use dovetail_seam::aof::write::command;
-use dovetail_seam::base::{Micros, Now};
+use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::machine::{ConnectTicket, Outbox};
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::{Value, ValueReader};
 
 /// How long the owner has to answer and to connect.
 const ANSWER_TIME_MAX: Micros = Micros::from_secs(10);

@@ -4,12 +4,12 @@ use super::super::Engine;
 use super::super::outbound::ConnectionEvent;
 use super::export::{Export, Settling};
 use super::write_sync;
+use dovetail_aof::write;
+use dovetail_base::Now;
 use dovetail_cluster::NodeId;
 use dovetail_context::slot_migration::Stage;
-use dovetail_seam::aof::write;
-use dovetail_seam::base::Now;
+use dovetail_resp::Value;
 use dovetail_seam::machine::ConnectTicket;
-use dovetail_seam::resp::Value;
 
 /// What the target says.
 fn word_of(value: Value) -> Option<Vec<u8>> {

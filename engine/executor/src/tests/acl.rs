@@ -4,8 +4,8 @@ use super::replication::{attach_replica, rig_with};
 use super::{Rig, parts_with};
 use crate::{Engine, Parts};
 use dovetail_commands::FAMILIES;
+use dovetail_config::Text;
 use dovetail_context::conn::{PRIMARY, SessionFlags};
-use dovetail_seam::config::Text;
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key\r\n";
 

@@ -3,11 +3,11 @@
 use super::migrate::ResolvingHost;
 use super::{Parts, Rig, parts_with};
 use crate::embed::NullHost;
+use dovetail_base::{Micros, Now};
 use dovetail_cluster::{
     BusEvent, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts as BusParts, Settings,
 };
 use dovetail_commands::FAMILIES;
-use dovetail_seam::base::{Micros, Now};
 use dovetail_seam::host::HostError;
 use std::cell::Cell;
 use std::rc::Rc;

@@ -4,13 +4,13 @@ use super::expiry::ticking;
 use super::propagation::recorded;
 use super::replication::{follow_primary, rig_with as replicating};
 use super::{Rig, parts_with, wire};
+use dovetail_base::DbIndex;
 use dovetail_context::conn::{Conn, LOADER};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
-use dovetail_seam::base::DbIndex;
+use dovetail_resp::{OwnedArgs, ReplyBuf};
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::poller::{Endpoint, SocketInfo};
-use dovetail_seam::resp::{OwnedArgs, ReplyBuf};
 
 /// The output of a client that waits: nothing.
 const WAITS: &str = "";

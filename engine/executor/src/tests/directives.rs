@@ -2,8 +2,8 @@
 
 use super::{Rig, parts_with, wire};
 use crate::Parts;
+use dovetail_base::crc64::checksum;
 use dovetail_commands::FAMILIES;
-use dovetail_seam::base::crc64::checksum;
 
 #[test]
 fn servers_with_the_same_hash_seed_return_keys_in_the_same_order() {

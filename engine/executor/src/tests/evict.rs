@@ -3,8 +3,8 @@
 use super::propagation::recorded;
 use super::*;
 use crate::embed::NullHost;
+use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Evicted;
-use dovetail_seam::base::DbIndex;
 use dovetail_seam::eviction::{
     EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, Resident, Residents, Touch, Victim,
 };
@@ -49,12 +49,12 @@ impl Host for MemoryHost {
 
     fn update_listeners(
         &mut self,
-        config: &dovetail_seam::config::Config,
+        config: &dovetail_config::Config,
     ) -> Result<Vec<ListenerId>, HostError> {
         NullHost.update_listeners(config)
     }
 
-    fn reconfigure(&mut self, config: &mut dovetail_seam::config::Config) -> Result<(), HostError> {
+    fn reconfigure(&mut self, config: &mut dovetail_config::Config) -> Result<(), HostError> {
         NullHost.reconfigure(config)
     }
 

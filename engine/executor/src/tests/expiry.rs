@@ -1,7 +1,7 @@
 //! Active expiry, with both values of `expiry-cycle`.
 
 use super::{Rig, parts_with};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use std::cell::Cell;
 
 /// A stopwatch that moves by one millisecond with each reading.

@@ -1,8 +1,8 @@
 //! Requests that arrive in pieces, are large or invalid, or must wait.
 
 use super::{Rig, parts_with, wire};
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::resp::LARGE_WORD_BYTES;
+use dovetail_base::rng::Rng;
+use dovetail_resp::LARGE_WORD_BYTES;
 
 /// If they did not wait, the commands after a blocking one would run before it.
 #[test]

@@ -2,7 +2,7 @@
 
 use super::replication::{HISTORY, answers, info, rig_with};
 use super::*;
-use dovetail_seam::base::DbIndex;
+use dovetail_base::DbIndex;
 use dovetail_seam::replication::{
     Boundary, ChangeBatch, LINK_HOST, LinkConnection, LinkEvent, LinkNotice, LinkRole, LinkStatus,
     ReplicationLink,

@@ -4,7 +4,7 @@ use super::propagation::recorded;
 use super::*;
 use crate::embed::{Embedded, NullHost};
 use dovetail_commands::FAMILIES;
-use dovetail_seam::config::Permission;
+use dovetail_config::Permission;
 use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SystemError;
@@ -35,12 +35,12 @@ impl Host for ResolvingHost {
 
     fn update_listeners(
         &mut self,
-        config: &dovetail_seam::config::Config,
+        config: &dovetail_config::Config,
     ) -> Result<Vec<ListenerId>, HostError> {
         self.0.update_listeners(config)
     }
 
-    fn reconfigure(&mut self, config: &mut dovetail_seam::config::Config) -> Result<(), HostError> {
+    fn reconfigure(&mut self, config: &mut dovetail_config::Config) -> Result<(), HostError> {
         self.0.reconfigure(config)
     }
 
@@ -198,10 +198,7 @@ fn during_migrate_writes_wait_and_reads_continue() {
     );
     rig.advance_ms(100);
     assert_eq!(
-        rig.engine
-            .keyspace
-            .db(dovetail_seam::base::DbIndex(0))
-            .len(),
+        rig.engine.keyspace.db(dovetail_base::DbIndex(0)).len(),
         3,
         "what expires is kept"
     );

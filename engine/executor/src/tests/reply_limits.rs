@@ -2,7 +2,7 @@
 
 use super::evict::MemoryHost;
 use super::*;
-use dovetail_seam::config::MemoryOrPercent;
+use dovetail_config::MemoryOrPercent;
 
 const TOO_LARGE: &str =
     "-ERR the result is larger than maxmemory-clients or client-output-buffer-limit allows\r\n";

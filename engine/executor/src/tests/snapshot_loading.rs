@@ -2,9 +2,9 @@
 
 use super::replication::{HISTORY, greet, info, rig_with};
 use super::*;
+use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::AfterVisit;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions, Writer};
-use dovetail_seam::base::DbIndex;
 
 /// The snapshot of a primary that has run these commands.
 pub(super) fn snapshot(lines: &[&str]) -> Vec<u8> {

@@ -4,8 +4,8 @@ use super::Rig;
 use super::element_deadlines::Pair;
 use super::propagation::recorded;
 use super::streams::Lines;
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::Micros;
+use dovetail_base::rng::Rng;
 
 /// The reply to XREADGROUP with CLAIM with one entry `{a: value}` of the stream `s`.
 fn claimed(id: &str, value: &str, idle_ms: u64, count: u64) -> String {

@@ -3,9 +3,9 @@
 use super::element_deadlines::Pair;
 use super::propagation::recorded;
 use super::{Rig, wire};
+use dovetail_base::DbIndex;
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Word};
 use dovetail_dataset::value::{Item, stream};
-use dovetail_seam::base::DbIndex;
 
 /// The reply of XREAD or XREADGROUP with one entry `{a: value}` of the stream `s`.
 fn entry(id: &str, value: &str) -> String {

@@ -8,7 +8,7 @@ use super::replication::{
 use super::snapshot_loading::snapshot;
 use super::*;
 use crate::embed::NullHost;
-use dovetail_seam::config::Rename;
+use dovetail_config::Rename;
 
 /// Sends a command as the primary, and ends the turn.
 fn change(rig: &mut Rig, primary: usize, line: &str) {

@@ -2,10 +2,10 @@
 
 use super::{Rig, parts_with};
 use crate::Parts;
+use dovetail_base::ListenerId;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
 use dovetail_context::command::Document;
 use dovetail_context::command::document::Content;
-use dovetail_seam::base::ListenerId;
 use dovetail_seam::poller::{Close, Event};
 
 const HOST: &str = "Host: localhost\r\n\r\n";

@@ -5,9 +5,9 @@ use crate::config::{PrimaryConfig, Settings, begin, read_name};
 use crate::failover::Cause;
 use crate::node::NodeId;
 use crate::sentinel::Sentinel;
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::config::{Choice as _, LogLevel as LogLevelChoice};
+use dovetail_base::Micros;
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_config::{Choice as _, LogLevel as LogLevelChoice};
 use dovetail_seam::log_event::{self, LogLevel};
 
 const CONFIG_USAGE: &str =

@@ -4,10 +4,10 @@ use super::rights::may_listen;
 use super::{Call, CommandResult, ErrorReply, text};
 use crate::clients::Client;
 use crate::sentinel::Sentinel;
-use dovetail_seam::acl::{DEFAULT_USER, DeniedFor};
-use dovetail_seam::base::ConnId;
+use dovetail_acl::{DEFAULT_USER, DeniedFor};
+use dovetail_base::ConnId;
+use dovetail_resp::Protocol;
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::Protocol;
 use std::rc::Rc;
 
 const SYNTAX: &str = "syntax error";

@@ -6,8 +6,8 @@ use crate::node::{Node, NodeId, PeerId};
 use crate::primary::{Primary, PrimaryId, Reconf, Replica};
 use crate::sentinel::Sentinel;
 use crate::server_info::Role;
-use dovetail_seam::base::Micros;
-use dovetail_seam::resp::Reply;
+use dovetail_base::Micros;
+use dovetail_resp::Reply;
 
 /// Names and values.
 pub(super) type Fields = Vec<(&'static str, String)>;

@@ -14,10 +14,10 @@ pub use rights::catalog;
 
 use crate::primary::PrimaryId;
 use crate::sentinel::Sentinel;
-use dovetail_seam::base::ConnId;
+use dovetail_base::ConnId;
+use dovetail_resp::{Args, HTTP_WARNING, Protocol, Reply, is_http};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::{Args, HTTP_WARNING, Protocol, Reply, is_http};
 use table::{COMMANDS, Command};
 
 /// A request of a client, and the buffer for its reply.

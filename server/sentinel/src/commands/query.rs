@@ -11,7 +11,7 @@ use crate::hello::EPOCH_MAX;
 use crate::node::Node;
 use crate::primary::PrimaryId;
 use crate::sentinel::Sentinel;
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 
 fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
     reply.array(all.len());

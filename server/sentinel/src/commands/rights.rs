@@ -4,10 +4,10 @@ use super::table::{COMMANDS, Command};
 use super::{Call, ErrorReply, text};
 use crate::clients::Client;
 use crate::sentinel::Sentinel;
-use dovetail_seam::acl::{Catalog, CommandFacts, Denied, DeniedFor, DeniedIn, Selector, User};
-use dovetail_seam::base::ConnId;
+use dovetail_acl::{Catalog, CommandFacts, Denied, DeniedFor, DeniedIn, Selector, User};
+use dovetail_base::ConnId;
+use dovetail_resp::Args;
 use dovetail_seam::poller::Close;
-use dovetail_seam::resp::Args;
 use std::rc::Rc;
 
 /// A command or subcommand under one of its names.

@@ -2,7 +2,7 @@
 
 use super::{Call, CommandResult};
 use crate::sentinel::Sentinel;
-use dovetail_seam::acl::Categories;
+use dovetail_acl::Categories;
 
 /// A row of the table: one command or subcommand.
 #[derive(Debug)]

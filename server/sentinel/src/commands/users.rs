@@ -3,9 +3,9 @@
 use super::rights::rows;
 use super::{Call, CommandResult, ErrorReply, resolve, text};
 use crate::sentinel::Sentinel;
-use dovetail_seam::acl::{DEFAULT_USER, User, replies};
+use dovetail_acl::{DEFAULT_USER, User, replies};
+use dovetail_resp::OwnedArgs;
 use dovetail_seam::host::HostError;
-use dovetail_seam::resp::OwnedArgs;
 use std::rc::Rc;
 
 /// The optional argument of a subcommand.

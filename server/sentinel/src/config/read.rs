@@ -4,7 +4,7 @@ use super::settings::ErrorText;
 use super::{Config, ID_DIGITS, Options, PrimaryConfig, Settings, begin, is_id, read_name};
 use crate::address::{Address, BadAddress, read_host};
 use crate::timers::Timers;
-use dovetail_seam::config::text;
+use dovetail_config::text;
 use std::fmt;
 
 /// A line of the configuration file that was refused.

@@ -2,8 +2,8 @@
 //! SET use it.
 
 use crate::timers::Timers;
-use dovetail_seam::base::Micros;
-use dovetail_seam::config::text::quote_if_needed;
+use dovetail_base::Micros;
+use dovetail_config::text::quote_if_needed;
 use std::collections::BTreeMap;
 
 /// The settings of one primary.
@@ -309,7 +309,7 @@ mod tests {
         set(&mut some, "rename-command", &["CONFIG", "x1"]).unwrap();
         let mut again = settings();
         for (name, line) in some.lines() {
-            let words = dovetail_seam::config::text::split(&line).unwrap();
+            let words = dovetail_config::text::split(&line).unwrap();
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             again
                 .set(Settings::row(name.as_bytes()).unwrap(), &words)

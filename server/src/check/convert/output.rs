@@ -2,9 +2,9 @@
 
 use super::ConvertError;
 use crate::folder::folder_of;
+use dovetail_aof::names::{self, BaseFormat};
+use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_dataset::rdb::Sink;
-use dovetail_seam::aof::names::{self, BaseFormat};
-use dovetail_seam::aof::{Manifest, ManifestEntry};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};

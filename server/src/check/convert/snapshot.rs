@@ -7,6 +7,8 @@ use crate::report::Unreadable;
 use crate::snapshot::library_name;
 use crate::source::SourceFile;
 use dovetail_backends::sys::clock;
+use dovetail_base::map;
+use dovetail_config::{Encodings, REDIS_VERSION, RdbVersionCheck};
 use dovetail_dataset::rdb::{
     Batch, Compression, Event, Format, LoadedKey, Omission, ReadError, ReadOptions, Reader,
     Source as _, VerifyChecksum, WriteChecksum, WriteOptions, Writer,
@@ -15,8 +17,6 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::{HeapPages, Lookup, Store};
-use dovetail_seam::base::map;
-use dovetail_seam::config::{Encodings, REDIS_VERSION, RdbVersionCheck};
 use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;

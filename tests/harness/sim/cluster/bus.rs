@@ -5,17 +5,17 @@
 
 use super::slot_history::{SavedEpochs, SlotHistory};
 use super::{CrashAtSave, CrashKind, Program, StartInfo};
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::{
     BusEvent, ClusterBus, ClusterHost, ClusterRecord, ClusterView, Journal, NodeAddress, NodeId,
     Parts, ReplicationStatus, Settings, Version,
 };
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, Micros, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 
 use super::{Program, StartInfo};
 use crate::value::request;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{ConnId, Endpoint, Micros, Now};
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Endpoint, Micros, Now};
+use dovetail_resp::{ReplyBuf, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
-use dovetail_seam::resp::{ReplyBuf, Value, ValueReader};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -4,7 +4,7 @@ use super::{CrashKind, Program, StartInfo, TURN_US};
 use crate::setup::is_long;
 use crate::sim::net::{SimListenSocket, SimNetwork};
 use crate::sim::poller::SimPoller;
-use dovetail_seam::base::{ListenerId, Micros, Now};
+use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_seam::event_loop::{EventLoop, TurnOutcome};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};

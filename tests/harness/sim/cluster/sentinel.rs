@@ -3,14 +3,14 @@
 use super::promises::{SavedState, SentinelHistory};
 use super::{CrashKind, Program, StartInfo};
 use crate::sim::disk::SimDisk;
-use dovetail_seam::acl::Acl;
-use dovetail_seam::base::{ConnId, Endpoint, Now};
-use dovetail_seam::config::Security;
+use dovetail_acl::Acl;
+use dovetail_base::{ConnId, Endpoint, Now};
+use dovetail_config::Security;
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_seam::resp::ReplyBuf;
 use dovetail_sentinel::{Config, Parts, ScriptEnd, Sentinel, SentinelHost, catalog};
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};

@@ -1,8 +1,8 @@
 //! Tests of the simulated cluster: runs are repeatable, and every machine has its own clock.
 
 use super::{ClientProgram, Cluster, CrashKind, Discovery, Request, ServerProgram, Workload};
-use dovetail_seam::base::Micros;
-use dovetail_seam::resp::Value;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
 use std::cell::RefCell;
 use std::rc::Rc;
 

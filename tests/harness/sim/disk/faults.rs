@@ -1,6 +1,6 @@
 //! The planned faults of a simulated disk: calls that fail, and the call at which the machine crashes.
 
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 
 /// Kinds of calls that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@
 //! equal up to `stable`. The ranges in `lost` belong to failed syncs: the kernel has dropped their pages and
 //! considers them clean, so later syncs write zeros there.
 
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::ops::Range;
 
 /// A disk writes a sector of this size completely or not at all.

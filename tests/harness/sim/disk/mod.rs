@@ -14,7 +14,7 @@ mod tests;
 pub use faults::Call;
 pub use image::TornWrite;
 
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::{SystemError, Wake};
 use faults::{CallOutcome, Faults};

@@ -4,7 +4,7 @@
 //! Syncing a folder makes its changes durable. A power loss keeps some of the other changes.
 
 use super::image::below;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -8,7 +8,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::Endpoint;
 pub(super) use state::{NetworkState, Side, Transfer};
 use std::cell::RefCell;

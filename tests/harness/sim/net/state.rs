@@ -5,8 +5,8 @@
 //! order. Without delays they arrive at once.
 
 use super::NetworkQuality;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::base::{Endpoint, Micros};
+use dovetail_base::rng::Rng;
+use dovetail_base::{Endpoint, Micros};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;

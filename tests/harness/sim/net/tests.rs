@@ -2,7 +2,7 @@
 
 use super::state::{Side, Transfer};
 use super::{SimNetwork, SimPeer, Traffic};
-use dovetail_seam::base::Micros;
+use dovetail_base::Micros;
 use dovetail_seam::poller::Endpoint;
 
 /// Two machines and a listener on the second.

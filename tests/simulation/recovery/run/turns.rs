@@ -4,7 +4,7 @@ use super::{ExpectedReply, PendingRequest, RecoveryRun, TURN_US_MAX, below};
 use crate::recovery::Kind;
 use crate::recovery::model::{Change, Data, Model, Op, reply_len, text_request};
 use crate::recovery::server::{ReplyBytes, SimServer, at};
-use dovetail_seam::config::{AppendFsync, SnapshotBy};
+use dovetail_config::{AppendFsync, SnapshotBy};
 use dovetail_seam::log_event::LogLevel;
 
 /// The number of writing clients, and the indexes of the other clients.

@@ -1,13 +1,13 @@
 //! DEBUG subcommands that damage or end the process, for tests of crash reports and of recovery.
 
 use super::super::config;
+use dovetail_base::Micros;
+use dovetail_base::number::parse_i64;
+use dovetail_config::Config;
 use dovetail_context::command::ctx::{HostError, RESTART_FAILED};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::config::Config;
+use dovetail_resp::Args;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Args;
 
 /// DEBUG ASSERT
 pub(super) fn assert(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {

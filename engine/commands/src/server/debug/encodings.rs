@@ -4,14 +4,14 @@
 use super::inspect::stored_entry;
 use super::is_on;
 use crate::server::memory::string_capacity;
+use dovetail_base::lzf;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Item, encoding_of};
 use dovetail_memory::Body;
 use dovetail_memory::listpack::Listpack;
-use dovetail_seam::base::lzf;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::borrow::Cow;
 use std::fmt::Write;
 

@@ -1,5 +1,6 @@
 //! DEBUG OBJECT, HTSTATS and HTSTATS-KEY: how values and hash tables are stored.
 
+use dovetail_base::DbIndex;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
@@ -8,8 +9,7 @@ use dovetail_dataset::rdb::dump::serialized_length;
 use dovetail_dataset::value::list::{List, ListRef, StoredNode};
 use dovetail_dataset::value::{bucket_fill_of, encoding_of};
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::fmt::Write;
 
 /// DEBUG OBJECT key [fast]

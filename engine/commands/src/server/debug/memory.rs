@@ -1,5 +1,6 @@
 //! DEBUG CLIENT-EVICTION, MALLCTL, MALLCTL-STR and STRUCTSIZE: the memory of clients, the allocator and types.
 
+use dovetail_config::MemoryOrPercent;
 use dovetail_context::command::ctx::{AllocatorRequest, AllocatorValue, HostError};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
@@ -9,8 +10,7 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::List;
 use dovetail_dataset::value::table::Table;
 use dovetail_dataset::value::zset::Zset;
-use dovetail_seam::config::MemoryOrPercent;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::fmt::Write;
 
 /// The first class of clients uses less than this many bytes. Each further class ends at twice as many.

@@ -10,18 +10,18 @@ mod protocol;
 mod switches;
 
 use super::digest;
+use dovetail_base::Micros;
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_config::Config;
 use dovetail_context::command::ctx::Reload;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec};
 use dovetail_context::replication::{History, ReplicationId};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_dataset::value::string::{TAG_STRING, body_of};
-use dovetail_seam::base::Micros;
-use dovetail_seam::base::glob::{self, CaseFold};
-use dovetail_seam::base::number::{parse_double, parse_i64};
-use dovetail_seam::config::Config;
+use dovetail_resp::Args;
 use dovetail_seam::log_event;
-use dovetail_seam::resp::Args;
 use std::ops::RangeInclusive;
 
 /// The commands of this file.

@@ -2,7 +2,7 @@
 
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_seam::resp::{Args, Reply};
+use dovetail_resp::{Args, Reply};
 
 #[expect(clippy::approx_constant, reason = "Redis replies with this number")]
 const DOUBLE: f64 = 3.141;

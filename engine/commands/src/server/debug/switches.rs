@@ -1,11 +1,11 @@
 //! DEBUG subcommands that switch a check or a limit off, so that tests reach the code that it protects.
 
 use super::is_on;
+use dovetail_config::parse_memory;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::rdb::VerifyChecksum;
-use dovetail_seam::config::parse_memory;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// Redis refuses a threshold for elements of lists from this size on.
 const PACKED_THRESHOLD_END: u64 = u32::MAX as u64;

@@ -13,7 +13,7 @@ mod stats;
 
 use dovetail_context::command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_context::command::{Ctx, Group, Outcome, Spec};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 use std::fmt::{Display, Write};
 
 /// The commands of this file.
@@ -233,7 +233,7 @@ fn is_wanted(section: &Section, args: &Args<'_>) -> bool {
 /// Adds the lookup counters of all databases to the statistics of the keyspace.
 pub(super) fn collect_lookup_counts(ctx: &mut Ctx<'_>) {
     for db in 0..ctx.keyspace.count() {
-        let index = dovetail_seam::base::DbIndex(u32::try_from(db).unwrap_or(0));
+        let index = dovetail_base::DbIndex(u32::try_from(db).unwrap_or(0));
         let (hits, misses) = ctx.keyspace.db(index).take_lookups();
         ctx.keyspace.stats.hits += hits;
         ctx.keyspace.stats.misses += misses;

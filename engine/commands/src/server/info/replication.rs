@@ -1,9 +1,9 @@
 //! The section replication. Tools and Sentinel depend on its field names.
 
 use super::{InfoFields, View};
+use dovetail_config::ReplicationMode;
 use dovetail_context::command::roles::replica_address;
 use dovetail_context::replication::{Link, Primary, ReplicationId};
-use dovetail_seam::config::ReplicationMode;
 
 /// The role, the primary, the replicas and their offsets.
 pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {

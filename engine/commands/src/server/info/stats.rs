@@ -1,10 +1,10 @@
 //! The sections stats, commandstats, errorstats, latencystats, keyspace and debug.
 
 use super::{InfoFields, View};
+use dovetail_config::ExpiryCycle;
 use dovetail_context::pubsub::Topic;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::expire::Overdue;
-use dovetail_seam::config::ExpiryCycle;
 
 /// Counters since the start or the last CONFIG RESETSTAT.
 pub(super) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {

@@ -9,7 +9,7 @@ use dovetail_context::command::Ctx;
 use dovetail_context::command::roles::replica_address;
 use dovetail_context::observe::slowlog::SlowEntry;
 use dovetail_context::observe::stats::CommandStats;
-use dovetail_seam::resp::OwnedArgs;
+use dovetail_resp::OwnedArgs;
 
 /// The page shows this many of the newest entries of the slow log.
 const SLOW_ENTRIES: usize = 20;

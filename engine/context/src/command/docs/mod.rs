@@ -8,7 +8,7 @@ pub mod syntax;
 use super::spec::{KeyFlags, Spec};
 use super::table::Row;
 use super::{CommandId, CommandTable, Ctx};
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 use std::collections::BTreeMap;
 use syntax::Argument;
 

@@ -10,7 +10,7 @@ use crate::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::expiring::{Editor, deadline_of, is_expiring_tag};
 use dovetail_dataset::value::hash::Limits;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// The condition under which an element gets a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,13 +14,13 @@ use super::collections::remove_emptied;
 use super::expire::{Origin, Unit};
 use super::options::{integer, is};
 use super::{CmdError, Ctx};
+use dovetail_aof::write::OPTIONAL_ELEMENTS_MAX;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
 use dovetail_dataset::value::expiring::{DEADLINE_MAX, Editor, deadline_of, edit, is_expiring_tag};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
-use dovetail_seam::aof::write::OPTIONAL_ELEMENTS_MAX;
-use dovetail_seam::base::number::{Digits, parse_i64};
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// What differs between fields and members.
 #[derive(Debug, PartialEq, Eq)]

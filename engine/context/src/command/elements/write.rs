@@ -7,11 +7,11 @@ use super::{
 use crate::command::expire::Unit;
 use crate::command::options::is;
 use crate::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_base::number::parse_i64;
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptDeadline, deadline_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::resp::Args;
+use dovetail_resp::Args;
 
 /// What happens to the deadlines of the elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The source of a script that is debugged, with its breakpoints.
 
-use dovetail_seam::base::number::parse_i64;
+use dovetail_base::number::parse_i64;
 
 /// How many breakpoints there may be.
 const BREAKPOINTS_MAX: usize = 64;

@@ -1,6 +1,6 @@
 //! The lines that the client of a debugging session reads. Each reply of the debugger is an array of them.
 
-use dovetail_seam::resp::Reply;
+use dovetail_resp::Reply;
 
 /// The length in bytes to which values and replies are trimmed at first.
 const DEFAULT_LEN: usize = 256;
@@ -105,7 +105,7 @@ impl Transcript {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_seam::resp::{Protocol, ReplyBuf};
+    use dovetail_resp::{Protocol, ReplyBuf};
 
     fn sent(transcript: &mut Transcript) -> String {
         let mut buf = ReplyBuf::new();

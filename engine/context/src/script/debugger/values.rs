@@ -2,8 +2,8 @@
 
 use super::super::convert::Wire;
 use super::super::libraries::{double, format_general};
-use dovetail_seam::base::number::parse_i64;
-use dovetail_seam::config::text::quote;
+use dovetail_base::number::parse_i64;
+use dovetail_config::text::quote;
 use mlua::{Table, Value};
 
 /// How deep tables and replies may be nested.

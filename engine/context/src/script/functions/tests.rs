@@ -1,7 +1,7 @@
 //! Tests of libraries without an engine.
 
 use super::*;
-use dovetail_seam::resp::Protocol;
+use dovetail_resp::Protocol;
 
 fn library(name: &str, functions: &[&str]) -> String {
     let register = |function: &&str| {

@@ -3,8 +3,8 @@
 use super::{Content, file_by_hand, file_of, hex, limits, load_bytes, new_store, put};
 use crate::rdb::error::RdbErrorKind;
 use crate::rdb::{Compression, Event, Reader};
-use dovetail_seam::base::crc64::checksum;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::crc64::checksum;
+use dovetail_base::rng::Rng;
 
 /// A snapshot with every type in every encoding that the reader supports.
 fn file_of_everything(compression: Compression) -> Vec<u8> {

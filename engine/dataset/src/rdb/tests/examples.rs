@@ -9,7 +9,7 @@ use crate::rdb::error::RdbErrorKind;
 use crate::rdb::{Compression, Event, ReadOptions, Reader, VerifyChecksum, value_types};
 use crate::value::restore::{InvalidValue, Limits};
 use crate::value::stream::StreamId;
-use dovetail_seam::config::RdbVersionCheck;
+use dovetail_config::RdbVersionCheck;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn words(texts: &[&str]) -> Vec<Vec<u8>> {
@@ -382,15 +382,15 @@ fn elements_are_counted_in_every_encoding() {
     let mut small = options();
     small.batch = 10;
     let mut large = small.clone();
-    let encodings = dovetail_seam::config::Encodings {
+    let encodings = dovetail_config::Encodings {
         list_max_listpack_size: 1,
         hash_max_listpack_entries: 0,
         set_max_intset_entries: 0,
         set_max_listpack_entries: 0,
         zset_max_listpack_entries: 0,
-        ..dovetail_seam::config::Encodings::default()
+        ..dovetail_config::Encodings::default()
     };
-    large.limits = Limits::of(&encodings, &dovetail_seam::base::map::hasher(1));
+    large.limits = Limits::of(&encodings, &dovetail_base::map::hasher(1));
     for options in [small, large] {
         let mut reader = Reader::new(file.as_slice(), options);
         let Ok(Event::Keys(batch)) = reader.next() else {
@@ -523,7 +523,7 @@ fn a_damaged_or_truncated_payload_is_refused() {
     let with_footer = |value: &str, version: u16| {
         let mut payload = hex(value);
         payload.extend_from_slice(&version.to_le_bytes());
-        let checksum = dovetail_seam::base::crc64::checksum(&payload);
+        let checksum = dovetail_base::crc64::checksum(&payload);
         payload.extend_from_slice(&checksum.to_le_bytes());
         restore(&payload, limits(), FooterCheck::STRICT).map(drop)
     };

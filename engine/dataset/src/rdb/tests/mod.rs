@@ -23,10 +23,10 @@ use crate::value::zset::ZsetRef;
 use crate::value::{
     Kind, TAG_STREAM, Value, encoding_of, hash, kind_of, list, set, string, with_text, zset,
 };
+use dovetail_base::crc64::checksum;
+use dovetail_base::map::hasher;
+use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_memory::{Body, EntryRef, HeapPages, Lookup, NewBody, Store};
-use dovetail_seam::base::crc64::checksum;
-use dovetail_seam::base::map::hasher;
-use dovetail_seam::config::{Encodings, RdbVersionCheck};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::rc::Rc;

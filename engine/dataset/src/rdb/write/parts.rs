@@ -11,10 +11,10 @@ use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::list::StoredNode;
 use crate::value::parts::{LONG_STRING_BYTES, PartStart};
 use crate::value::{Item, Value, with_text};
+use dovetail_base::crc64::Crc64;
+use dovetail_base::lzf::{self, Compressor};
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_memory::{Body, EntryRef};
-use dovetail_seam::base::crc64::Crc64;
-use dovetail_seam::base::lzf::{self, Compressor};
 use dovetail_seam::save_file::{LongText, Pieces};
 
 /// The approximate size of a part.

@@ -4,8 +4,8 @@ use super::{Expired, KeptDeadline, deadline_of, each, earliest, edit, hidden_len
 use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
 use crate::value::{Value, check, encoding_of, with_text};
+use dovetail_base::map::hasher;
 use dovetail_memory::{DueInside, HeapPages, Lookup, Store};
-use dovetail_seam::base::map::hasher;
 use proptest::prelude::*;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -235,7 +235,7 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
     }
     rig.run(Step::Wait(5));
     let hash = HashRef::of(rig.store.find(1, b"k").unwrap()).unwrap();
-    let mut rng = dovetail_seam::base::rng::Rng::new(1);
+    let mut rng = dovetail_base::rng::Rng::new(1);
     let (mut draws, mut drawn) = (0, BTreeSet::new());
     let mut random = || {
         draws += 1;

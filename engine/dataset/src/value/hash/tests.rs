@@ -2,8 +2,8 @@
 
 use super::{HashRef, Limits, create, remove, set};
 use crate::value::{Value, encoding_of, with_text};
+use dovetail_base::map::hasher;
 use dovetail_memory::{HeapPages, Lookup, Store};
-use dovetail_seam::base::map::hasher;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::rc::Rc;

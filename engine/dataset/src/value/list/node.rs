@@ -3,9 +3,9 @@
 
 use super::Limits;
 use bytes::Bytes;
+use dovetail_base::lzf;
 use dovetail_memory::listpack::{self, EMPTY, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
-use dovetail_seam::base::lzf;
 use std::borrow::Cow;
 
 /// Listpacks shorter than this are not compressed.

@@ -2,9 +2,9 @@
 
 use super::{End, Limits, ListRef, create, insert, pop, push, remove, remove_equal, set};
 use crate::value::{Value, encoding_of};
+use dovetail_base::number::Digits;
 use dovetail_memory::listpack::Item;
 use dovetail_memory::{HeapPages, Lookup, Store};
-use dovetail_seam::base::number::Digits;
 use proptest::prelude::*;
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
 //! The ids of stream entries: a time in unix milliseconds and a sequence number.
 
-use dovetail_seam::base::number::{Digits, parse_u64};
+use dovetail_base::number::{Digits, parse_u64};
 
 /// The maximum number of bytes of an id as text: two numbers of 20 digits, and the dash.
 const TEXT_MAX: usize = 41;

@@ -11,8 +11,8 @@ use super::pending::Delivery;
 use super::{ENTRIES_MAX, Stream, StreamId};
 use crate::value::item_of;
 use crate::value::restore::InvalidValue;
+use dovetail_base::number::Digits;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Iter, Listpack, foreign};
-use dovetail_seam::base::number::Digits;
 
 /// The flag of a deleted entry.
 const DELETED: i64 = 1;

@@ -5,9 +5,9 @@
 //! Cost: all operations are O(number of members).
 
 use crate::value::{item_of, pairs_in, with_text};
+use dovetail_base::double::{DoubleText, integral, parse_written};
 use dovetail_memory::Splice;
 use dovetail_memory::listpack::{self, Encoded, Item, Listpack};
-use dovetail_seam::base::double::{DoubleText, integral, parse_written};
 use std::cmp::Ordering;
 use std::ops::Range;
 

@@ -5,8 +5,8 @@ use super::{
     remove_range, store,
 };
 use crate::value::{Item, Value, encoding_of, with_text};
+use dovetail_base::map::hasher;
 use dovetail_memory::{HeapPages, Lookup, NewBody, Store};
-use dovetail_seam::base::map::hasher;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! Random commands on hashes and sets, and what the model replies to them.
 
 use super::model::{Collection, Model, NewDeadline, bulk, integers};
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::collections::BTreeMap;
 
 /// Names of elements. Sets of numbers have another encoding than others.

@@ -9,13 +9,13 @@ use super::expiry::ticking;
 use super::replication::{follow_primary, rig_with};
 use super::snapshot_loading::{await_snapshot, snapshot_of};
 use super::*;
+use dovetail_base::DbIndex;
+use dovetail_base::rng::Rng;
+use dovetail_config::RdbVersionCheck;
 use dovetail_dataset::keyspace::{Db, Entry, Expired};
 use dovetail_dataset::rdb::{Event, ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_dataset::value::restore::Limits;
-use dovetail_seam::base::DbIndex;
-use dovetail_seam::base::rng::Rng;
-use dovetail_seam::config::RdbVersionCheck;
 use model::Model;
 use std::collections::BTreeMap;
 

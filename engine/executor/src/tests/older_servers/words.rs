@@ -1,9 +1,9 @@
 //! Whether a record has only words that Redis 7.0 knows.
 
 use crate::tests::FAMILIES;
+use dovetail_aof::write;
 use dovetail_context::command::CommandTable;
 use dovetail_context::command::docs::syntax::{self, Argument, Kind, Times};
-use dovetail_seam::aof::write;
 use std::collections::BTreeMap;
 
 /// The words of a recorded command.

@@ -3,7 +3,7 @@
 
 use super::super::evict::{self, MemoryHost};
 use super::super::*;
-use dovetail_seam::base::rng::Rng;
+use dovetail_base::rng::Rng;
 use std::collections::BTreeMap;
 
 const STEPS: usize = 800;

@@ -1,0 +1,165 @@
+//! What rules need to know about the commands: their names, their subcommands and their categories.
+
+use super::categories::Categories;
+use super::rules::RuleError;
+use dovetail_base::map::{Map, map};
+
+/// A command or subcommand, as the command table describes it.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandFacts<'a> {
+    /// The original name of the command, such as `get` or `config|get`. Rules use it even if `rename-command` has
+    /// changed it.
+    pub name: &'a str,
+    /// The position of the command's container in the table, if it is a subcommand.
+    pub container: Option<u16>,
+    /// The categories of the command.
+    pub categories: Categories,
+    /// Whether clients may run it before they have logged in. Then no rule can forbid it.
+    pub needs_no_login: bool,
+}
+
+/// A set of commands, one bit for each row of the command table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CommandSet(Box<[u64]>);
+
+impl CommandSet {
+    fn empty(commands: usize) -> Self {
+        Self(vec![0; commands.div_ceil(64)].into())
+    }
+
+    /// Whether `command` is in the set.
+    #[inline]
+    pub(super) fn contains(&self, command: u16) -> bool {
+        let word = self.0.get(usize::from(command / 64));
+        word.is_some_and(|word| word >> (command % 64) & 1 != 0)
+    }
+
+    /// Adds or removes one command.
+    pub(super) fn put(&mut self, command: u16, is_in: bool) {
+        let word = &mut self.0[usize::from(command / 64)];
+        let bit = 1 << (command % 64);
+        match is_in {
+            true => *word |= bit,
+            false => *word &= !bit,
+        }
+    }
+
+    /// Adds or removes all commands of another set.
+    pub(super) fn put_all(&mut self, others: &Self, is_in: bool) {
+        debug_assert_eq!(self.0.len(), others.0.len(), "sets of the same commands");
+        for (word, other) in self.0.iter_mut().zip(&others.0) {
+            match is_in {
+                true => *word |= other,
+                false => *word &= !other,
+            }
+        }
+    }
+}
+
+/// What the name in a `+` or `-` rule stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target<'n> {
+    /// A command with all its subcommands, or a single subcommand.
+    Command(u16),
+    /// A command with one value of its first argument.
+    FirstArgument(u16, &'n [u8]),
+    /// A command of Redis or Valkey that this server does not have yet.
+    Missing,
+}
+
+/// The commands, as rules refer to them.
+#[derive(Debug)]
+pub struct Catalog {
+    by_name: Map<Box<[u8]>, u16>,
+    /// The subcommands of each command.
+    subcommands: Vec<Vec<u16>>,
+    categories: Vec<(&'static str, CommandSet)>,
+    /// All commands.
+    pub(super) all: CommandSet,
+    /// The commands that clients may run before they have logged in.
+    pub(super) without_login: CommandSet,
+    is_missing: fn(&[u8]) -> bool,
+}
+
+impl Catalog {
+    /// Describes `commands`, which are in the order of the command table. `is_missing` knows the commands of Redis and Valkey that this server does not have yet: rules may
+    /// name them, because configurations do.
+    #[must_use]
+    pub fn new(commands: &[CommandFacts<'_>], is_missing: fn(&[u8]) -> bool) -> Self {
+        let empty = CommandSet::empty(commands.len());
+        let mut catalog = Self {
+            // The names are known, so nobody can choose some that collide.
+            by_name: map(0),
+            subcommands: vec![Vec::new(); commands.len()],
+            categories: Vec::new(),
+            all: empty.clone(),
+            without_login: empty.clone(),
+            is_missing,
+        };
+        for (id, command) in (0..).zip(commands) {
+            catalog.by_name.insert(command.name.as_bytes().into(), id);
+            catalog.all.put(id, true);
+            catalog.without_login.put(id, command.needs_no_login);
+            if let Some(container) = command.container {
+                catalog.subcommands[usize::from(container)].push(id);
+            }
+        }
+        for (category, name) in Categories::NAMES {
+            let mut members = empty.clone();
+            for (id, command) in (0..).zip(commands) {
+                members.put(id, command.categories.intersects(*category));
+            }
+            catalog.categories.push((name, members));
+        }
+        catalog
+    }
+
+    /// The number of a command, in the order of the command table.
+    pub(super) fn command(&self, name: &[u8]) -> Option<u16> {
+        self.by_name.get(name).copied()
+    }
+
+    /// The commands of a category; `name` is in lower case.
+    pub(super) fn category(&self, name: &[u8]) -> Option<&CommandSet> {
+        let mut categories = self.categories.iter();
+        let found = categories.find(|(known, _)| known.as_bytes() == name);
+        found.map(|(_, members)| members)
+    }
+
+    /// The subcommands of a command.
+    pub(super) fn subcommands(&self, command: u16) -> &[u16] {
+        &self.subcommands[usize::from(command)]
+    }
+
+    /// Finds what `name` stands for; it is in lower case. Only commands without subcommands can be allowed for single
+    /// values of their first argument.
+    pub(super) fn find<'n>(&self, name: &'n [u8], allows: bool) -> Result<Target<'n>, RuleError> {
+        if let Some(id) = self.by_name.get(name) {
+            return Ok(Target::Command(*id));
+        }
+        let Some(bar) = name.iter().position(|byte| *byte == b'|') else {
+            return match (self.is_missing)(name) {
+                true => Ok(Target::Missing),
+                false => Err(RuleError::UnknownCommand),
+            };
+        };
+        let (command, argument) = (&name[..bar], &name[bar + 1..]);
+        let Some(command) = self.by_name.get(command).copied() else {
+            return match (self.is_missing)(command) && !argument.is_empty() {
+                true => Ok(Target::Missing),
+                false => Err(RuleError::UnknownCommand),
+            };
+        };
+        let is_container = !self.subcommands(command).is_empty();
+        match argument {
+            _ if !allows => Err(RuleError::UnknownCommand),
+            b"" => Err(RuleError::Syntax),
+            _ if is_container => Err(match argument.contains(&b'|') {
+                true => RuleError::ArgumentOfSubcommand,
+                false => RuleError::UnknownCommand,
+            }),
+            _ if argument.contains(&b'|') => Err(RuleError::UnknownCommand),
+            _ => Ok(Target::FirstArgument(command, argument)),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The categories of commands, which rules such as `+@read` name.
+
+use dovetail_base::bit_set::bit_set;
+
+bit_set! {
+    /// ACL categories; names without the `@`.
+    Categories: u32 {
+        /// Keys of any type.
+        KEYSPACE = 0, "keyspace";
+        /// Reads.
+        READ = 1, "read";
+        /// Writes.
+        WRITE = 2, "write";
+        /// Sets.
+        SET = 3, "set";
+        /// Sorted sets.
+        SORTEDSET = 4, "sortedset";
+        /// Lists.
+        LIST = 5, "list";
+        /// Hashes.
+        HASH = 6, "hash";
+        /// Strings.
+        STRING = 7, "string";
+        /// Bitmaps.
+        BITMAP = 8, "bitmap";
+        /// HyperLogLogs.
+        HYPERLOGLOG = 9, "hyperloglog";
+        /// Geo.
+        GEO = 10, "geo";
+        /// Streams.
+        STREAM = 11, "stream";
+        /// Publish and subscribe.
+        PUBSUB = 12, "pubsub";
+        /// Operators.
+        ADMIN = 13, "admin";
+        /// Fast.
+        FAST = 14, "fast";
+        /// Not fast.
+        SLOW = 15, "slow";
+        /// May block.
+        BLOCKING = 16, "blocking";
+        /// Commands that can harm the server or its data.
+        DANGEROUS = 17, "dangerous";
+        /// Connections.
+        CONNECTION = 18, "connection";
+        /// Transactions.
+        TRANSACTION = 19, "transaction";
+        /// Scripts.
+        SCRIPTING = 20, "scripting";
+    }
+}

@@ -1,0 +1,66 @@
+//! ACL files: one `user` line for each user, and nothing else.
+
+use super::catalog::Catalog;
+use super::selector::is_space_or_nul;
+use super::{User, Users, parse_user};
+use dovetail_config::{PubsubDefault, text};
+use std::rc::Rc;
+
+/// What the errors of a file end with.
+const NOTHING_CHANGED: &str =
+    "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
+
+/// Reads the users of a file.
+///
+/// # Errors
+/// When a line is wrong: all wrong lines, each with the reason.
+pub(super) fn read(
+    text: &[u8],
+    path: &str,
+    catalog: &Catalog,
+    channels: PubsubDefault,
+) -> Result<Users, String> {
+    let mut users = Users::new();
+    let mut errors = String::new();
+    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        let words = line.split(|byte| is_space_or_nul(*byte));
+        let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
+        let user = match &words[..] {
+            [] => continue,
+            [b"user", words @ ..] if !words.is_empty() => parse_user(words, catalog, channels)
+                .map_err(|why| {
+                    let name = String::from_utf8_lossy(words[0]);
+                    format!(": user '{name}', {}. ", why.without_secrets())
+                }),
+            _ => Err(" should start with user keyword followed by the username. ".to_owned()),
+        };
+        let added = user.and_then(|user| {
+            let name = String::from_utf8_lossy(user.name()).into_owned();
+            match users.insert(user.name().into(), Rc::new(user)) {
+                Some(_) => Err(format!(": Duplicate user '{name}' found. ")),
+                None => Ok(()),
+            }
+        });
+        if let Err(why) = added {
+            errors.push_str(&format!("{path}:{number}{why}"));
+        }
+    }
+    match errors.is_empty() {
+        true => Ok(users),
+        false => Err(errors + NOTHING_CHANGED),
+    }
+}
+
+/// The text of a file with these users.
+pub(super) fn write<'u>(users: impl Iterator<Item = &'u Rc<User>>) -> Vec<u8> {
+    let line = |user: &Rc<User>| [b"user ".as_slice(), &user.line(), b"\n"].concat();
+    users.flat_map(line).collect()
+}
+
+/// The line of a user for a configuration file, where words may need quotes.
+pub(super) fn config_line(user: &User) -> Vec<u8> {
+    let line = user.line();
+    let words = line.split(|byte| *byte == b' ');
+    let words: Vec<Vec<u8>> = words.map(text::quote_if_needed).collect();
+    words.join(&b' ')
+}

@@ -1,0 +1,220 @@
+//! Users, and the rules that say what each of them may do.
+//!
+//! Shape: [`Acl`] has all users by name. A [`User`] never changes: a new version replaces it, and `conn` gives that
+//! to the clients. A user has [`Selector`]s, and a request is allowed if one of them allows all of it. A selector has
+//! one bit for each command, so that the check costs a test of a bit, and prepared patterns for keys.
+//!
+//! This module knows nothing about requests: `command::rights` says what a request needs.
+
+#![forbid(unsafe_code)]
+
+mod catalog;
+mod categories;
+mod commands;
+mod file;
+mod log;
+mod pattern;
+pub mod replies;
+mod rules;
+mod selector;
+#[cfg(test)]
+mod tests;
+mod user;
+
+pub use catalog::{Catalog, CommandFacts};
+pub use categories::Categories;
+pub use log::{AccessLog, Denied, DeniedFor, DeniedIn, LogEntry};
+pub use rules::{RuleError, UserError};
+pub use selector::{KeyAccess, Selector};
+pub use user::{DEFAULT_USER, User};
+
+use dovetail_config::{PubsubDefault, Security};
+use selector::is_space_or_nul;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// All users by name.
+type Users = BTreeMap<Box<[u8]>, Rc<User>>;
+
+/// The users of the server.
+#[derive(Debug)]
+pub struct Acl {
+    catalog: Catalog,
+    users: Users,
+    /// The requests and logins that the server has denied lately, for ACL LOG.
+    pub log: AccessLog,
+}
+
+impl Acl {
+    /// The users that the configuration defines. The default user needs the password in `requirepass`, unless it has
+    /// a line of its own.
+    ///
+    /// # Errors
+    /// When a `user` line is wrong, with the reason.
+    pub fn new(catalog: Catalog, security: &Security) -> Result<Self, String> {
+        let mut users = Users::new();
+        let default = User::open(&catalog, security.requirepass.expose());
+        users.insert(DEFAULT_USER.into(), Rc::new(default));
+        for words in &security.users.0 {
+            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+            let user = parse_user(&words, &catalog, security.acl_pubsub_default)
+                .map_err(|why| explain(&words, &why))?;
+            users.insert(user.name().into(), Rc::new(user));
+        }
+        Ok(Self {
+            catalog,
+            users,
+            log: AccessLog::default(),
+        })
+    }
+
+    /// Replaces all users by those in the file that `aclfile` names. `read` returns the content of a file, or the
+    /// reason why it cannot.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or a line is wrong. The users stay as they were.
+    pub fn load_file(
+        &mut self,
+        security: &Security,
+        read: impl FnOnce(&[u8]) -> Result<Vec<u8>, String>,
+    ) -> Result<(), String> {
+        let path = &security.aclfile;
+        let text = read(path.as_bytes())
+            .map_err(|why| format!("Error loading ACLs, opening file '{path}': {why}"))?;
+        self.load(&text, &path.to_text(), security)
+    }
+
+    /// Replaces all users by those of an ACL file. Without a line for the default user, `requirepass` decides whether
+    /// that needs a password.
+    ///
+    /// # Errors
+    /// When a line is wrong, with all wrong lines and the reasons. The users stay as they were.
+    fn load(&mut self, text: &[u8], path: &str, security: &Security) -> Result<(), String> {
+        let mut users = file::read(text, path, &self.catalog, security.acl_pubsub_default)?;
+        users.entry(DEFAULT_USER.into()).or_insert_with(|| {
+            let password = security.requirepass.expose();
+            Rc::new(User::open(&self.catalog, password))
+        });
+        self.users = users;
+        Ok(())
+    }
+
+    /// The text of an ACL file with all users.
+    #[must_use]
+    pub fn file_text(&self) -> Vec<u8> {
+        file::write(self.users())
+    }
+
+    /// The `user` lines that a configuration file needs, without that word. A default user who is as open as
+    /// `requirepass` says needs none.
+    #[must_use]
+    pub fn config_lines(&self, security: &Security) -> Vec<Vec<u8>> {
+        let default = User::open(&self.catalog, security.requirepass.expose());
+        let users = self.users().filter(|user| ***user != default);
+        users.map(|user| file::config_line(user)).collect()
+    }
+
+    /// All users, sorted by name.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = &Rc<User>> {
+        self.users.values()
+    }
+
+    /// The user with this name.
+    #[must_use]
+    pub fn find(&self, name: &[u8]) -> Option<&Rc<User>> {
+        self.users.get(name)
+    }
+
+    /// The number that selectors use for a command; `name` is its original name, such as `config|get`.
+    #[must_use]
+    pub fn command(&self, name: &[u8]) -> Option<u16> {
+        self.catalog.command(name)
+    }
+
+    /// The user that every client is before it logs in.
+    ///
+    /// # Panics
+    /// Never: this user cannot be removed.
+    #[must_use]
+    pub fn default_user(&self) -> &Rc<User> {
+        let user = self.find(DEFAULT_USER);
+        user.expect("the default user cannot be removed")
+    }
+
+    /// The user that a client becomes with this name and password. `None` if the password is wrong, or nobody can
+    /// log in with this name.
+    #[must_use]
+    pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&Rc<User>> {
+        // Compute the digest in any case: the time must not show which names exist.
+        let given = user::hash(password);
+        self.find(name).filter(|user| user.accepts(&given))
+    }
+
+    /// Changes a user, or adds it.
+    ///
+    /// # Errors
+    /// When a rule is wrong. The user stays as it was.
+    pub fn set_user(
+        &mut self,
+        name: &[u8],
+        rules: &[&[u8]],
+        channels: PubsubDefault,
+    ) -> Result<(), UserError> {
+        let mut user = match self.find(name) {
+            Some(user) => User::clone(user),
+            None => new_user(name, &self.catalog, channels)?,
+        };
+        user.apply(rules, &self.catalog, channels)?;
+        self.users.insert(name.into(), Rc::new(user));
+        Ok(())
+    }
+
+    /// Removes a user. Returns whether it was there.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        debug_assert_ne!(name, DEFAULT_USER, "clients must be someone");
+        self.users.remove(name).is_some()
+    }
+
+    /// Makes `password` the only one of the default user. If it is empty, none is needed.
+    pub fn set_default_password(&mut self, password: &[u8]) {
+        let mut user = User::clone(self.default_user());
+        user.set_only_password(password);
+        self.users.insert(DEFAULT_USER.into(), Rc::new(user));
+    }
+}
+
+/// Checks a `user` line of a configuration file: the name and the rules.
+///
+/// # Errors
+/// The reason, without any password.
+pub fn check_user(words: &[&[u8]], catalog: &Catalog) -> Result<(), String> {
+    let user = parse_user(words, catalog, PubsubDefault::ResetChannels);
+    user.map(drop).map_err(|why| explain(words, &why))
+}
+
+fn explain(words: &[&[u8]], why: &UserError) -> String {
+    let name = String::from_utf8_lossy(words.first().copied().unwrap_or_default());
+    format!(
+        "Error in user declaration '{name}': {}",
+        why.without_secrets()
+    )
+}
+
+/// A user from a line: the name and the rules.
+fn parse_user(
+    words: &[&[u8]],
+    catalog: &Catalog,
+    channels: PubsubDefault,
+) -> Result<User, UserError> {
+    let (name, rules) = words.split_first().ok_or(UserError::Name)?;
+    let mut user = new_user(name, catalog, channels)?;
+    user.apply(rules, catalog, channels)?;
+    Ok(user)
+}
+
+fn new_user(name: &[u8], catalog: &Catalog, channels: PubsubDefault) -> Result<User, UserError> {
+    match name.is_empty() || name.iter().any(|byte| is_space_or_nul(*byte)) {
+        true => Err(UserError::Name),
+        false => Ok(User::new(name, catalog, channels)),
+    }
+}

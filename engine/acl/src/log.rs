@@ -1,0 +1,157 @@
+//! The requests and logins that were denied, for ACL LOG.
+
+use dovetail_base::{Micros, Now};
+use std::collections::VecDeque;
+
+/// Equal events within this time are counted together.
+const GROUPED_FOR: Micros = Micros::from_secs(60);
+
+/// The kind of thing that the rules have denied to a user. If several selectors refuse a request for different reasons,
+/// the server reports the greatest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DeniedFor {
+    /// A database.
+    Database,
+    /// A command.
+    Command,
+    /// A key.
+    Key,
+    /// A channel of publish and subscribe.
+    Channel,
+    /// A login.
+    Login,
+    /// A login by the certificate of a TLS client.
+    Certificate,
+}
+
+impl DeniedFor {
+    /// The word in ACL LOG.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Database => "database",
+            Self::Command => "command",
+            Self::Key => "key",
+            Self::Channel => "channel",
+            Self::Login => "auth",
+            Self::Certificate => "tls-cert",
+        }
+    }
+}
+
+/// Where the request came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeniedIn {
+    /// From the client itself.
+    Request,
+    /// From a transaction.
+    Transaction,
+    /// From a script.
+    Script,
+}
+
+impl DeniedIn {
+    /// The word in ACL LOG.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Request => "toplevel",
+            Self::Transaction => "multi",
+            Self::Script => "lua",
+        }
+    }
+}
+
+/// What one entry is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denied {
+    /// The kind of thing that the server has denied.
+    pub reason: DeniedFor,
+    /// Where the request came from.
+    pub context: DeniedIn,
+    /// The command, key, channel or database.
+    pub object: Box<[u8]>,
+    /// The user; for a login, the one that the client has tried to be.
+    pub user: Box<[u8]>,
+}
+
+/// An entry of ACL LOG.
+#[derive(Clone, Debug)]
+pub struct LogEntry {
+    /// A number that grows with each entry.
+    pub id: u64,
+    /// What was denied.
+    pub denied: Denied,
+    /// How many times it has happened.
+    pub count: u64,
+    /// The client that was denied last, as CLIENT LIST shows it.
+    pub client: String,
+    /// When this was first denied.
+    pub created: Now,
+    /// When this was last denied.
+    pub updated: Now,
+}
+
+/// The maximum number of bytes of an object or a name that the log keeps: a client without rights must not fill the
+/// memory.
+const TEXT_MAX: usize = 1024;
+
+/// The newest denials.
+#[derive(Debug, Default)]
+pub struct AccessLog {
+    /// The one that has changed last comes first.
+    entries: VecDeque<LogEntry>,
+    next_id: u64,
+}
+
+impl AccessLog {
+    /// Adds a denial. The log keeps at most `most` entries.
+    pub fn note(&mut self, mut denied: Denied, client: String, now: Now, most: u64) {
+        for text in [&mut denied.object, &mut denied.user] {
+            if text.len() > TEXT_MAX {
+                *text = text[..TEXT_MAX].into();
+            }
+        }
+        let is_recent = |entry: &LogEntry| {
+            now.monotonic.minus(entry.updated.monotonic) <= GROUPED_FOR && entry.denied == denied
+        };
+        let known = self.entries.iter().position(is_recent);
+        let entry = match known.and_then(|at| self.entries.remove(at)) {
+            Some(entry) => LogEntry {
+                count: entry.count + 1,
+                client,
+                updated: now,
+                ..entry
+            },
+            None => {
+                self.next_id += 1;
+                LogEntry {
+                    id: self.next_id - 1,
+                    denied,
+                    count: 1,
+                    client,
+                    created: now,
+                    updated: now,
+                }
+            }
+        };
+        self.entries.push_front(entry);
+        self.limit(most);
+    }
+
+    /// Removes the oldest entries, so that at most `most` are left.
+    pub fn limit(&mut self, most: u64) {
+        let most = usize::try_from(most).unwrap_or(usize::MAX);
+        self.entries.truncate(most);
+    }
+
+    /// The entries, the newest first.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &LogEntry> {
+        self.entries.iter()
+    }
+
+    /// Removes all entries.
+    pub fn clear(&mut self) {
+        self.entries.clear();
+    }
+}

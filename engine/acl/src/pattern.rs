@@ -1,0 +1,127 @@
+//! Patterns for keys and channels, prepared so that the usual ones are compared without a search.
+
+use dovetail_base::glob::{self, CaseFold};
+
+/// How to compare a pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    /// The pattern has no special characters.
+    Exact,
+    /// The only special character of the pattern is a `*` at the end.
+    Prefix,
+    /// Anything else.
+    Glob,
+}
+
+/// The first eight bytes of a name, or fewer and zeros. One comparison of them excludes most patterns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Beginning(u64);
+
+impl Beginning {
+    /// The beginning of `name`.
+    #[inline]
+    pub(super) fn of(name: &[u8]) -> Self {
+        if let Some(first) = name.first_chunk() {
+            return Self(u64::from_le_bytes(*first));
+        }
+        let bytes = name.iter().rev();
+        Self(bytes.fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+    }
+}
+
+/// A glob pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Pattern {
+    /// The beginning of every name that matches, as far as `known_bits` says.
+    beginning: Beginning,
+    /// The bits of `beginning` that stand for characters before the first special one.
+    known_bits: u64,
+    text: Box<[u8]>,
+    shape: Shape,
+}
+
+impl Pattern {
+    /// Prepares a pattern.
+    pub(super) fn new(text: &[u8]) -> Self {
+        let special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
+        let first_special = text.iter().position(special);
+        let shape = match first_special {
+            None => Shape::Exact,
+            Some(at) if at + 1 == text.len() && text[at] == b'*' => Shape::Prefix,
+            Some(_) => Shape::Glob,
+        };
+        let literal = &text[..first_special.unwrap_or(text.len())];
+        Self {
+            beginning: Beginning::of(literal),
+            known_bits: match literal.len() {
+                0 => 0,
+                len => u64::MAX >> (64 - 8 * len.min(8)),
+            },
+            text: text.into(),
+            shape,
+        }
+    }
+
+    /// The pattern as the operator has written it.
+    pub(super) fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// Whether `name` matches. The caller knows its beginning, because it usually asks several patterns.
+    #[inline]
+    pub(super) fn matches(&self, name: &[u8], beginning: Beginning) -> bool {
+        (beginning.0 ^ self.beginning.0) & self.known_bits == 0 && self.matches_whole(name)
+    }
+
+    fn matches_whole(&self, name: &[u8]) -> bool {
+        match self.shape {
+            Shape::Exact => *self.text == *name,
+            // As in Redis, no pattern with a `*` matches an empty name.
+            Shape::Prefix => {
+                !name.is_empty() && name.starts_with(&self.text[..self.text.len() - 1])
+            }
+            Shape::Glob => glob::matches(&self.text, name, CaseFold::Sensitive),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prepared_patterns_match_like_globs() {
+        let texts = [
+            "",
+            "a",
+            "ab",
+            "a*",
+            "*",
+            "a?",
+            "[a]",
+            "a\\*",
+            "*b",
+            "a**",
+            "\\",
+            "a\0",
+            "12345678",
+            "123456789",
+            "1234567*",
+            "12345678*",
+            "123456789*",
+            "1234567?9",
+        ];
+        for pattern in texts {
+            for name in texts.iter().chain(&["abc", "b", "aa"]) {
+                let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
+                assert_eq!(
+                    Pattern::new(pattern).matches(name, Beginning::of(name)),
+                    glob::matches(pattern, name, CaseFold::Sensitive),
+                    "{} {}",
+                    pattern.escape_ascii(),
+                    name.escape_ascii()
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! What the subcommands of ACL reply, on servers and on sentinels.
+
+use super::{AccessLog, Categories, DeniedFor, Selector, User, UserError};
+use dovetail_base::Now;
+use dovetail_resp::Reply;
+use std::fmt::Write as _;
+
+/// The error of ACL LOAD and ACL SAVE without a file.
+pub const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify \
+    users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file \
+    set) in order to store users in the Redis configuration.";
+
+/// The error of ACL DELUSER for the default user.
+pub const DEFAULT_USER_STAYS: &str = "ERR The 'default' user cannot be removed";
+
+/// The error of ACL GENPASS for a length that it cannot make.
+pub const WRONG_PASSWORD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, \
+    a positive number up to 4096";
+
+/// The maximum number of bits of a password that ACL GENPASS makes, and the usual number.
+const PASSWORD_BITS: (i64, i64) = (4096, 256);
+
+/// Makes a password for ACL GENPASS, in hexadecimal digits; `None` if it cannot have this many bits. `draw` fills a
+/// buffer with bytes that nobody can guess.
+///
+/// # Errors
+/// Those of `draw`.
+pub fn password<E>(
+    bits: Option<i64>,
+    draw: impl FnOnce(&mut [u8]) -> Result<(), E>,
+) -> Result<Option<String>, E> {
+    let (most, usual) = PASSWORD_BITS;
+    let bits = bits.unwrap_or(usual);
+    if !(1..=most).contains(&bits) {
+        return Ok(None);
+    }
+    let digits = usize::try_from(bits).unwrap_or(0).div_ceil(4);
+    let mut secret = vec![0; digits.div_ceil(2)];
+    draw(&mut secret)?;
+    let mut password = String::with_capacity(2 * secret.len());
+    for byte in secret {
+        // Writing to a string cannot fail.
+        let _ = write!(password, "{byte:02x}");
+    }
+    password.truncate(digits);
+    Ok(Some(password))
+}
+
+impl UserError {
+    /// The error of ACL SETUSER.
+    #[must_use]
+    pub fn line(&self) -> Vec<u8> {
+        let quote = |before: &str, word: &[u8], after: &str| {
+            [before.as_bytes(), word, after.as_bytes()].concat()
+        };
+        match self {
+            Self::Name => b"ERR Usernames can't contain spaces or null characters".to_vec(),
+            Self::Unmatched(word) => {
+                let before = "ERR Unmatched parenthesis in acl selector starting at '";
+                quote(before, word, "'.")
+            }
+            Self::Rule(rule, why) => {
+                let before = "ERR Error in ACL SETUSER modifier '";
+                quote(before, rule, &format!("': {why}"))
+            }
+        }
+    }
+}
+
+impl DeniedFor {
+    /// Why `user` may not do something, with the name of the command, key, channel or database.
+    #[must_use]
+    pub fn explain(self, user: &User, object: &[u8]) -> Vec<u8> {
+        let (before, after) = match self {
+            Self::Command => ("run the '", "' command"),
+            Self::Key => ("access the '", "' key"),
+            Self::Channel => ("access the '", "' channel"),
+            _ => ("access database ", ""),
+        };
+        let parts = [
+            b"User ".as_slice(),
+            user.name(),
+            b" has no permissions to ",
+            before.as_bytes(),
+            object,
+            after.as_bytes(),
+        ];
+        parts.concat()
+    }
+
+    /// The reason in the error for a client. It does not repeat names of keys and channels: these may be secrets.
+    #[must_use]
+    pub fn reason(self, user: &User, object: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Command => self.explain(user, object),
+            Self::Key => b"No permissions to access a key".to_vec(),
+            Self::Channel => b"No permissions to access a channel".to_vec(),
+            _ => b"No permissions to access database".to_vec(),
+        }
+    }
+}
+
+/// Writes the reply of ACL CAT: the names of all categories.
+pub fn write_categories(reply: &mut Reply<'_>) {
+    reply.array(Categories::NAMES.len());
+    for (_, name) in Categories::NAMES {
+        reply.bulk(name.as_bytes());
+    }
+}
+
+/// The category with this name.
+#[must_use]
+pub fn category(name: &[u8]) -> Option<Categories> {
+    let mut names = Categories::NAMES.iter();
+    let found = names.find(|(_, known)| known.as_bytes().eq_ignore_ascii_case(name));
+    found.map(|(category, _)| *category)
+}
+
+/// Writes the reply of ACL GETUSER: a map.
+pub fn write_user(reply: &mut Reply<'_>, user: &User) {
+    let Some((root, others)) = user.selectors().split_first() else {
+        reply.null();
+        return;
+    };
+    // Flags, passwords and selectors, beside what each selector has.
+    reply.map(3 + fields_of(root).len());
+    reply.bulk(b"flags");
+    let flags = user.flags();
+    reply.set(flags.len());
+    for flag in flags {
+        reply.bulk(flag.as_bytes());
+    }
+    reply.bulk(b"passwords");
+    let hashes = user.password_hashes();
+    reply.array(hashes.len());
+    for hash in hashes {
+        reply.bulk(hash.as_bytes());
+    }
+    write_fields(reply, root);
+    reply.bulk(b"selectors");
+    reply.array(others.len());
+    for selector in others {
+        reply.map(fields_of(selector).len());
+        write_fields(reply, selector);
+    }
+}
+
+/// What ACL GETUSER says about a selector. Databases are named only if a rule limits them, which Redis cannot do.
+fn fields_of(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
+    let databases = selector.databases_text();
+    let databases = databases.map(|text| ("databases", text.into_bytes()));
+    let mut fields = vec![
+        ("commands", selector.commands_text()),
+        ("keys", selector.keys_text()),
+        ("channels", selector.channels_text()),
+    ];
+    fields.extend(databases);
+    fields
+}
+
+fn write_fields(reply: &mut Reply<'_>, selector: &Selector) {
+    for (name, value) in fields_of(selector) {
+        reply.bulk(name.as_bytes());
+        reply.bulk(&value);
+    }
+}
+
+impl AccessLog {
+    /// Writes the reply of ACL LOG: an array of maps, the newest entry first, and at most `count` of them. Without a
+    /// count there are ten.
+    pub fn write(&self, reply: &mut Reply<'_>, now: Now, count: Option<i64>) {
+        let count = usize::try_from(count.unwrap_or(10)).unwrap_or(0);
+        let entries = self.iter().take(count);
+        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        reply.array(entries.len());
+        for entry in entries {
+            reply.map(10);
+            reply.bulk(b"count");
+            reply.integer(signed(entry.count));
+            for (name, value) in [
+                ("reason", entry.denied.reason.name().as_bytes()),
+                ("context", entry.denied.context.name().as_bytes()),
+                ("object", &*entry.denied.object),
+                ("username", &*entry.denied.user),
+            ] {
+                reply.bulk(name.as_bytes());
+                reply.bulk(value);
+            }
+            reply.bulk(b"age-seconds");
+            let age = now.monotonic.minus(entry.updated.monotonic);
+            let millis = u32::try_from(age.0 / 1000).unwrap_or(u32::MAX);
+            reply.double(f64::from(millis) / 1000.0);
+            reply.bulk(b"client-info");
+            reply.bulk(entry.client.as_bytes());
+            for (name, number) in [
+                ("entry-id", entry.id),
+                ("timestamp-created", entry.created.unix_us / 1000),
+                ("timestamp-last-updated", entry.updated.unix_us / 1000),
+            ] {
+                reply.bulk(name.as_bytes());
+                reply.integer(signed(number));
+            }
+        }
+    }
+}

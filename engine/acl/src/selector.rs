@@ -1,0 +1,347 @@
+//! A selector: rules for commands, keys, channels and databases that hold together.
+//!
+//! A request is allowed if one selector of the user allows all of it.
+
+use super::catalog::Catalog;
+use super::commands::CommandRules;
+use super::pattern::{Beginning, Pattern};
+use super::rules::RuleError;
+use dovetail_base::DbIndex;
+use dovetail_config::PubsubDefault;
+
+/// What a request does with a key, as far as permissions are concerned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyAccess {
+    /// The client learns what the key contains.
+    pub reads: bool,
+    /// The request changes the key.
+    pub writes: bool,
+}
+
+impl KeyAccess {
+    const BOTH: Self = Self {
+        reads: true,
+        writes: true,
+    };
+
+    /// Whether a permission for `self` is enough for `needed`.
+    const fn covers(self, needed: Self) -> bool {
+        (self.reads || !needed.reads) && (self.writes || !needed.writes)
+    }
+
+    /// The permissions between `%` and `~`, such as `RW`.
+    fn parse(letters: &[u8]) -> Option<Self> {
+        let mut access = Self::default();
+        for letter in letters {
+            let flag = match letter.to_ascii_uppercase() {
+                b'R' => &mut access.reads,
+                b'W' => &mut access.writes,
+                _ => return None,
+            };
+            if std::mem::replace(flag, true) {
+                return None;
+            }
+        }
+        Some(access).filter(|access| access.reads || access.writes)
+    }
+}
+
+/// Keys, and what may be done with them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KeyRule {
+    pattern: Pattern,
+    access: KeyAccess,
+}
+
+/// Names of keys or channels.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Names<T> {
+    All,
+    Matching(Vec<T>),
+}
+
+/// Rules that hold together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selector {
+    commands: CommandRules,
+    keys: Names<KeyRule>,
+    channels: Names<Pattern>,
+    /// The databases, in order; `None` for all.
+    databases: Option<Vec<u32>>,
+}
+
+impl Selector {
+    /// No commands, no keys, all databases, and channels as `acl-pubsub-default` says.
+    pub(super) fn new(catalog: &Catalog, channels: PubsubDefault) -> Self {
+        Self {
+            commands: CommandRules::none(catalog),
+            keys: Names::Matching(Vec::new()),
+            channels: match channels {
+                PubsubDefault::AllChannels => Names::All,
+                PubsubDefault::ResetChannels => Names::Matching(Vec::new()),
+            },
+            databases: None,
+        }
+    }
+
+    /// Everything.
+    pub(super) fn unrestricted(catalog: &Catalog) -> Self {
+        Self {
+            commands: CommandRules::all(catalog),
+            keys: Names::All,
+            channels: Names::All,
+            databases: None,
+        }
+    }
+
+    /// Applies one rule, such as `+get`, `~a*` or `allkeys`.
+    pub(super) fn apply(&mut self, rule: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
+        match rule {
+            _ if rule.iter().any(|byte| is_space_or_nul(*byte)) => return Err(RuleError::Syntax),
+            b"~*" => self.keys = Names::All,
+            b"&*" => self.channels = Names::All,
+            [b'+', name @ ..] => self.commands.apply(true, name, catalog)?,
+            [b'-', name @ ..] => self.commands.apply(false, name, catalog)?,
+            [b'~', pattern @ ..] => self.add_key(KeyAccess::BOTH, pattern)?,
+            [b'&', pattern @ ..] => self.add_channel(pattern)?,
+            [b'%', ..] if matches!(self.keys, Names::All) => return Err(RuleError::AfterAllKeys),
+            [b'%', rest @ ..] => {
+                let end = rest.iter().position(|byte| *byte == b'~');
+                let end = end.ok_or(RuleError::Syntax)?;
+                let access = KeyAccess::parse(&rest[..end]).ok_or(RuleError::Syntax)?;
+                self.add_key(access, &rest[end + 1..])?;
+            }
+            _ => self.apply_word(&rule.to_ascii_lowercase(), catalog)?,
+        }
+        Ok(())
+    }
+
+    /// Applies a rule that is a word in lower case.
+    fn apply_word(&mut self, word: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
+        match word {
+            b"" => {}
+            b"allkeys" => self.keys = Names::All,
+            b"resetkeys" => self.keys = Names::Matching(Vec::new()),
+            b"allchannels" => self.channels = Names::All,
+            b"resetchannels" => self.channels = Names::Matching(Vec::new()),
+            b"allcommands" => self.commands = CommandRules::all(catalog),
+            b"nocommands" => self.commands = CommandRules::none(catalog),
+            b"alldbs" => self.databases = None,
+            b"resetdbs" => self.databases = Some(Vec::new()),
+            [b'd', b'b', b'=', list @ ..] => self.databases = Some(parse_databases(list)?),
+            _ => return Err(RuleError::Syntax),
+        }
+        Ok(())
+    }
+
+    /// Adds a pattern for keys. Two rules for the same pattern become one.
+    fn add_key(&mut self, access: KeyAccess, pattern: &[u8]) -> Result<(), RuleError> {
+        let Names::Matching(rules) = &mut self.keys else {
+            return Err(RuleError::AfterAllKeys);
+        };
+        let known = rules.iter_mut().find(|rule| rule.pattern.text() == pattern);
+        let total = match known {
+            Some(rule) => {
+                rule.access.reads |= access.reads;
+                rule.access.writes |= access.writes;
+                rule.access
+            }
+            None => {
+                rules.push(KeyRule {
+                    pattern: Pattern::new(pattern),
+                    access,
+                });
+                access
+            }
+        };
+        if pattern == b"*" && total == KeyAccess::BOTH {
+            self.keys = Names::All;
+        }
+        Ok(())
+    }
+
+    fn add_channel(&mut self, pattern: &[u8]) -> Result<(), RuleError> {
+        let Names::Matching(patterns) = &mut self.channels else {
+            return Err(RuleError::AfterAllChannels);
+        };
+        if patterns.iter().all(|known| known.text() != pattern) {
+            patterns.push(Pattern::new(pattern));
+        }
+        Ok(())
+    }
+
+    /// Whether the command is allowed; `argument` is the word after its name.
+    #[must_use]
+    #[inline]
+    pub fn allows_command(&self, command: u16, argument: Option<&[u8]>) -> bool {
+        self.commands.allow(command, argument)
+    }
+
+    /// Whether `key` may be used like this.
+    #[must_use]
+    #[inline]
+    pub fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {
+        match &self.keys {
+            Names::All => true,
+            Names::Matching(rules) => {
+                let beginning = Beginning::of(key);
+                let is_match = |rule: &KeyRule| {
+                    rule.pattern.matches(key, beginning) && rule.access.covers(access)
+                };
+                rules.iter().any(is_match)
+            }
+        }
+    }
+
+    /// Whether all keys may be read.
+    #[must_use]
+    pub fn reads_all_keys(&self) -> bool {
+        match &self.keys {
+            Names::All => true,
+            Names::Matching(rules) => {
+                let mut rules = rules.iter();
+                rules.any(|rule| rule.access.reads && rule.pattern.text() == b"*")
+            }
+        }
+    }
+
+    /// Whether all keys may be used in any way.
+    #[must_use]
+    #[inline]
+    pub const fn allows_all_keys(&self) -> bool {
+        matches!(self.keys, Names::All)
+    }
+
+    /// Whether a message may be sent to the channel `name`, or received from it.
+    #[must_use]
+    pub fn allows_channel(&self, name: &[u8]) -> bool {
+        match &self.channels {
+            Names::All => true,
+            Names::Matching(patterns) => {
+                let beginning = Beginning::of(name);
+                let mut patterns = patterns.iter();
+                patterns.any(|pattern| pattern.matches(name, beginning))
+            }
+        }
+    }
+
+    /// Whether a client may subscribe to the pattern `name`: it must be one of the patterns in the rules.
+    #[must_use]
+    pub fn allows_channel_pattern(&self, name: &[u8]) -> bool {
+        match &self.channels {
+            Names::All => true,
+            Names::Matching(patterns) => patterns.iter().any(|pattern| pattern.text() == name),
+        }
+    }
+
+    /// Whether all databases may be used.
+    #[must_use]
+    #[inline]
+    pub const fn allows_all_databases(&self) -> bool {
+        self.databases.is_none()
+    }
+
+    /// Whether this database may be used.
+    #[must_use]
+    pub fn allows_database(&self, db: DbIndex) -> bool {
+        let databases = self.databases.as_ref();
+        databases.is_none_or(|databases| databases.binary_search(&db.0).is_ok())
+    }
+
+    /// Whether everything is allowed.
+    pub(super) fn is_unrestricted(&self, catalog: &Catalog) -> bool {
+        self.commands.allow_all(catalog)
+            && self.allows_all_keys()
+            && matches!(self.channels, Names::All)
+            && self.allows_all_databases()
+    }
+
+    /// The rules for commands, as ACL GETUSER shows them.
+    #[must_use]
+    pub fn commands_text(&self) -> Vec<u8> {
+        let mut text = Vec::new();
+        self.commands.write(&mut text);
+        text
+    }
+
+    /// The rules for keys; empty if no key is allowed.
+    #[must_use]
+    pub fn keys_text(&self) -> Vec<u8> {
+        let Names::Matching(rules) = &self.keys else {
+            return b"~*".to_vec();
+        };
+        let text = |rule: &KeyRule| {
+            let sign: &[u8] = match (rule.access.reads, rule.access.writes) {
+                (true, false) => b"%R~",
+                (false, true) => b"%W~",
+                _ => b"~",
+            };
+            [sign, rule.pattern.text()].concat()
+        };
+        rules.iter().map(text).collect::<Vec<_>>().join(&b' ')
+    }
+
+    /// The rules for channels; empty if no channel is allowed.
+    #[must_use]
+    pub fn channels_text(&self) -> Vec<u8> {
+        let Names::Matching(patterns) = &self.channels else {
+            return b"&*".to_vec();
+        };
+        let text = |pattern: &Pattern| [b"&", pattern.text()].concat();
+        patterns.iter().map(text).collect::<Vec<_>>().join(&b' ')
+    }
+
+    /// The rule for databases; `None` if all of them are allowed.
+    #[must_use]
+    pub fn databases_text(&self) -> Option<String> {
+        let databases = self.databases.as_ref()?;
+        if databases.is_empty() {
+            return Some("resetdbs".to_owned());
+        }
+        let numbers: Vec<String> = databases.iter().map(u32::to_string).collect();
+        Some(format!("db={}", numbers.join(",")))
+    }
+
+    /// Appends all rules in the form that [`Self::apply`] reads.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let keys = self.keys_text();
+        if !keys.is_empty() {
+            out.extend_from_slice(&keys);
+            out.push(b' ');
+        }
+        if let Names::Matching(_) = self.channels {
+            out.extend_from_slice(b"resetchannels ");
+        }
+        let channels = self.channels_text();
+        if !channels.is_empty() {
+            out.extend_from_slice(&channels);
+            out.push(b' ');
+        }
+        if let Some(databases) = self.databases_text() {
+            out.extend_from_slice(databases.as_bytes());
+            out.push(b' ');
+        }
+        self.commands.write(out);
+    }
+}
+
+/// Whether a rule cannot contain this byte: the rules of a user are separated by spaces.
+pub(super) const fn is_space_or_nul(byte: u8) -> bool {
+    byte == 0 || byte.is_ascii_whitespace() || byte == 0x0b
+}
+
+/// The numbers of databases, separated by commas.
+fn parse_databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
+    let number = |text: &[u8]| {
+        let text = std::str::from_utf8(text).map_err(|_| RuleError::Syntax)?;
+        let number: i64 = text.parse().map_err(|_| RuleError::Syntax)?;
+        let number = i32::try_from(number).ok();
+        let index = number.and_then(|number| u32::try_from(number).ok());
+        index.ok_or(RuleError::DatabaseOutOfRange)
+    };
+    let numbers = list.split(|byte| *byte == b',').map(number);
+    let mut numbers = numbers.collect::<Result<Vec<u32>, _>>()?;
+    numbers.sort_unstable();
+    numbers.dedup();
+    Ok(numbers)
+}

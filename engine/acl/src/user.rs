@@ -1,0 +1,287 @@
+//! A user: passwords, and the selectors that say what the user may do.
+
+use super::catalog::Catalog;
+use super::rules::{RuleError, UserError, join_selectors};
+use super::selector::{KeyAccess, Selector, is_space_or_nul};
+use dovetail_base::DbIndex;
+use dovetail_config::PubsubDefault;
+use sha2::{Digest, Sha256};
+
+/// The name of the user that every client is before it logs in.
+pub const DEFAULT_USER: &[u8] = b"default";
+
+/// The SHA-256 digest of a password.
+type Hash = [u8; 32];
+
+/// A user. It does not change: a change makes a new user with the same name, and gives it to the clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    name: Box<[u8]>,
+    is_on: bool,
+    /// Whether any password is right.
+    has_no_password: bool,
+    /// Whether `RESTORE` should check payloads. This server always does; the flag is only shown.
+    checks_payloads: bool,
+    passwords: Vec<Hash>,
+    /// The rules outside of parentheses, then one selector for each pair of parentheses.
+    selectors: Vec<Selector>,
+    is_unrestricted: bool,
+}
+
+impl User {
+    /// A new user, who may do nothing and cannot log in.
+    pub(super) fn new(name: &[u8], catalog: &Catalog, channels: PubsubDefault) -> Self {
+        Self {
+            name: name.into(),
+            is_on: false,
+            has_no_password: false,
+            checks_payloads: true,
+            passwords: Vec::new(),
+            selectors: vec![Selector::new(catalog, channels)],
+            is_unrestricted: false,
+        }
+    }
+
+    /// The default user of a server without rules: it may do everything. An empty `password` means that none is
+    /// needed.
+    pub(super) fn open(catalog: &Catalog, password: &[u8]) -> Self {
+        let mut user = Self {
+            name: DEFAULT_USER.into(),
+            is_on: true,
+            has_no_password: true,
+            checks_payloads: true,
+            passwords: Vec::new(),
+            selectors: vec![Selector::unrestricted(catalog)],
+            is_unrestricted: true,
+        };
+        user.set_only_password(password);
+        user
+    }
+
+    /// Makes `password` the only one; with an empty one, none is needed.
+    pub(super) fn set_only_password(&mut self, password: &[u8]) {
+        self.passwords.clear();
+        self.has_no_password = password.is_empty();
+        if !password.is_empty() {
+            self.passwords.push(hash(password));
+        }
+    }
+
+    /// The name.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Whether clients can log in as this user.
+    #[must_use]
+    pub const fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Whether any password is right.
+    #[must_use]
+    pub const fn has_no_password(&self) -> bool {
+        self.has_no_password
+    }
+
+    /// Whether a client must log in before it is this user.
+    #[must_use]
+    pub const fn needs_login(&self) -> bool {
+        !self.is_on || !self.has_no_password
+    }
+
+    /// Whether the user may do everything, so that requests need no check.
+    #[must_use]
+    pub const fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
+    }
+
+    /// The selectors: a request is allowed if one of them allows it.
+    #[must_use]
+    #[inline]
+    pub fn selectors(&self) -> &[Selector] {
+        &self.selectors
+    }
+
+    /// Whether a client of this user may listen to all these channels and patterns.
+    pub fn may_listen(
+        &self,
+        mut channels: impl Iterator<Item = impl AsRef<[u8]>>,
+        mut patterns: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> bool {
+        let allowed = |test: &dyn Fn(&Selector) -> bool| self.selectors.iter().any(test);
+        channels.all(|name| allowed(&|it| it.allows_channel(name.as_ref())))
+            && patterns.all(|name| allowed(&|it| it.allows_channel_pattern(name.as_ref())))
+    }
+
+    /// Whether a client of this user may learn that something has happened to a key.
+    #[must_use]
+    pub fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {
+        let reads = KeyAccess {
+            reads: true,
+            writes: false,
+        };
+        let mut selectors = self.selectors.iter();
+        selectors.any(|selector| selector.allows_database(db) && selector.allows_key(key, reads))
+    }
+
+    /// Whether the user may run a command, whatever its arguments are.
+    #[must_use]
+    pub fn may_run(&self, command: u16) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|selector| selector.allows_command(command, None))
+    }
+
+    /// Whether the password with this digest is right. The time does not depend on how much of it is.
+    pub(super) fn accepts(&self, given: &Hash) -> bool {
+        let is_same = |known: &Hash| {
+            let bytes = known.iter().zip(given);
+            bytes.fold(0, |different, (one, other)| different | (one ^ other)) == 0
+        };
+        let known = self.passwords.iter();
+        let is_right = known.fold(false, |found, known| found | is_same(known));
+        self.is_on && (self.has_no_password || is_right)
+    }
+
+    /// Applies rules in order.
+    ///
+    /// # Errors
+    /// At the first wrong rule. The caller drops the user then.
+    pub(super) fn apply(
+        &mut self,
+        words: &[&[u8]],
+        catalog: &Catalog,
+        channels: PubsubDefault,
+    ) -> Result<(), UserError> {
+        for rule in join_selectors(words)? {
+            self.apply_one(&rule, catalog, channels)
+                .map_err(|why| UserError::Rule(rule.as_ref().into(), why))?;
+        }
+        let mut selectors = self.selectors.iter();
+        self.is_unrestricted = selectors.any(|selector| selector.is_unrestricted(catalog));
+        Ok(())
+    }
+
+    fn apply_one(
+        &mut self,
+        rule: &[u8],
+        catalog: &Catalog,
+        channels: PubsubDefault,
+    ) -> Result<(), RuleError> {
+        match rule {
+            [b'>', password @ ..] => self.add_password(hash(password)),
+            [b'#', digits @ ..] => self.add_password(parse_hash(digits)?),
+            [b'<', password @ ..] => self.remove_password(&hash(password))?,
+            [b'!', digits @ ..] => self.remove_password(&parse_hash(digits)?)?,
+            [b'(', inner @ .., b')'] => {
+                let mut selector = Selector::new(catalog, channels);
+                for rule in inner.split(|byte| is_space_or_nul(*byte)) {
+                    // In a file, the selector would end here.
+                    if rule.ends_with(b")") {
+                        return Err(RuleError::Syntax);
+                    }
+                    selector.apply(rule, catalog)?;
+                }
+                self.selectors.push(selector);
+            }
+            [b'+' | b'-' | b'~' | b'%' | b'&', ..] => self.selectors[0].apply(rule, catalog)?,
+            _ => match rule.to_ascii_lowercase().as_slice() {
+                b"on" => self.is_on = true,
+                b"off" => self.is_on = false,
+                b"nopass" => self.set_only_password(b""),
+                b"resetpass" => {
+                    self.passwords.clear();
+                    self.has_no_password = false;
+                }
+                b"sanitize-payload" => self.checks_payloads = true,
+                b"skip-sanitize-payload" => self.checks_payloads = false,
+                b"clearselectors" => self.selectors.truncate(1),
+                b"reset" => *self = Self::new(&self.name, catalog, channels),
+                _ => self.selectors[0].apply(rule, catalog)?,
+            },
+        }
+        Ok(())
+    }
+
+    fn add_password(&mut self, password: Hash) {
+        self.has_no_password = false;
+        if !self.passwords.contains(&password) {
+            self.passwords.push(password);
+        }
+    }
+
+    fn remove_password(&mut self, password: &Hash) -> Result<(), RuleError> {
+        let at = self.passwords.iter().position(|known| known == password);
+        self.passwords.remove(at.ok_or(RuleError::NoSuchPassword)?);
+        Ok(())
+    }
+
+    /// The flags, as ACL GETUSER shows them.
+    #[must_use]
+    pub fn flags(&self) -> Vec<&'static str> {
+        let mut flags = vec![if self.is_on { "on" } else { "off" }];
+        if self.has_no_password {
+            flags.push("nopass");
+        }
+        flags.push(match self.checks_payloads {
+            true => "sanitize-payload",
+            false => "skip-sanitize-payload",
+        });
+        flags
+    }
+
+    /// The digests of the passwords, in hexadecimal digits.
+    pub fn password_hashes(&self) -> impl ExactSizeIterator<Item = String> {
+        let digits = |hash: &Hash| hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        self.passwords.iter().map(digits)
+    }
+
+    /// The name and all rules, which make the same user again.
+    #[must_use]
+    pub fn line(&self) -> Vec<u8> {
+        let mut line = self.name.to_vec();
+        for flag in self.flags() {
+            line.push(b' ');
+            line.extend_from_slice(flag.as_bytes());
+        }
+        for hash in self.password_hashes() {
+            line.extend_from_slice(b" #");
+            line.extend_from_slice(hash.as_bytes());
+        }
+        for (index, selector) in self.selectors.iter().enumerate() {
+            let (open, close): (&[u8], &[u8]) = match index {
+                0 => (b" ", b""),
+                _ => (b" (", b")"),
+            };
+            line.extend_from_slice(open);
+            selector.write(&mut line);
+            line.extend_from_slice(close);
+        }
+        line
+    }
+}
+
+/// The digest of a password.
+pub(super) fn hash(password: &[u8]) -> Hash {
+    Sha256::digest(password).into()
+}
+
+/// A digest from 64 lower-case hexadecimal digits.
+fn parse_hash(digits: &[u8]) -> Result<Hash, RuleError> {
+    let digit = |byte: u8| match byte {
+        b'0'..=b'9' => Some(byte - b'0'),
+        b'a'..=b'f' => Some(byte - b'a' + 10),
+        _ => None,
+    };
+    let mut hash = Hash::default();
+    if digits.len() != 2 * hash.len() {
+        return Err(RuleError::BadHash);
+    }
+    for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
+        let halves = digit(pair[0]).zip(digit(pair[1]));
+        let (high, low) = halves.ok_or(RuleError::BadHash)?;
+        *byte = high << 4 | low;
+    }
+    Ok(hash)
+}

@@ -1,0 +1,317 @@
+//! Seals: checksum lines in the append-only log. Each seal covers the batch of commands before it.
+//!
+//! Format: `#DT:crc=<16 hex digits> len=<n>` covers the `n` bytes since the previous `#DT:` line. The
+//! checksum is CRC-64/XZ over the checksum of the previous seal (eight bytes, little-endian; zero at the
+//! beginning of a file) and these bytes. So the seals form a chain, and a missing batch makes the next seal
+//! invalid. `#DT:open crc=<16 hex digits>` begins a new chain after bytes that have no seal. It repeats the
+//! checksum of the last seal.
+//! Cost: about 20 GB/s on processors with carry-less multiplication.
+
+use crc64fast::Digest;
+use std::fmt;
+
+/// The beginning of these lines. Other servers ignore them, because every line with `#` is an annotation.
+pub(super) const SEAL_PREFIX: &[u8] = b"#DT:";
+const CRC: &[u8] = b"crc=";
+const OPEN: &[u8] = b"open crc=";
+const LEN: &[u8] = b" len=";
+const CRC_DIGITS: usize = 16;
+/// The length of the shortest seal, including its line end.
+pub(super) const SEAL_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
+
+const _: () = assert!(
+    SEAL_BYTES_MIN == SEAL_PREFIX.len() + CRC.len() + CRC_DIGITS + LEN.len() + "0\r\n".len(),
+    "a reader would not find the shortest seal inside a damaged record"
+);
+
+/// Writes the seals of one file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sealer {
+    /// The checksum of the last seal.
+    previous: u64,
+    /// Whether the file has bytes without a seal, so that an `open` line must come before the next batch.
+    must_open: bool,
+}
+
+impl Sealer {
+    /// For an empty file.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// For a file with bytes after its last seal. `previous` is the checksum of that seal, or zero if there
+    /// is none.
+    #[must_use]
+    pub fn resumed(previous: u64) -> Self {
+        Self {
+            previous,
+            must_open: true,
+        }
+    }
+
+    /// For a file that ends with a seal. `previous` is its checksum.
+    #[must_use]
+    pub fn following(previous: u64) -> Self {
+        Self {
+            previous,
+            must_open: false,
+        }
+    }
+
+    /// The checksum of the last seal, and whether the file ends with that seal. With them,
+    /// [`Self::following`] or [`Self::resumed`] makes the same sealer again.
+    #[must_use]
+    pub const fn state(&self) -> (u64, bool) {
+        (self.previous, !self.must_open)
+    }
+
+    /// Call it when bytes are written to the file without a seal.
+    pub fn skip(&mut self) {
+        self.must_open = true;
+    }
+
+    /// Appends a seal for the bytes of `out` from position `from` on. They must be all bytes since the last
+    /// seal.
+    pub fn seal(&mut self, out: &mut Vec<u8>, from: usize) {
+        let mut from = from;
+        if self.must_open {
+            let line = format!("#DT:open crc={:016x}\r\n", self.previous);
+            out.splice(from..from, line.bytes());
+            from += line.len();
+            self.must_open = false;
+        }
+        let batch = &out[from..];
+        debug_assert!(!batch.is_empty(), "the seal would cover nothing");
+        self.previous = crc(self.previous, batch);
+        let line = format!("#DT:crc={:016x} len={}\r\n", self.previous, batch.len());
+        debug_assert!(
+            line.len() >= SEAL_BYTES_MIN,
+            "a reader would not find this seal inside a damaged record"
+        );
+        out.extend_from_slice(line.as_bytes());
+    }
+}
+
+/// The checksum of a batch. `previous` is the checksum of the seal before it.
+pub(super) fn crc(previous: u64, bytes: &[u8]) -> u64 {
+    let mut digest = begin(previous);
+    digest.write(bytes);
+    digest.sum64()
+}
+
+fn begin(previous: u64) -> Digest {
+    let mut digest = Digest::new();
+    digest.write(&previous.to_le_bytes());
+    digest
+}
+
+/// A parsed `#DT:` line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Line {
+    Seal { crc: u64, len: u64 },
+    Open { crc: u64 },
+}
+
+impl Line {
+    /// Reads a line that begins with [`SEAL_PREFIX`], without its end. `None` if no writer writes it so.
+    pub(super) fn parse(line: &[u8]) -> Option<Self> {
+        let text = line.strip_prefix(SEAL_PREFIX)?;
+        if let Some(rest) = text.strip_prefix(OPEN) {
+            let crc = hex(rest)?;
+            return Some(Self::Open { crc });
+        }
+        let rest = text.strip_prefix(CRC)?;
+        let (digits, rest) = rest.split_at_checked(CRC_DIGITS)?;
+        let len = rest.strip_prefix(LEN)?;
+        if len.len() > 1 && len[0] == b'0' {
+            return None;
+        }
+        Some(Self::Seal {
+            crc: hex(digits)?,
+            len: dovetail_base::number::parse_u64(len)?,
+        })
+    }
+}
+
+fn hex(digits: &[u8]) -> Option<u64> {
+    let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if digits.len() != CRC_DIGITS || !digits.iter().all(is_digit) {
+        return None;
+    }
+    u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+}
+
+/// Why a seal is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SealError {
+    /// The bytes have another checksum.
+    Checksum,
+    /// The seal covers another number of bytes.
+    Length,
+    /// The previous seal is not the one that was there when this line was written.
+    Chain,
+    /// The line of the seal is damaged.
+    Line,
+    /// The seal is inside a record, because a length in that record is wrong.
+    Swallowed,
+}
+
+impl fmt::Display for SealError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Checksum => "their checksum is wrong",
+            Self::Length => "bytes are missing or were added",
+            Self::Chain => "the checksum line before them is not the original one",
+            Self::Line => "their checksum line is damaged",
+            Self::Swallowed => "their checksum line is inside a record",
+        })
+    }
+}
+
+/// Verifies the bytes of a file against its seals.
+pub(super) struct SealChecker {
+    digest: Digest,
+    /// The checksum of the last seal.
+    pub(super) previous: u64,
+    /// Offset after the last `#DT:` line.
+    pub(super) since: u64,
+    /// The number of valid seals.
+    pub(super) seals: u64,
+}
+
+impl fmt::Debug for SealChecker {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("SealChecker")
+            .field("previous", &self.previous)
+            .field("since", &self.since)
+            .finish_non_exhaustive()
+    }
+}
+
+impl SealChecker {
+    /// For bytes that begin at offset `at`.
+    pub(super) fn new(at: u64) -> Self {
+        Self {
+            digest: begin(0),
+            previous: 0,
+            since: at,
+            seals: 0,
+        }
+    }
+
+    /// Adds the next bytes of the file, except `#DT:` lines.
+    #[inline]
+    pub(super) fn cover(&mut self, bytes: &[u8]) {
+        self.digest.write(bytes);
+    }
+
+    /// Verifies a `#DT:` line, given without its line end. Its offsets in the file are `at` to `end`. Returns
+    /// the number of bytes that it covers.
+    pub(super) fn line(&mut self, line: &[u8], at: u64, end: u64) -> Result<u64, SealError> {
+        debug_assert!(
+            self.since <= at && at < end,
+            "the line is after the last one: {}, {at}, {end}",
+            self.since
+        );
+        let covered = match Line::parse(line).ok_or(SealError::Line)? {
+            Line::Open { crc } if crc != self.previous => return Err(SealError::Chain),
+            Line::Open { .. } => 0,
+            Line::Seal { len, .. } if len != at - self.since => return Err(SealError::Length),
+            Line::Seal { crc, .. } if crc != self.digest.sum64() => {
+                return Err(SealError::Checksum);
+            }
+            Line::Seal { crc, len } => {
+                self.previous = crc;
+                self.seals += 1;
+                len
+            }
+        };
+        self.digest = begin(self.previous);
+        self.since = end;
+        Ok(covered)
+    }
+
+    /// Whether `bytes`, which should be a single record at offset `at`, contain a real seal. A value may
+    /// contain text that looks like a seal. A seal is real if its length fits the last seal of the file, or
+    /// if it and another seal in `bytes` form a valid chain.
+    pub(super) fn contains_seal(&self, bytes: &[u8], at: u64) -> bool {
+        debug_assert!(
+            at >= self.since,
+            "the record at {at} is before the last seal, which ends at {}",
+            self.since
+        );
+        let mut before: Option<(u64, usize)> = None;
+        for start in memchr::memmem::find_iter(bytes, SEAL_PREFIX) {
+            let line = &bytes[start..];
+            let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(128)]) else {
+                continue;
+            };
+            let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);
+            let Some(Line::Seal { crc: found, len }) = Line::parse(line) else {
+                continue;
+            };
+            if at + start as u64 == self.since.saturating_add(len) {
+                return true;
+            }
+            let follows = before.is_some_and(|(previous, from)| {
+                len == (start - from) as u64 && crc(previous, &bytes[from..start]) == found
+            });
+            if follows {
+                return true;
+            }
+            before = Some((found, start + end + 1));
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
+    #[test]
+    fn seals_have_the_expected_bytes() {
+        let mut out = Vec::new();
+        let mut sealer = Sealer::new();
+        for expected in ["c8ee60829512760b", "5541b097f889a633"] {
+            let from = out.len();
+            out.extend_from_slice(PING);
+            sealer.seal(&mut out, from);
+            let line = format!("#DT:crc={expected} len=14\r\n");
+            assert_eq!(out[from + PING.len()..], *line.as_bytes());
+        }
+        sealer.skip();
+        let from = out.len();
+        out.extend_from_slice(PING);
+        sealer.seal(&mut out, from);
+        let open = b"#DT:open crc=5541b097f889a633\r\n*1\r\n";
+        assert!(out[from..].starts_with(open));
+    }
+
+    #[test]
+    fn lines_that_no_server_writes_are_not_parsed() {
+        let good = b"#DT:crc=0123456789abcdef len=10".as_slice();
+        let (crc, len) = (0x0123_4567_89ab_cdef, 10);
+        assert_eq!(Line::parse(good), Some(Line::Seal { crc, len }));
+        let open = b"#DT:open crc=0123456789abcdef";
+        assert_eq!(Line::parse(open), Some(Line::Open { crc }));
+        let bad: [&[u8]; 9] = [
+            b"#DT:",
+            b"#DT:crc=0123456789ABCDEF len=10",
+            b"#DT:crc=0123456789abcdef",
+            b"#DT:crc=0123456789abcde len=10",
+            b"#DT:crc=0123456789abcdef len=",
+            b"#DT:crc=0123456789abcdef len=010",
+            b"#DT:crc=0123456789abcdef len=10 ",
+            b"#DT:open crc=0123456789abcde",
+            b"#DT:crc=+123456789abcdef len=10",
+        ];
+        for line in bad {
+            assert_eq!(Line::parse(line), None, "{}", line.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! The manifest: the list of the files of an append-only log, in loading order.
+//!
+//! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
+//! add the replication offsets at the beginning and end of an incremental file. This server adds the length
+//! of every incremental file except the last.
+//! Source: the behaviour and error texts of Redis 7.0 to 8.0 and Valkey 9.
+
+use super::names::{self, BaseFormat, FileKind};
+use dovetail_base::number::{parse_i64, parse_u64};
+use dovetail_config::text;
+use dovetail_resp::words;
+use std::fmt;
+
+/// The maximum number of bytes of a line, including its newline.
+const LINE_BYTES_MAX: usize = 1024;
+/// Least number of words in a line.
+const WORDS_MIN: usize = 6;
+
+/// The highest allowed sequence number.
+const SEQ_MAX: u64 = 1 << 62;
+
+/// One file of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManifestEntry {
+    /// The name of the file in the directory of the log.
+    pub name: String,
+    /// The sequence number of the file, from 1.
+    pub seq: u64,
+    /// The replication offset at the beginning of the file, if the manifest has it.
+    pub start_offset: Option<i64>,
+    /// The replication offset at the end of the file, if the manifest has it.
+    pub end_offset: Option<i64>,
+    /// The length of the file when the server started the next one. Only this server writes it; others ignore it.
+    pub bytes: Option<u64>,
+}
+
+impl ManifestEntry {
+    /// An entry without offsets and length.
+    #[must_use]
+    pub fn new(name: String, seq: u64) -> Self {
+        Self {
+            name,
+            seq,
+            start_offset: None,
+            end_offset: None,
+            bytes: None,
+        }
+    }
+}
+
+/// The kind of a [`ManifestError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ManifestErrorKind {
+    /// The manifest has no bytes.
+    Empty,
+    /// A line is too long, or the last line has no newline.
+    LongLine,
+    /// A line does not consist of pairs of words with a file, a sequence number and a type.
+    Format,
+    /// The type is none of `b`, `h` and `i`.
+    UnknownType,
+    /// There is a second base file.
+    DuplicateBase,
+    /// The sequence numbers of the incremental files do not increase.
+    NonMonotonic,
+    /// The file name is a path.
+    Path,
+}
+
+/// Why a manifest is invalid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManifestError {
+    /// The number of the line, from 1; 0 if the error concerns the whole manifest.
+    pub line: usize,
+    /// The beginning of the line, without its newline.
+    pub text: String,
+    /// The reason.
+    pub reason: ManifestErrorKind,
+}
+
+impl fmt::Display for ManifestError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self.reason {
+            ManifestErrorKind::Empty => "Found an empty AOF manifest",
+            ManifestErrorKind::LongLine => "The AOF manifest file contains too long line",
+            ManifestErrorKind::Format => "Invalid AOF manifest file format",
+            ManifestErrorKind::UnknownType => "Unknown AOF file type",
+            ManifestErrorKind::DuplicateBase => "Found duplicate base file information",
+            ManifestErrorKind::NonMonotonic => "Found a non-monotonic sequence number",
+            ManifestErrorKind::Path => "File can't be a path, just a filename",
+        })?;
+        if self.line > 0 {
+            write!(out, " (line {}: '{}')", self.line, self.text)?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for ManifestError {}
+
+/// The files of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// The base file, which is loaded first.
+    pub base: Option<ManifestEntry>,
+    /// Files that a rewrite has replaced and that the server will delete.
+    pub history: Vec<ManifestEntry>,
+    /// The incremental files in loading order. The server appends to the last one.
+    pub incrs: Vec<ManifestEntry>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Base,
+    History,
+    Incr,
+}
+
+impl Manifest {
+    /// Parses the text of a manifest. Lines that begin with `#` are comments.
+    ///
+    /// # Errors
+    /// At the first invalid line.
+    pub fn parse(text: &[u8]) -> Result<Self, ManifestError> {
+        if text.is_empty() {
+            return Err(ManifestError {
+                line: 0,
+                text: String::new(),
+                reason: ManifestErrorKind::Empty,
+            });
+        }
+        let mut manifest = Self::default();
+        for (index, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
+            manifest.take_line(line).map_err(|reason| ManifestError {
+                line: index + 1,
+                text: excerpt(line),
+                reason,
+            })?;
+        }
+        Ok(manifest)
+    }
+
+    fn take_line(&mut self, line: &[u8]) -> Result<(), ManifestErrorKind> {
+        let Some(content) = line.strip_suffix(b"\n") else {
+            return Err(ManifestErrorKind::LongLine);
+        };
+        if line.len() > LINE_BYTES_MAX {
+            return Err(ManifestErrorKind::LongLine);
+        }
+        if content.starts_with(b"#") {
+            return Ok(());
+        }
+        let (listed, kind) = parse_line(content)?;
+        match kind {
+            Kind::Base if self.base.is_some() => return Err(ManifestErrorKind::DuplicateBase),
+            Kind::Base => self.base = Some(listed),
+            Kind::History => self.history.push(listed),
+            Kind::Incr => {
+                if self.incrs.last().is_some_and(|last| last.seq >= listed.seq) {
+                    return Err(ManifestErrorKind::NonMonotonic);
+                }
+                self.incrs.push(listed);
+            }
+        }
+        Ok(())
+    }
+
+    /// The text of the manifest.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        debug_assert!(
+            self.are_incrs_ordered(),
+            "the next start would refuse the manifest: {self:?}"
+        );
+        let mut out = Vec::new();
+        let groups = [
+            (self.base.as_slice(), 'b'),
+            (self.history.as_slice(), 'h'),
+            (self.incrs.as_slice(), 'i'),
+        ];
+        for (files, kind) in groups {
+            for file in files {
+                write_line(&mut out, file, kind);
+            }
+        }
+        out
+    }
+
+    fn are_incrs_ordered(&self) -> bool {
+        let incrs = &self.incrs;
+        incrs.is_sorted_by(|left, right| left.seq < right.seq)
+    }
+
+    /// The files to load, in order.
+    pub fn loaded(&self) -> impl Iterator<Item = &ManifestEntry> {
+        self.base.iter().chain(&self.incrs)
+    }
+
+    /// Whether the manifest lists no files.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.base.is_none() && self.history.is_empty() && self.incrs.is_empty()
+    }
+
+    /// An entry with a new name and sequence number for the next base file. It does not add the entry.
+    #[must_use]
+    pub fn next_base(&self, prefix: &str, format: BaseFormat) -> ManifestEntry {
+        let is_base =
+            |name: &str| matches!(names::file_kind(prefix, name), Some(FileKind::Base(_)));
+        self.next(self.base.as_slice(), is_base, |seq| {
+            names::base(prefix, seq, format)
+        })
+    }
+
+    /// An entry with a new name and sequence number for the next incremental file. It does not add the entry.
+    #[must_use]
+    pub fn next_incr(&self, prefix: &str) -> ManifestEntry {
+        let is_incr =
+            |name: &str| matches!(names::file_kind(prefix, name), Some(FileKind::Incr(_)));
+        self.next(&self.incrs, is_incr, |seq| names::incr(prefix, seq))
+    }
+
+    /// An entry whose number is above all of `present` and of the same kind in the history. The server is
+    /// about to delete the files of the history, and would also delete a new file of the same name.
+    fn next(
+        &self,
+        present: &[ManifestEntry],
+        is_alike: impl Fn(&str) -> bool,
+        name: impl Fn(u64) -> String,
+    ) -> ManifestEntry {
+        let past = self.history.iter().filter(|file| is_alike(&file.name));
+        let seqs = present.iter().chain(past).map(|file| file.seq);
+        let mut seq = seqs.max().unwrap_or(0) + 1;
+        let mut listed = self.loaded().chain(&self.history);
+        while listed.any(|file| file.name == name(seq)) {
+            seq += 1;
+            listed = self.loaded().chain(&self.history);
+        }
+        debug_assert!(
+            is_alike(&name(seq)),
+            "the server would not recognize its file {}",
+            name(seq)
+        );
+        ManifestEntry::new(name(seq), seq)
+    }
+
+    /// Sets a new base file. The old base file and the incremental files before number `first_kept` move to
+    /// the history, because the new base file contains their data.
+    pub fn replace_base(&mut self, base: ManifestEntry, first_kept: u64) {
+        debug_assert!(
+            self.loaded().all(|file| file.name != base.name),
+            "the new base file would be deleted with the old one"
+        );
+        debug_assert!(
+            self.are_incrs_ordered(),
+            "a file that is not in the new base file would be deleted"
+        );
+        self.history.extend(self.base.replace(base));
+        let kept = self.incrs.partition_point(|incr| incr.seq < first_kept);
+        self.history.extend(self.incrs.drain(..kept));
+    }
+}
+
+fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
+    let words = words::split(line).map_err(|_| ManifestErrorKind::Format)?;
+    if words.len() < WORDS_MIN || !words.len().is_multiple_of(2) {
+        return Err(ManifestErrorKind::Format);
+    }
+    let mut listed = ManifestEntry::new(String::new(), 0);
+    let mut kind = None;
+    let pairs = || words.chunks_exact(2).map(|pair| (&pair[0], &pair[1]));
+    for known in [b"file".as_slice(), b"seq", b"type"] {
+        // A repeated key means that the newline between two lines was lost.
+        if pairs()
+            .filter(|(key, _)| key.eq_ignore_ascii_case(known))
+            .count()
+            > 1
+        {
+            return Err(ManifestErrorKind::Format);
+        }
+    }
+    for (key, value) in pairs() {
+        if key.eq_ignore_ascii_case(b"file") {
+            listed.name = file_name(value)?;
+        } else if key.eq_ignore_ascii_case(b"seq") {
+            listed.seq = seq(value).ok_or(ManifestErrorKind::Format)?;
+        } else if key.eq_ignore_ascii_case(b"type") {
+            kind = Some(match value.as_slice() {
+                b"b" => Kind::Base,
+                b"h" => Kind::History,
+                b"i" => Kind::Incr,
+                _ => return Err(ManifestErrorKind::UnknownType),
+            });
+        } else if key.eq_ignore_ascii_case(b"startoffset") {
+            listed.start_offset = Some(parse_i64(value).ok_or(ManifestErrorKind::Format)?);
+        } else if key.eq_ignore_ascii_case(b"endoffset") {
+            listed.end_offset = Some(parse_i64(value).ok_or(ManifestErrorKind::Format)?);
+        } else if key.eq_ignore_ascii_case(b"bytes") {
+            listed.bytes = Some(parse_u64(value).ok_or(ManifestErrorKind::Format)?);
+        }
+    }
+    match kind {
+        Some(kind) if !listed.name.is_empty() && listed.seq > 0 => Ok((listed, kind)),
+        _ => Err(ManifestErrorKind::Format),
+    }
+}
+
+/// Parses a sequence number. The limit makes sure that the next number cannot overflow.
+fn seq(text: &[u8]) -> Option<u64> {
+    parse_i64(text)
+        .and_then(|seq| u64::try_from(seq).ok())
+        .filter(|seq| (1..=SEQ_MAX).contains(seq))
+}
+
+fn file_name(word: &[u8]) -> Result<String, ManifestErrorKind> {
+    let name = str::from_utf8(word).map_err(|_| ManifestErrorKind::Format)?;
+    if name.is_empty() || name.contains('\0') {
+        return Err(ManifestErrorKind::Format);
+    }
+    if name.contains('/') || matches!(name, "." | "..") {
+        return Err(ManifestErrorKind::Path);
+    }
+    Ok(name.to_owned())
+}
+
+fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
+    debug_assert_ne!(file.seq, 0, "a server refuses the number 0");
+    debug_assert!(
+        !file.name.is_empty() && !file.name.contains('/'),
+        "a server refuses the name '{}'",
+        file.name
+    );
+    out.extend_from_slice(b"file ");
+    out.extend_from_slice(&text::quote_if_needed(file.name.as_bytes()));
+    out.extend_from_slice(format!(" seq {} type {kind}", file.seq).as_bytes());
+    let offsets = [
+        ("startoffset", file.start_offset),
+        ("endoffset", file.end_offset),
+    ];
+    for (key, offset) in offsets {
+        if let Some(offset) = offset {
+            out.extend_from_slice(format!(" {key} {offset}").as_bytes());
+        }
+    }
+    if let Some(bytes) = file.bytes {
+        out.extend_from_slice(format!(" bytes {bytes}").as_bytes());
+    }
+    out.push(b'\n');
+}
+
+/// The beginning of a line, for an error message.
+fn excerpt(line: &[u8]) -> String {
+    const SHOWN: usize = 120;
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
+    line[..line.len().min(SHOWN)].escape_ascii().to_string()
+}

@@ -1,0 +1,729 @@
+//! Decodes the commands and annotations of an append-only log from chunks of the file.
+//!
+//! Usage: the caller reads from the file into [`Reader::room`], calls [`Reader::mark_filled`] with the number
+//! of bytes, and takes items until there is none. At the end of the file, [`Reader::end`] says whether the
+//! last record is complete. The reader does not parse the words of an incomplete record again when more bytes
+//! arrive.
+//! Limits: the reader allocates memory for bytes that have arrived, not for a length that the file states.
+//! Not here: repairing a truncated file, and executing the commands.
+
+use super::integrity::{SEAL_BYTES_MIN, SEAL_PREFIX, SealChecker, SealError, Sealer};
+use super::names::BaseFormat;
+use super::write::OPTIONAL;
+use bytes::Bytes;
+use dovetail_base::number::{parse_i64, parse_u64};
+use dovetail_resp::{Args, LARGE_WORD_BYTES, Span};
+use std::fmt;
+
+/// The default limit for the bytes of a word.
+pub const WORD_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// The maximum number of words of a command.
+const WORDS_MAX: u64 = i32::MAX as u64;
+/// The maximum number of digits of a count or a length.
+const DIGITS_MAX: usize = 19;
+/// The maximum number of bytes of an annotation, including its newline.
+const ANNOTATION_BYTES_MAX: usize = 1024;
+/// Least number of bytes that the caller can read into the buffer at a time.
+const ROOM_BYTES: usize = 256 * 1024;
+/// Initial size of the buffer. It returns to this size after a very large record.
+const BUFFER_BYTES: usize = 4 * ROOM_BYTES;
+
+const _: () = assert!(
+    SEAL_BYTES_MIN < ANNOTATION_BYTES_MAX && ANNOTATION_BYTES_MAX <= ROOM_BYTES,
+    "a seal is an annotation, and an annotation fits into the buffer"
+);
+
+/// A complete element of the log.
+#[derive(Clone, Copy, Debug)]
+pub enum LogItem<'a> {
+    /// A command.
+    Command {
+        /// The words of the command.
+        args: Args<'a>,
+        /// Offset of its first byte.
+        start: u64,
+        /// Offset after its last byte.
+        end: u64,
+    },
+    /// The unix time in seconds when the server wrote the next commands.
+    Timestamp(i64),
+    /// A seal with a correct checksum, and the number of bytes that it covers. 0 for the line that begins a
+    /// new chain of seals.
+    Sealed(u64),
+    /// Any other annotation, without `#` and newline.
+    Annotation(&'a [u8]),
+}
+
+/// Why the log has an invalid format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FormatError {
+    /// A command or annotation was expected.
+    Record,
+    /// A snapshot begins here, which is allowed only in a base file.
+    Snapshot,
+    /// A word of a command was expected.
+    Word,
+    /// A digit or the end of a number was expected.
+    Number,
+    /// A count or length is 0 or too large.
+    Limit,
+    /// The word does not end after its stated length.
+    WordEnd,
+    /// An annotation is too long or contains a zero byte.
+    Annotation,
+}
+
+impl fmt::Display for FormatError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Record => "a command was expected",
+            Self::Snapshot => {
+                "this is the beginning of a snapshot, which only a base file may contain"
+            }
+            Self::Word => "a word of a command was expected",
+            Self::Number => "a digit or the end of a number was expected",
+            Self::Limit => "a count or length is out of range",
+            Self::WordEnd => "the end of a word was expected",
+            Self::Annotation => "an annotation is damaged",
+        })
+    }
+}
+
+/// Why the reader cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogError {
+    /// The data does not have the format of a log.
+    Format {
+        /// Offset of the first invalid byte.
+        at: u64,
+        /// Offset of the record that contains it.
+        record: u64,
+        /// The reason.
+        reason: FormatError,
+    },
+    /// A seal shows that the data was damaged after it was written.
+    Corrupt {
+        /// Offset of the first byte that the seal covers.
+        from: u64,
+        /// Offset after the last byte that the seal covers.
+        to: u64,
+        /// What the seal shows.
+        reason: SealError,
+    },
+}
+
+impl fmt::Display for LogError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Format { at, record, reason } => {
+                write!(out, "Bad file format at offset {at}: {reason}")?;
+                if record != at {
+                    write!(out, " (in the record at offset {record})")?;
+                }
+                Ok(())
+            }
+            Self::Corrupt { from, to, reason } => {
+                write!(out, "Corrupt bytes from offset {from} to {to}: {reason}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for LogError {}
+
+/// How a log ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tail {
+    /// With a complete record, outside of any transaction.
+    Complete,
+    /// With an incomplete record.
+    Record {
+        /// The length of the valid part, to which the file can be truncated.
+        cut: u64,
+    },
+    /// With a complete record, but inside a transaction without its EXEC.
+    Transaction {
+        /// The length of the part before MULTI, to which the file can be truncated.
+        cut: u64,
+    },
+    /// With zero bytes in place of the last writes. Some file systems leave them after a power loss. Redis
+    /// refuses such a file.
+    Zeros {
+        /// The length of the valid part, to which the file can be truncated.
+        cut: u64,
+        /// Offset of the first zero.
+        zeros: u64,
+    },
+}
+
+impl Tail {
+    /// The length to which the file can be truncated; `None` if the log is complete.
+    #[must_use]
+    pub fn cut(self) -> Option<u64> {
+        match self {
+            Self::Complete => None,
+            Self::Record { cut } | Self::Transaction { cut } | Self::Zeros { cut, .. } => Some(cut),
+        }
+    }
+}
+
+/// What the reader expects next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Record,
+    /// This number of words.
+    Words(u64),
+    /// A word of this length, then this number of words.
+    Word(usize, u64),
+    /// Only zero bytes up to the end of the file. Any other byte is this error.
+    Zeros(LogError),
+    Failed(LogError),
+}
+
+/// The result of one step of the reader.
+enum Found {
+    Command,
+    Timestamp(i64),
+    Sealed(u64),
+    Annotation,
+    /// More bytes are needed.
+    Nothing,
+}
+
+/// Reads one file of a log.
+#[derive(Debug)]
+pub struct Reader {
+    /// The first `filled` bytes are data of the file; the rest is free space.
+    buf: Vec<u8>,
+    filled: usize,
+    /// Offset of the buffer's first byte.
+    base: u64,
+    /// Position of the current record in the buffer.
+    start: usize,
+    /// Position of the next byte to parse in the buffer.
+    at: usize,
+    stage: Stage,
+    /// The words of the current record.
+    spans: Vec<Span>,
+    large: Vec<Bytes>,
+    /// Bytes of the longest word of the current record.
+    longest: usize,
+    word_bytes_max: u64,
+    /// The length of the file; 0 if the bytes come from a connection.
+    file_len: u64,
+    checker: SealChecker,
+    /// Whether there are checksum lines.
+    has_seals: bool,
+    /// Offset of a MULTI whose EXEC has not been read.
+    multi: Option<u64>,
+    /// The length to which the file can be truncated.
+    cut: u64,
+    /// The checksum of the last seal before `cut`.
+    last_seal: u64,
+}
+
+impl Reader {
+    /// A reader for the data of a file from offset `at` on: 0, or the end of the snapshot in a base file.
+    #[must_use]
+    pub fn new(at: u64) -> Self {
+        Self {
+            buf: Vec::new(),
+            filled: 0,
+            base: at,
+            start: 0,
+            at: 0,
+            stage: Stage::Record,
+            spans: Vec::new(),
+            large: Vec::new(),
+            longest: 0,
+            word_bytes_max: WORD_BYTES_MAX,
+            file_len: 0,
+            checker: SealChecker::new(at),
+            has_seals: true,
+            multi: None,
+            cut: at,
+            last_seal: 0,
+        }
+    }
+
+    /// A reader for changes that arrive on a connection from offset `at` on. They have no checksum lines, and a value may
+    /// contain text that looks like one.
+    #[must_use]
+    pub fn for_stream(at: u64) -> Self {
+        Self {
+            has_seals: false,
+            ..Self::new(at)
+        }
+    }
+
+    /// Raises the limit for words to `bytes`. The reader must accept every word that `proto-max-bulk-len`
+    /// lets clients send.
+    #[must_use]
+    pub fn with_word_limit(mut self, bytes: u64) -> Self {
+        self.word_bytes_max = bytes.max(WORD_BYTES_MAX);
+        self
+    }
+
+    /// Accepts longer words than the limit if a file of `bytes` contains them whole. They were recorded when
+    /// `proto-max-bulk-len` was larger. A longer one that reaches beyond the end has a damaged length.
+    #[must_use]
+    pub fn with_file_len(mut self, bytes: u64) -> Self {
+        self.file_len = bytes;
+        self
+    }
+
+    /// The free space for the next bytes of the file; never empty.
+    pub fn room(&mut self) -> &mut [u8] {
+        if self.buf.len() - self.filled < ROOM_BYTES {
+            self.make_room();
+        }
+        debug_assert!(
+            self.buf.len() - self.filled >= ROOM_BYTES,
+            "the caller reads the file in small pieces"
+        );
+        &mut self.buf[self.filled..]
+    }
+
+    fn make_room(&mut self) {
+        debug_assert!(
+            self.start <= self.at && self.at <= self.filled,
+            "the positions in the buffer are in order: {}, {}, {}",
+            self.start,
+            self.at,
+            self.filled
+        );
+        self.buf.copy_within(self.start..self.filled, 0);
+        self.base += self.start as u64;
+        self.filled -= self.start;
+        self.at -= self.start;
+        self.start = 0;
+        if self.buf.len() > 8 * BUFFER_BYTES && self.filled < ROOM_BYTES {
+            self.buf.truncate(BUFFER_BYTES);
+            self.buf.shrink_to_fit();
+        }
+        if self.buf.len() - self.filled < ROOM_BYTES {
+            // The buffer grows with the data that has arrived, not with a stated length.
+            let len = (2 * self.filled).max(BUFFER_BYTES);
+            self.buf.resize(len, 0);
+        }
+    }
+
+    /// Tells the reader that the caller has read `len` bytes into the free space.
+    ///
+    /// # Panics
+    /// When `len` is larger than the free space.
+    pub fn mark_filled(&mut self, len: usize) {
+        assert!(len <= self.buf.len() - self.filled, "room is filled");
+        self.filled += len;
+    }
+
+    /// Adds bytes that were received.
+    pub fn push(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let room = self.room();
+            let len = room.len().min(bytes.len());
+            debug_assert!(len > 0, "without room this loop never ends");
+            let (now, later) = bytes.split_at(len);
+            room[..len].copy_from_slice(now);
+            self.mark_filled(len);
+            bytes = later;
+        }
+    }
+
+    /// Offset after the last complete item.
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        self.base + self.start as u64
+    }
+
+    /// Offset of a MULTI whose EXEC has not been read.
+    #[must_use]
+    pub fn open_multi_offset(&self) -> Option<u64> {
+        self.multi
+    }
+
+    /// The length to which the file could be truncated now: the end of the last complete item outside of a
+    /// transaction.
+    #[must_use]
+    pub fn cut_at(&self) -> u64 {
+        self.cut
+    }
+
+    /// The number of seals that have been read and verified.
+    #[must_use]
+    pub fn seals(&self) -> u64 {
+        self.checker.seals
+    }
+
+    /// The writer of further seals for this file, after it was truncated as [`Self::end`] says.
+    #[must_use]
+    pub fn sealer(&self) -> Sealer {
+        if self.cut == self.checker.since {
+            Sealer::following(self.last_seal)
+        } else {
+            Sealer::resumed(self.last_seal)
+        }
+    }
+
+    /// The next complete item, or `None` if the reader needs more bytes.
+    ///
+    /// # Errors
+    /// At the first invalid byte. All later calls return the same error.
+    pub fn next_item(&mut self) -> Result<Option<LogItem<'_>>, LogError> {
+        if self.stage == Stage::Record {
+            self.spans.clear();
+            self.large.clear();
+            self.longest = 0;
+        }
+        let (from, start) = (self.start, self.offset());
+        let found = match self.advance() {
+            Ok(found) => found,
+            Err(error) => {
+                self.stage = Stage::Failed(error);
+                return Err(error);
+            }
+        };
+        if matches!(found, Found::Nothing) {
+            return Ok(None);
+        }
+        debug_assert!(
+            self.at > from && self.at <= self.filled,
+            "an item has no bytes, or bytes that have not arrived"
+        );
+        self.start = self.at;
+        self.stage = Stage::Record;
+        self.update_boundary(&found, from, start);
+        if matches!(found, Found::Command) {
+            self.unwrap_optional(from);
+        }
+        let bytes = &self.buf[from..self.at];
+        Ok(Some(match found {
+            Found::Command => LogItem::Command {
+                args: Args::new(bytes, &self.spans, &self.large),
+                start,
+                end: self.offset(),
+            },
+            Found::Timestamp(at) => LogItem::Timestamp(at),
+            Found::Sealed(len) => LogItem::Sealed(len),
+            Found::Annotation | Found::Nothing => LogItem::Annotation(annotation_text(bytes)),
+        }))
+    }
+
+    /// Turns the words that [`write::optional`] has written back into the command. `from` is the position of the record in the
+    /// buffer.
+    fn unwrap_optional(&mut self, from: usize) {
+        let args = Args::new(&self.buf[from..], &self.spans, &self.large);
+        if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == OPTIONAL {
+            self.spans.drain(..3);
+            self.spans.swap(0, 1);
+        }
+    }
+
+    /// Updates the open transaction and the truncation length after a complete item. `from` is the position
+    /// of the item in the buffer, `start` its offset in the file.
+    fn update_boundary(&mut self, found: &Found, from: usize, start: u64) {
+        if matches!(found, Found::Command) && self.spans.len() == 1 {
+            let args = Args::new(&self.buf[from..], &self.spans, &self.large);
+            let name = args.get(0);
+            if name.eq_ignore_ascii_case(b"MULTI") {
+                // A server that was interrupted inside a transaction may write another MULTI. Keep the first.
+                self.multi = self.multi.or(Some(start));
+            } else if name.eq_ignore_ascii_case(b"EXEC") {
+                self.multi = None;
+            }
+        }
+        debug_assert!(
+            self.cut <= self.offset(),
+            "the valid part of a file grows while it is read"
+        );
+        debug_assert!(
+            self.multi.is_none_or(|multi| multi >= self.cut),
+            "the file would be cut inside a transaction"
+        );
+        if self.multi.is_none() {
+            self.cut = self.offset();
+            self.last_seal = self.checker.previous;
+        }
+    }
+
+    /// Says how the file ends. Call it after all bytes of the file have been read.
+    ///
+    /// # Errors
+    /// The error of an earlier call; or damage, when the incomplete last record contains a valid seal. Then
+    /// the record only seems to be incomplete because one of its lengths is wrong.
+    pub fn end(&self) -> Result<Tail, LogError> {
+        let cut = self.cut;
+        debug_assert!(
+            cut <= self.offset(),
+            "the file would get longer, not shorter"
+        );
+        match self.stage {
+            Stage::Failed(error) => return Err(error),
+            Stage::Record if self.start == self.filled => {
+                return Ok(match self.multi {
+                    None => Tail::Complete,
+                    Some(_) => Tail::Transaction { cut },
+                });
+            }
+            _ => {}
+        }
+        let rest = &self.buf[self.start..self.filled];
+        if self.checker.contains_seal(rest, self.offset()) {
+            return Err(self.swallowed_seal(self.offset() + rest.len() as u64));
+        }
+        Ok(match self.stage {
+            Stage::Zeros(_) => Tail::Zeros {
+                cut,
+                zeros: self.base + self.filled as u64,
+            },
+            _ => Tail::Record { cut },
+        })
+    }
+
+    fn swallowed_seal(&self, to: u64) -> LogError {
+        debug_assert!(
+            self.checker.since < to,
+            "the error would name an empty range up to {to}"
+        );
+        LogError::Corrupt {
+            from: self.checker.since,
+            to,
+            reason: SealError::Swallowed,
+        }
+    }
+
+    fn format_error(&self, at: usize, reason: FormatError) -> LogError {
+        LogError::Format {
+            at: self.base + at as u64,
+            record: self.offset(),
+            reason,
+        }
+    }
+
+    /// Handles the invalid byte at `at`. A zero byte is an error only if another byte follows the zeros.
+    fn invalid_byte(&mut self, at: usize, reason: FormatError) -> Result<Found, LogError> {
+        debug_assert!(at < self.filled, "the byte has not arrived");
+        let error = self.format_error(at, reason);
+        if self.buf[at] != 0 {
+            return Err(error);
+        }
+        self.at = at;
+        self.stage = Stage::Zeros(error);
+        self.skip_zeros(error)
+    }
+
+    fn skip_zeros(&mut self, error: LogError) -> Result<Found, LogError> {
+        if self.buf[self.at..self.filled].iter().any(|byte| *byte != 0) {
+            return Err(error);
+        }
+        // Drop the zeros from the buffer, so that a long run of them needs no memory.
+        self.filled = self.at;
+        Ok(Found::Nothing)
+    }
+
+    fn advance(&mut self) -> Result<Found, LogError> {
+        loop {
+            match self.stage {
+                Stage::Record => {
+                    if self.start == self.filled {
+                        return Ok(Found::Nothing);
+                    }
+                    match self.buf[self.start] {
+                        b'#' => return self.annotation(),
+                        b'*' => match self.number(self.start + 1)? {
+                            Scanned::Number(count, end) => {
+                                if count == 0 || count > WORDS_MAX {
+                                    return Err(
+                                        self.format_error(self.start + 1, FormatError::Limit)
+                                    );
+                                }
+                                (self.at, self.stage) = (end, Stage::Words(count));
+                            }
+                            Scanned::Other(found) => return Ok(found),
+                        },
+                        _ => return self.unknown_record(),
+                    }
+                }
+                Stage::Words(0) => return self.command(),
+                Stage::Words(left) => {
+                    if self.at == self.filled {
+                        return Ok(Found::Nothing);
+                    }
+                    if self.buf[self.at] != b'$' {
+                        return self.invalid_byte(self.at, FormatError::Word);
+                    }
+                    match self.number(self.at + 1)? {
+                        Scanned::Number(len, end) => {
+                            let left_in_file = self.file_len.saturating_sub(self.base + end as u64);
+                            let limit = self.word_bytes_max.max(left_in_file);
+                            let fits = usize::try_from(len).ok();
+                            let Some(len) = fits.filter(|_| len <= limit) else {
+                                return Err(self.format_error(self.at + 1, FormatError::Limit));
+                            };
+                            (self.at, self.stage) = (end, Stage::Word(len, left - 1));
+                        }
+                        Scanned::Other(found) => return Ok(found),
+                    }
+                }
+                Stage::Word(len, left) => {
+                    if let Some(found) = self.word(len)? {
+                        return Ok(found);
+                    }
+                    self.stage = Stage::Words(left);
+                }
+                Stage::Zeros(error) => return self.skip_zeros(error),
+                Stage::Failed(error) => return Err(error),
+            }
+        }
+    }
+
+    fn unknown_record(&mut self) -> Result<Found, LogError> {
+        let rest = &self.buf[self.start..self.filled];
+        if BaseFormat::of(rest) == BaseFormat::Rdb {
+            return Err(self.format_error(self.start, FormatError::Snapshot));
+        }
+        self.invalid_byte(self.start, FormatError::Record)
+    }
+
+    /// Parses the number at `from` and the end of its line.
+    fn number(&mut self, from: usize) -> Result<Scanned, LogError> {
+        debug_assert!(
+            from <= self.filled,
+            "bytes of an earlier record would be read"
+        );
+        let mut at = from;
+        while at < self.filled && self.buf[at].is_ascii_digit() {
+            at += 1;
+            if at - from > DIGITS_MAX {
+                return Err(self.format_error(from, FormatError::Limit));
+            }
+        }
+        for (index, wanted) in [b'\r', b'\n'].into_iter().enumerate() {
+            if at + index == self.filled {
+                return Ok(Scanned::Other(Found::Nothing));
+            }
+            if self.buf[at + index] != wanted || at == from {
+                return self
+                    .invalid_byte(at + index, FormatError::Number)
+                    .map(Scanned::Other);
+            }
+        }
+        match digits_value(&self.buf[from..at]) {
+            Some(value) => Ok(Scanned::Number(value, at + 2)),
+            None => Err(self.format_error(from, FormatError::Limit)),
+        }
+    }
+
+    /// Reads a word of length `len`. Returns `None` when the word is complete.
+    fn word(&mut self, len: usize) -> Result<Option<Found>, LogError> {
+        let here = self.filled - self.at;
+        // Check each byte of the line end as soon as it arrives, to find a wrong length early.
+        for (index, wanted) in [b'\r', b'\n'].into_iter().enumerate() {
+            let Some(end) = len.checked_add(index).filter(|end| *end < here) else {
+                return Ok(Some(Found::Nothing));
+            };
+            if self.buf[self.at + end] != wanted {
+                return self
+                    .invalid_byte(self.at + end, FormatError::WordEnd)
+                    .map(Some);
+            }
+        }
+        let from = self.at - self.start;
+        let is_large = len >= LARGE_WORD_BYTES || u32::try_from(from + len + 2).is_err();
+        self.spans.push(if is_large {
+            let word = Bytes::copy_from_slice(&self.buf[self.at..self.at + len]);
+            self.large.push(word);
+            Span::large(self.large.len() - 1)
+        } else {
+            Span::inline(from, len)
+        });
+        self.longest = self.longest.max(len);
+        self.at += len + 2;
+        debug_assert!(
+            self.at <= self.filled,
+            "the word has not arrived completely"
+        );
+        Ok(None)
+    }
+
+    fn command(&mut self) -> Result<Found, LogError> {
+        debug_assert!(!self.spans.is_empty(), "a command has a name");
+        if !self.has_seals {
+            return Ok(Found::Command);
+        }
+        let bytes = &self.buf[self.start..self.at];
+        if self.longest >= SEAL_BYTES_MIN && self.checker.contains_seal(bytes, self.offset()) {
+            return Err(self.swallowed_seal(self.offset() + bytes.len() as u64));
+        }
+        self.checker.cover(bytes);
+        Ok(Found::Command)
+    }
+
+    /// Reads an annotation, which is a line that begins with `#`.
+    fn annotation(&mut self) -> Result<Found, LogError> {
+        let most = self.filled.min(self.start + ANNOTATION_BYTES_MAX);
+        let line = &self.buf[self.start..most];
+        let Some(end) = memchr::memchr2(b'\n', 0, line) else {
+            if line.len() == ANNOTATION_BYTES_MAX {
+                return Err(self.format_error(self.start, FormatError::Annotation));
+            }
+            return Ok(Found::Nothing);
+        };
+        if line[end] == 0 {
+            return self.invalid_byte(self.start + end, FormatError::Annotation);
+        }
+        self.at = self.start + end + 1;
+        let line = &self.buf[self.start..self.at];
+        let at = self.base + self.start as u64;
+        if line.starts_with(SEAL_PREFIX) {
+            let end = at + line.len() as u64;
+            let Some(text) = line.strip_suffix(b"\r\n") else {
+                return Err(self.corrupt(at, SealError::Line));
+            };
+            let checked = self.checker.line(text, at, end);
+            return match checked {
+                Ok(len) => Ok(Found::Sealed(len)),
+                Err(reason) => Err(self.corrupt(at, reason)),
+            };
+        }
+        self.checker.cover(line);
+        let time = annotation_text(line).strip_prefix(b"TS:");
+        Ok(match time.and_then(parse_i64) {
+            Some(time) => Found::Timestamp(time),
+            None => Found::Annotation,
+        })
+    }
+
+    fn corrupt(&self, to: u64, reason: SealError) -> LogError {
+        LogError::Corrupt {
+            from: self.checker.since,
+            to,
+            reason,
+        }
+    }
+}
+
+/// The result of parsing a number.
+enum Scanned {
+    /// The number, and the position after its line.
+    Number(u64, usize),
+    Other(Found),
+}
+
+/// The value of decimal digits, which may have leading zeros; `None` if it is too large.
+fn digits_value(digits: &[u8]) -> Option<u64> {
+    debug_assert!(!digits.is_empty(), "a missing number would count as 0");
+    let first = digits.iter().position(|digit| *digit != b'0');
+    match first {
+        Some(first) => parse_u64(&digits[first..]),
+        None => Some(0),
+    }
+}
+
+fn annotation_text(line: &[u8]) -> &[u8] {
+    let line = line.strip_prefix(b"#").unwrap_or(line);
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
+    line.strip_suffix(b"\r").unwrap_or(line)
+}

@@ -1,0 +1,178 @@
+//! Encodes the commands and annotations of an append-only log.
+//!
+//! Replicas receive the same bytes, without the annotations. Redis 7.0 must understand all of them: see [`optional`].
+
+use dovetail_base::number::write_i64;
+use dovetail_resp::Args;
+
+/// Writes a command as an array of bulk strings.
+pub fn command<I>(out: &mut Vec<u8>, words: I)
+where
+    I: IntoIterator<IntoIter: ExactSizeIterator, Item: AsRef<[u8]>>,
+{
+    let words = words.into_iter();
+    header(out, words.len());
+    for word in words {
+        bulk(out, word.as_ref());
+    }
+}
+
+/// The script that runs an [`optional`] command. `pcall` ignores the error of a server that does not know it.
+pub(super) const OPTIONAL: &[u8] = b"redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2))";
+/// A script can pass on fewer than 8000 words, so an [`optional`] command may name this many elements.
+pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
+
+/// Writes a command that only newer servers know, such as the one for the expiry time of a hash field: others skip it.
+/// An unknown command of its own would end the start of a server from the log, and a transaction that has one is ignored
+/// as a whole. [`Reader`](super::Reader) returns the command itself. `words` are the name, the key and the arguments.
+pub fn optional(out: &mut Vec<u8>, words: &[&[u8]]) {
+    debug_assert!(words.len() > 2, "an optional command is about a key");
+    debug_assert!(
+        words.len() < 2 * OPTIONAL_ELEMENTS_MAX,
+        "the script could not pass on so many words"
+    );
+    header(out, words.len() + 3);
+    for word in [b"EVAL", OPTIONAL, b"1", words[1], words[0]] {
+        bulk(out, word);
+    }
+    words[2..].iter().for_each(|word| bulk(out, word));
+}
+
+/// Writes the request of a client as an array of bulk strings, even if the client sent it inline.
+#[inline]
+pub fn request(out: &mut Vec<u8>, args: &Args<'_>) {
+    match args.framed() {
+        Some(framed) => out.extend_from_slice(framed),
+        None => command(out, args.iter_from(0)),
+    }
+}
+
+/// Writes the header of a command with `count` words. Call [`bulk`] for each word afterwards.
+pub fn header(out: &mut Vec<u8>, count: usize) {
+    debug_assert!(count > 0, "no server can read a command without words");
+    length_line(out, b'*', count);
+}
+
+/// Writes a word of a command.
+#[inline]
+pub fn bulk(out: &mut Vec<u8>, word: &[u8]) {
+    bulk_header(out, word.len());
+    out.extend_from_slice(word);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Writes the length of a word. The word and a line end must follow.
+#[inline]
+pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
+    length_line(out, b'$', len);
+}
+
+#[inline]
+fn length_line(out: &mut Vec<u8>, mark: u8, len: usize) {
+    // Almost all lengths have one or two digits. A single copy of fixed size takes a fifth of the time.
+    match u8::try_from(len) {
+        Ok(len @ 0..=9) => out.extend_from_slice(&[mark, b'0' + len, b'\r', b'\n']),
+        Ok(len @ 10..=99) => {
+            out.extend_from_slice(&[mark, b'0' + len / 10, b'0' + len % 10, b'\r', b'\n']);
+        }
+        _ => {
+            out.push(mark);
+            write_i64(
+                out,
+                i64::try_from(len).expect("memory is smaller than 2^63"),
+            );
+            out.extend_from_slice(b"\r\n");
+        }
+    }
+}
+
+/// Writes SELECT: the next commands apply to database `index`.
+pub fn select(out: &mut Vec<u8>, index: u32) {
+    command(out, [b"SELECT".as_slice(), index.to_string().as_bytes()]);
+}
+
+/// Writes MULTI: the server applies the next commands up to [`exec`] as a whole, or none of them.
+pub fn multi(out: &mut Vec<u8>) {
+    out.extend_from_slice(b"*1\r\n$5\r\nMULTI\r\n");
+}
+
+/// Writes EXEC, the end of a transaction.
+pub fn exec(out: &mut Vec<u8>) {
+    out.extend_from_slice(b"*1\r\n$4\r\nEXEC\r\n");
+}
+
+/// Writes a timestamp annotation: the next commands were executed at this time or later.
+pub fn timestamp(out: &mut Vec<u8>, unix_s: i64) {
+    out.extend_from_slice(b"#TS:");
+    write_i64(out, unix_s);
+    out.extend_from_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_resp::{Limits, Parser, Stop};
+
+    /// Encodes the first request in `bytes`. Also returns whether its bytes were copied without re-encoding.
+    fn rewritten(bytes: &[u8]) -> (Vec<u8>, bool) {
+        let limits = Limits {
+            word_bytes_max: 1 << 20,
+            authenticated: true,
+        };
+        let (mut buffer, mut parser, mut out) = (bytes.to_vec(), Parser::default(), Vec::new());
+        assert_eq!(parser.advance(&mut buffer, &limits), Stop::Request);
+        let range = parser.finish();
+        let (spans, large) = parser.words();
+        let args = Args::new(&buffer, &spans[range], large);
+        request(&mut out, &args);
+        let mut plain = Vec::new();
+        command(&mut plain, args.iter_from(0));
+        assert!(out == plain, "{}", bytes.escape_ascii());
+        (out, args.framed().is_some())
+    }
+
+    #[test]
+    fn every_request_is_written_as_an_array_of_bulk_strings() {
+        let plain = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$12\r\n0123456789\r\n\r\n";
+        assert_eq!(rewritten(plain), (plain.to_vec(), true));
+        for (sent, is_copied) in [
+            (b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n".as_slice(), true),
+            (b"*3\r\n$3\r\nSET\r\n$1\r\nk--$1\r\nv\r\n", false),
+            (b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv--", false),
+            (b"SET      k      v\r\n", false),
+            (b"SET k \"\\r\\n$1\\r\\nv\" v\r\n", false),
+            (b"SET k \"\\r\\n$1\\r\\n\"\r\n", false),
+            (b"*1\r\n$8\r\nFLUSHALL\r\n", true),
+            (b"*1\r\n$11\r\nINCRBYFLOAT\r\n", false),
+            (b"FLUSHALL\r\n", false),
+        ] {
+            assert_eq!(rewritten(sent).1, is_copied, "{}", sent.escape_ascii());
+        }
+        let long = format!("*2\r\n$3\r\nGET\r\n$100\r\n{}\r\n", "x".repeat(100));
+        assert_eq!(rewritten(long.as_bytes()), (long.into_bytes(), true));
+    }
+
+    #[test]
+    fn lengths_are_written_in_decimal() {
+        for len in [0, 9, 10, 42, 99, 100, 255, 256, 65_536] {
+            let mut out = Vec::new();
+            bulk(&mut out, &vec![b'x'; len]);
+            assert_eq!(out, format!("${len}\r\n{}\r\n", "x".repeat(len)).as_bytes());
+        }
+    }
+
+    #[test]
+    fn records_have_the_expected_bytes() {
+        let mut out = Vec::new();
+        timestamp(&mut out, 1_700_000_000);
+        select(&mut out, 12);
+        multi(&mut out);
+        command(&mut out, ["SET", "k", "0123456789"]);
+        command(&mut out, [b"".as_slice(), b"\r\n"]);
+        exec(&mut out);
+        let expected = b"#TS:1700000000\r\n*2\r\n$6\r\nSELECT\r\n$2\r\n12\r\n*1\r\n$5\r\nMULTI\r\n\
+            *3\r\n$3\r\nSET\r\n$1\r\nk\r\n$10\r\n0123456789\r\n*2\r\n$0\r\n\r\n$2\r\n\r\n\r\n\
+            *1\r\n$4\r\nEXEC\r\n";
+        assert_eq!(out, expected);
+    }
+}

@@ -1,0 +1,22 @@
+//! Basic types and algorithms without any knowledge of Redis: time, ids, numbers, patterns, random numbers.
+
+#![forbid(unsafe_code)]
+
+pub mod bit_set;
+pub mod crc64;
+pub mod double;
+pub mod endpoint;
+pub mod glob;
+pub mod hash_slot;
+pub mod ids;
+pub mod long_double;
+pub mod lzf;
+pub mod map;
+pub mod nearest;
+pub mod number;
+pub mod rng;
+pub mod time;
+
+pub use endpoint::Endpoint;
+pub use ids::{ConnId, DbIndex, ListenerId, ListenerPurpose};
+pub use time::{Micros, Now, UnixMs};

@@ -1,0 +1,244 @@
+//! The type of a row in the table of directives, and the macro that defines a group of directives.
+
+use super::Config;
+use super::error::ConfigError;
+use super::setting::{Kind, Line, Source};
+use super::text::are_unique;
+
+/// A row of the table: one directive with its name, syntax, description and accessors.
+#[derive(Clone, Copy, Debug)]
+pub struct Directive {
+    /// The name of the directive, in lower case.
+    pub name: &'static str,
+    /// Other names for it.
+    pub aliases: &'static [&'static str],
+    /// The syntax of the value.
+    pub kind: Kind,
+    /// When the directive can be set.
+    pub mutability: Mutability,
+    /// Where the directive is shown.
+    pub visibility: Visibility,
+    /// Whether this version acts on it.
+    pub effect: Effect,
+    /// The description of the directive, line by line.
+    pub doc: &'static [&'static str],
+    pub(super) read: fn(&Config, &Kind) -> Vec<u8>,
+    pub(super) write: Write,
+    pub(super) lines: fn(&Config, &Kind, &Config) -> Vec<Line>,
+    pub(super) replacing_lines: fn(&Config, &Kind) -> Vec<Vec<u8>>,
+    pub(super) has_same_value: fn(&Config, &Config) -> bool,
+}
+
+/// Parses the words of a value and sets the field of the directive.
+type Write = fn(&mut Config, &Kind, &[&[u8]], Source) -> Result<(), ConfigError>;
+
+/// When a directive can be set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutability {
+    /// At start and by CONFIG SET.
+    Mutable,
+    /// Only at start.
+    StartOnly,
+    /// At start, and by CONFIG SET if `enable-protected-configs` allows it.
+    Protected,
+}
+
+/// Where a directive is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visibility {
+    /// In CONFIG GET and in the documents.
+    Shown,
+    /// In CONFIG GET by its exact name only.
+    Hidden,
+    /// Only in configuration files; it has no value for CONFIG GET and SET.
+    FileOnly,
+}
+
+/// Whether this version acts on a directive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// The directive works.
+    Live,
+    /// The server accepts the value, but it has no effect yet. That is allowed only if no operator relies on
+    /// the directive for the safety of data or of access. The text says why the server does well without it.
+    Later(&'static str),
+    /// The server does not have the feature and accepts only the default value. Ignoring another value would
+    /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator
+    /// what is missing and what to do instead.
+    Missing(&'static str),
+}
+
+/// A group of directives for one subject.
+#[derive(Clone, Copy, Debug)]
+pub struct Group {
+    /// The headline of the group in the generated documents.
+    pub title: &'static str,
+    /// The directives, in the order of the generated documents.
+    pub rows: &'static [Directive],
+}
+
+impl Directive {
+    /// The name of the directive and its aliases.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.name).chain(self.aliases.iter().copied())
+    }
+
+    /// The description of the directive, in one line.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let lines: Vec<_> = self.doc.iter().map(|line| line.trim()).collect();
+        lines.join(" ")
+    }
+
+    /// The value in `config`, as CONFIG GET shows it.
+    #[must_use]
+    pub fn value(&self, config: &Config) -> Vec<u8> {
+        (self.read)(config, &self.kind)
+    }
+
+    /// Whether two configurations have the same value for this directive.
+    #[must_use]
+    pub fn has_same_value(&self, one: &Config, other: &Config) -> bool {
+        (self.has_same_value)(one, other)
+    }
+
+    /// Sets the value in `config`. For a directive with several words, a single word is split at spaces.
+    ///
+    /// # Errors
+    /// When the value is invalid; `config` is unchanged then.
+    pub fn set(
+        &self,
+        config: &mut Config,
+        words: &[&[u8]],
+        source: Source,
+    ) -> Result<(), ConfigError> {
+        match words {
+            [several] if self.kind.takes_many() => {
+                let parts: Vec<_> = several.split(|byte| *byte == b' ').collect();
+                let parts = if several.is_empty() { &[] } else { &parts[..] };
+                (self.write)(config, &self.kind, parts, source)
+            }
+            _ => (self.write)(config, &self.kind, words, source),
+        }
+    }
+
+    /// Refuses the value in `config` if it needs a feature that this version does not have.
+    ///
+    /// # Errors
+    /// With the advice of the row for the operator.
+    pub(super) fn check_feature(&self, config: &Config) -> Result<(), ConfigError> {
+        match self.effect {
+            Effect::Missing(advice) if !self.has_same_value(config, &Config::default()) => {
+                Err(ConfigError::Missing(advice))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The lines that set the value in `config` after any earlier lines of the directive, without the name.
+    pub(super) fn replacing_lines(&self, config: &Config) -> Vec<Vec<u8>> {
+        let lines = (self.replacing_lines)(config, &self.kind);
+        debug_assert!(
+            !lines.is_empty(),
+            "an earlier line of {} would stay in effect",
+            self.name
+        );
+        lines
+    }
+
+    /// The lines that a configuration file needs for the value in `config`, without the name.
+    pub(super) fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
+        (self.lines)(config, &self.kind, default)
+    }
+}
+
+/// Asserts at compile time that a row of the table makes sense. `names`: the name and the aliases.
+pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
+    assert!(are_unique(names), "an alias repeats another name");
+    match kind {
+        Kind::Int { low, high } | Kind::Clamped { low, high } => {
+            assert!(*low <= *high, "the range has no number");
+        }
+        Kind::Memory { low, high } => assert!(*low <= *high, "the range has no size"),
+        Kind::Choice(words) | Kind::Choices(words) => {
+            assert!(!words.is_empty(), "there is nothing to choose from");
+            assert!(
+                are_unique(words),
+                "the second of two equal words has no effect"
+            );
+        }
+        Kind::OrAuto(value) => assert!(
+            !value.takes_many() && !matches!(value, Kind::OrAuto(_)),
+            "the parser expects a single word that is not `auto`"
+        ),
+        _ => {}
+    }
+}
+
+macro_rules! visibility {
+    () => {
+        Visibility::Shown
+    };
+    ($visibility:ident) => {
+        Visibility::$visibility
+    };
+}
+
+/// Defines the struct of a group, its `Default`, and its rows in the table.
+///
+/// Each directive is `field: type = default, "name" | "alias"..., kind, mutability, effect[, visibility];`.
+/// Its doc comment documents the field and is also the description in the generated documents. The effect
+/// `Missing` has its advice in parentheses, `Later` its reason.
+macro_rules! group {
+    (
+        $(#[doc = $group_doc:literal])+
+        $Struct:ident at $member:ident {
+            $(
+                $(#[doc = $doc:literal])+
+                $field:ident: $type:ty = $default:expr,
+                $name:literal $(| $alias:literal)*,
+                $kind:expr, $mutability:ident, $effect:ident $(($advice:expr))?
+                $(, $visibility:ident)?;
+            )+
+        }
+    ) => {
+        $(#[doc = $group_doc])+
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct $Struct {
+            $( $(#[doc = $doc])+ pub $field: $type, )+
+        }
+
+        impl Default for $Struct {
+            fn default() -> Self {
+                Self { $( $field: $default, )+ }
+            }
+        }
+
+        $( const _: () =
+            crate::directive::assert_row(&[$name, $($alias),*], &$kind); )+
+
+        pub(super) static ROWS: &[Directive] = &[
+            $( Directive {
+                name: $name,
+                aliases: &[$($alias),*],
+                kind: $kind,
+                mutability: Mutability::$mutability,
+                visibility: visibility!($($visibility)?),
+                effect: Effect::$effect $(($advice))?,
+                doc: &[$($doc),+],
+                read: |config, kind| config.$member.$field.render(kind),
+                write: |config, kind, words, source| {
+                    config.$member.$field = config.$member.$field.parse(kind, words, source)?;
+                    Ok(())
+                },
+                lines: |config, kind, default| {
+                    config.$member.$field.lines(kind, &default.$member.$field)
+                },
+                replacing_lines: |config, kind| config.$member.$field.replacing_lines(kind),
+                has_same_value: |one, other| one.$member.$field == other.$member.$field,
+            } ),+
+        ];
+    };
+}
+
+pub(super) use {group, visibility};

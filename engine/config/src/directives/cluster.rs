@@ -1,0 +1,267 @@
+//! Directives for Redis Cluster, in which several servers share the keys.
+
+use super::{COUNT, LONG, MEMORY, PORT, int};
+use crate::Config;
+use crate::choice::{ClusterConfigSave, EndpointType, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::error::ConfigError;
+use crate::setting::{Kind, Setting, Text};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// The distance between the port for clients and that of the cluster bus, unless `cluster-port` is set.
+const BUS_PORT_OFFSET: u16 = 10_000;
+
+fn check_hostname(name: &[u8]) -> Result<(), ConfigError> {
+    let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    if name.len() >= 256 {
+        Err(ConfigError::Words(
+            "Hostnames must be less than 256 characters",
+        ))
+    } else if !name.iter().all(allowed) {
+        Err(ConfigError::Words(
+            "Hostnames may only contain alphanumeric characters, hyphens or dots",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether this is empty, or an address of the type `T`.
+fn is_address<T: std::str::FromStr>(text: &[u8]) -> bool {
+    text.is_empty() || std::str::from_utf8(text).is_ok_and(|text| text.parse::<T>().is_ok())
+}
+
+fn check_ip(address: &[u8]) -> Result<(), ConfigError> {
+    match is_address::<IpAddr>(address) {
+        true => Ok(()),
+        false => Err(ConfigError::Words("Invalid IP address")),
+    }
+}
+
+fn check_ipv4(address: &[u8]) -> Result<(), ConfigError> {
+    match is_address::<Ipv4Addr>(address) {
+        true => Ok(()),
+        false => Err(ConfigError::Words("Invalid IPv4 address")),
+    }
+}
+
+fn check_ipv6(address: &[u8]) -> Result<(), ConfigError> {
+    match is_address::<Ipv6Addr>(address) {
+        true => Ok(()),
+        false => Err(ConfigError::Words("Invalid IPv6 address")),
+    }
+}
+
+group! {
+    /// Redis Cluster, in which several servers share the keys.
+    Cluster at cluster {
+        /// Whether this server is a node of a cluster.
+        cluster_enabled: bool = false,
+        "cluster-enabled", Kind::Bool, StartOnly, Live;
+
+        /// File in which the node stores the state of the cluster, in the directory that `dir` names at the start. The
+        /// server writes it; do not edit it.
+        cluster_config_file: Text = Text::from("nodes.conf"),
+        "cluster-config-file", Kind::PlainText, StartOnly, Live;
+
+        /// What the server does when it cannot write that file: `sync` ends the server. `best-effort` logs the error and
+        /// continues, but the node does not vote until the file can be written.
+        cluster_config_save_behavior: ClusterConfigSave = ClusterConfigSave::Sync,
+        "cluster-config-save-behavior", choice::<ClusterConfigSave>(), Mutable, Live;
+
+        /// Number of databases of a node. `databases` has no effect there.
+        cluster_databases: u32 = 1,
+        "cluster-databases", int(1, i32::MAX as i64), StartOnly, Live;
+
+        /// A node that does not answer for this many milliseconds counts as failed.
+        cluster_node_timeout_ms: u64 = 15_000,
+        "cluster-node-timeout", LONG, Mutable, Live;
+
+        /// Port for connections between nodes (the cluster bus); 0 is `port` plus 10000, or with `tls-cluster` the
+        /// `tls-port` plus 10000. The addresses are those of `bind`.
+        cluster_port: u16 = 0,
+        "cluster-port", PORT, StartOnly, Live;
+
+        /// Whether the server refuses all commands on keys while some hash slots have no node.
+        cluster_require_full_coverage: bool = true,
+        "cluster-require-full-coverage", Kind::Bool, Mutable, Live;
+
+        /// Whether the server answers reads while the cluster is down.
+        cluster_allow_reads_when_down: bool = false,
+        "cluster-allow-reads-when-down", Kind::Bool, Mutable, Live;
+
+        /// Whether sharded pub/sub works while the cluster is down.
+        cluster_allow_pubsubshard_when_down: bool = true,
+        "cluster-allow-pubsubshard-when-down", Kind::Bool, Mutable, Live;
+
+        /// Whether a replica may move to another primary that has no replicas.
+        cluster_allow_replica_migration: bool = true,
+        "cluster-allow-replica-migration", Kind::Bool, Mutable, Live;
+
+        /// Number of replicas that must stay with a primary when one of its replicas moves to another
+        /// primary.
+        cluster_migration_barrier: u32 = 1,
+        "cluster-migration-barrier", COUNT, Mutable, Live;
+
+        /// Whether this replica never replaces its primary automatically.
+        cluster_replica_no_failover: bool = false,
+        "cluster-replica-no-failover" | "cluster-slave-no-failover", Kind::Bool, Mutable, Live;
+
+        /// A replica does not replace its primary if it was disconnected from it for longer than this many
+        /// node timeouts; 0 is no limit.
+        cluster_replica_validity_factor: u32 = 10,
+        "cluster-replica-validity-factor" | "cluster-slave-validity-factor", COUNT,
+        Mutable, Live;
+
+        /// Maximum time of a manual failover, in milliseconds.
+        cluster_manual_failover_timeout_ms: u32 = 5000,
+        "cluster-manual-failover-timeout", int(1, i32::MAX as i64), Mutable, Live;
+
+        /// Maximum number of unsent bytes on a connection between cluster nodes; 0 is no limit.
+        cluster_link_sendbuf_limit: u64 = 0,
+        "cluster-link-sendbuf-limit", MEMORY, Mutable, Live;
+
+        /// IP address that this node announces to the cluster; empty announces the real one.
+        cluster_announce_ip: Text = Text::default(),
+        "cluster-announce-ip",
+        Kind::Checked { shape: "IP address", check: check_ip },
+        Mutable, Live;
+
+        /// IPv4 address of this node that the cluster reports to clients.
+        cluster_announce_client_ipv4: Text = Text::default(),
+        "cluster-announce-client-ipv4",
+        Kind::Checked { shape: "IPv4 address", check: check_ipv4 },
+        Mutable, Live;
+
+        /// IPv6 address of this node that the cluster reports to clients.
+        cluster_announce_client_ipv6: Text = Text::default(),
+        "cluster-announce-client-ipv6",
+        Kind::Checked { shape: "IPv6 address", check: check_ipv6 },
+        Mutable, Live;
+
+        /// Port that this node announces to the cluster; 0 announces the real one.
+        cluster_announce_port: u16 = 0,
+        "cluster-announce-port", PORT, Mutable, Live;
+
+        /// TLS port that this node announces to the cluster; 0 announces the real one.
+        cluster_announce_tls_port: u16 = 0,
+        "cluster-announce-tls-port", PORT, Mutable, Live;
+
+        /// Cluster bus port that this node announces to the cluster; 0 announces the real one.
+        cluster_announce_bus_port: u16 = 0,
+        "cluster-announce-bus-port", PORT, Mutable, Live;
+
+        /// Port of this node that the cluster reports to clients; 0 reports the announced port.
+        cluster_announce_client_port: u16 = 0,
+        "cluster-announce-client-port", PORT, Mutable, Live;
+
+        /// TLS port of this node that the cluster reports to clients; 0 reports the announced TLS port.
+        cluster_announce_client_tls_port: u16 = 0,
+        "cluster-announce-client-tls-port", PORT, Mutable, Live;
+
+        /// Host name that this node announces to the cluster.
+        cluster_announce_hostname: Text = Text::default(),
+        "cluster-announce-hostname",
+        Kind::Checked { shape: "host name", check: check_hostname }, Mutable, Live;
+
+        /// Name of this node for log messages.
+        cluster_announce_human_nodename: Text = Text::default(),
+        "cluster-announce-human-nodename", Kind::Text, Mutable, Live;
+
+        /// Which address of a node the cluster reports to clients: its IP address, its host name, or none.
+        cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip,
+        "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable, Live;
+
+        /// After CLUSTER FORGET, a node cannot join the cluster again for this many seconds.
+        cluster_blacklist_ttl_secs: u64 = 60,
+        "cluster-blacklist-ttl", LONG, Mutable, Live;
+
+        /// Percentage of commands that a server outside of a cluster compares with what a cluster allows. INFO counts those
+        /// that it would refuse in `cluster_incompatible_ops`; 0 checks none.
+        cluster_compatibility_sample_ratio: u32 = 0,
+        "cluster-compatibility-sample-ratio", int(0, 100), Mutable, Live;
+
+        /// Number of slot migrations that the slot migration log keeps.
+        cluster_slot_migration_log_max_len: u64 = 1000,
+        "cluster-slot-migration-log-max-len", LONG, Mutable, Live;
+
+        /// Whether the server collects statistics for each hash slot.
+        cluster_slot_stats_enabled: bool = false,
+        "cluster-slot-stats-enabled", Kind::Bool, Mutable, Live;
+
+        /// Maximum number of bytes that a slot migration may still have to send when it pauses writes to finish; -1 is no
+        /// limit. If there are more for a second, it pauses them nevertheless.
+        slot_migration_max_failover_repl_bytes: i64 = 0,
+        "slot-migration-max-failover-repl-bytes" | "cluster-slot-migration-handoff-max-lag-bytes",
+        Kind::SignedMemory, Mutable, Live;
+
+        /// How long the source of moving slots may stop writes to them, in milliseconds.
+        cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
+        "cluster-slot-migration-write-pause-timeout", LONG, Mutable,
+        Later("writes go on as soon as a move has failed");
+    }
+}
+
+impl Config {
+    /// The port of the cluster bus.
+    ///
+    /// # Errors
+    /// Why this server cannot be a node of a cluster with these ports.
+    pub fn bus_port(&self) -> Result<u16, &'static str> {
+        let port = match self.tls.tls_cluster {
+            true => self.tls.tls_port,
+            false => self.network.port,
+        };
+        match (port, self.cluster.cluster_port) {
+            (0, _) => Err(
+                "A node of a cluster needs a port for clients: set 'port', or both 'tls-port' and 'tls-cluster yes'",
+            ),
+            (port, 0) => port.checked_add(BUS_PORT_OFFSET).ok_or(
+                "The cluster bus has the port for clients plus 10000, which is more than 65535 here. Choose a lower \
+                 port, or set 'cluster-port'",
+            ),
+            (_, bus_port) => Ok(bus_port),
+        }
+    }
+
+    /// The number of databases.
+    #[must_use]
+    pub const fn databases(&self) -> u32 {
+        match self.cluster.cluster_enabled {
+            true => self.cluster.cluster_databases,
+            false => self.limits.databases,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_of_the_bus_follows_the_port_of_the_nodes() {
+        let port_of = |port, tls_port, tls_cluster, cluster_port| {
+            let mut config = Config::default();
+            config.network.port = port;
+            (config.tls.tls_port, config.tls.tls_cluster) = (tls_port, tls_cluster);
+            config.cluster.cluster_port = cluster_port;
+            config.bus_port().ok()
+        };
+        assert_eq!(port_of(6379, 0, false, 0), Some(16_379));
+        assert_eq!(port_of(6379, 6380, true, 0), Some(16_380));
+        assert_eq!(port_of(55_536, 0, false, 0), None);
+        assert_eq!(port_of(55_536, 0, false, 7), Some(7));
+        assert_eq!(port_of(0, 6380, false, 7), None);
+        assert_eq!(port_of(6379, 0, true, 7), None);
+    }
+
+    #[test]
+    fn invalid_host_names_and_ip_addresses_are_refused() {
+        assert_eq!(check_hostname(b"node-1.example"), Ok(()));
+        assert!(check_hostname(b"a_b").is_err());
+        assert!(check_hostname(&[b'a'; 256]).is_err());
+        assert!(check_ipv4(b"10.0.0.1").is_ok() && check_ipv4(b"").is_ok());
+        assert!(check_ipv4(b"10.0.0").is_err());
+        assert!(check_ipv6(b"::1").is_ok() && check_ipv6(b"abc").is_err());
+    }
+}

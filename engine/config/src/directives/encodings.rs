@@ -1,0 +1,71 @@
+//! Directives for the sizes up to which values keep their compact encoding.
+
+use super::{COUNT, LONG, MEMORY, int};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::setting::Setting;
+
+group! {
+    /// The sizes up to which values keep their compact encoding.
+    Encodings at encodings {
+        /// Maximum number of fields of a hash in the compact listpack encoding.
+        hash_max_listpack_entries: u64 = 512,
+        "hash-max-listpack-entries" | "hash-max-ziplist-entries", LONG, Mutable, Live;
+
+        /// Maximum number of bytes of a field or value of a hash in the compact listpack encoding.
+        hash_max_listpack_value: u64 = 64,
+        "hash-max-listpack-value" | "hash-max-ziplist-value", MEMORY, Mutable, Live;
+
+        /// Largest size of one node of a list: a positive number is a number of elements; -1 to -5 mean
+        /// 4, 8, 16, 32 and 64 KiB.
+        list_max_listpack_size: i32 = -2,
+        "list-max-listpack-size" | "list-max-ziplist-size",
+        int(i32::MIN as i64, i32::MAX as i64), Mutable, Live;
+
+        /// How many nodes at each end of a list stay uncompressed. The server compresses the nodes
+        /// between them; 0 compresses none.
+        list_compress_depth: u32 = 0,
+        "list-compress-depth", COUNT, Mutable, Live;
+
+        /// Maximum number of members of a set of integers in the compact intset encoding.
+        set_max_intset_entries: u64 = 512,
+        "set-max-intset-entries", LONG, Mutable, Live;
+
+        /// Maximum number of members of a set in the compact listpack encoding.
+        set_max_listpack_entries: u64 = 128,
+        "set-max-listpack-entries", LONG, Mutable, Live;
+
+        /// Maximum number of bytes of a member of a set in the compact listpack encoding.
+        set_max_listpack_value: u64 = 64,
+        "set-max-listpack-value", LONG, Mutable, Live;
+
+        /// Maximum number of members of a sorted set in the compact listpack encoding.
+        zset_max_listpack_entries: u64 = 128,
+        "zset-max-listpack-entries" | "zset-max-ziplist-entries", LONG, Mutable, Live;
+
+        /// Maximum number of bytes of a member of a sorted set in the compact listpack encoding.
+        zset_max_listpack_value: u64 = 64,
+        "zset-max-listpack-value" | "zset-max-ziplist-value", MEMORY, Mutable, Live;
+
+        /// Maximum number of bytes of a HyperLogLog in the sparse encoding.
+        hll_sparse_max_bytes: u64 = 3000,
+        "hll-sparse-max-bytes", MEMORY, Mutable, Live;
+
+        /// Maximum number of bytes in one node of a stream; 0 is no limit.
+        stream_node_max_bytes: u64 = 4096,
+        "stream-node-max-bytes", MEMORY, Mutable, Live;
+
+        /// Maximum number of entries in one node of a stream; 0 is no limit.
+        stream_node_max_entries: u64 = 100,
+        "stream-node-max-entries", LONG, Mutable, Live;
+
+        /// For how many seconds a stream remembers the idempotent ids of its producers (XADD with IDMP).
+        /// A stream keeps the value that it had when it got the first id; XCFGSET changes it.
+        stream_idmp_duration: u32 = 100,
+        "stream-idmp-duration", int(1, 86_400), Mutable, Live;
+
+        /// Maximum number of idempotent ids that a stream remembers of each producer. A stream keeps
+        /// the value that it had when it got the first id; XCFGSET changes it.
+        stream_idmp_maxsize: u32 = 100,
+        "stream-idmp-maxsize", int(1, 10_000), Mutable, Live;
+    }
+}

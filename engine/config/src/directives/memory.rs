@@ -1,0 +1,133 @@
+//! Directives for the memory limit, eviction, expiry and lazy freeing.
+
+use super::{COUNT, int, memory};
+use crate::choice::{ExpiryCycle, MaxmemoryPolicy, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::memory_limit::MemoryLimit;
+use crate::setting::{Kind, Secret, Setting};
+
+group! {
+    /// The memory limit, eviction, expiry and lazy freeing.
+    Memory at memory {
+        /// Maximum memory that the dataset may use. At this limit the server evicts keys or refuses
+        /// writes, as `maxmemory-policy` says. 0 is no limit. `auto` takes a share of the memory that
+        /// the container or the machine has: 60% if the server saves its data, because saving needs
+        /// room for copies, else 80%.
+        maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },
+        "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
+
+        /// Which keys the server evicts at the memory limit: those not used for the longest time (lru,
+        /// exact-lru), those used least often (lfu, hyperbolic, wtinylfu), old keys that were not used
+        /// again (sieve, s3fifo), those that expire soonest (ttl), or random ones. `allkeys` policies
+        /// consider every key, `volatile` policies only keys with an expiry time. `noeviction` evicts
+        /// nothing and refuses writes.
+        maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction,
+        "maxmemory-policy", choice::<MaxmemoryPolicy>(), Mutable, Live;
+
+        /// How many random keys the server compares to find one to evict.
+        maxmemory_samples: u32 = 5,
+        "maxmemory-samples", int(1, i32::MAX as i64), Mutable, Live;
+
+        /// How long an eviction may delay clients: 0 for the shortest time, 100 for as long as it needs.
+        maxmemory_eviction_tenacity: u32 = 10,
+        "maxmemory-eviction-tenacity", int(0, 100), Mutable, Live;
+
+        /// How slowly the access counter of a key grows (LFU policies). A higher factor needs more
+        /// accesses.
+        lfu_log_factor: u32 = 10,
+        "lfu-log-factor", COUNT, Mutable, Live;
+
+        /// After how many minutes without access the access counter of a key decreases by one (LFU
+        /// policies); 0 never decreases it.
+        lfu_decay_time_minutes: u32 = 1,
+        "lfu-decay-time", COUNT, Mutable, Live;
+
+        /// How the server finds expired keys that no client accesses: `ordered` removes them in the order
+        /// of their expiry times; `sampled` checks random keys, so some expired keys stay longer.
+        expiry_cycle: ExpiryCycle = ExpiryCycle::Ordered,
+        "expiry-cycle", choice::<ExpiryCycle>(), Mutable, Live;
+
+        /// The server extends every time to live by a random part, up to this percentage. Keys that are
+        /// set together then do not all expire at the same moment.
+        expire_jitter_percent: u32 = 0,
+        "expire-jitter", int(0, 100), Mutable, Live;
+
+        /// How much CPU time the server spends on removing expired keys that no client accesses, from 1
+        /// to 10.
+        active_expire_effort: u32 = 1,
+        "active-expire-effort", int(1, 10), Mutable, Live;
+
+        /// Whether a background thread frees the memory of evicted values.
+        lazyfree_lazy_eviction: bool = false,
+        "lazyfree-lazy-eviction", Kind::Bool, Mutable, Live;
+
+        /// Whether a background thread frees the memory of expired values.
+        lazyfree_lazy_expire: bool = false,
+        "lazyfree-lazy-expire", Kind::Bool, Mutable, Live;
+
+        /// Whether a background thread frees the memory of values that a command such as RENAME
+        /// overwrites.
+        lazyfree_lazy_server_del: bool = false,
+        "lazyfree-lazy-server-del", Kind::Bool, Mutable, Live;
+
+        /// Whether DEL frees memory in a background thread, as UNLINK does.
+        lazyfree_lazy_user_del: bool = false,
+        "lazyfree-lazy-user-del", Kind::Bool, Mutable, Live;
+
+        /// Whether FLUSHALL and FLUSHDB free memory in a background thread when the client gives neither
+        /// SYNC nor ASYNC.
+        lazyfree_lazy_user_flush: bool = false,
+        "lazyfree-lazy-user-flush", Kind::Bool, Mutable, Live;
+
+        /// Whether the server uses idle time to finish resizing hash tables.
+        activerehashing: bool = true,
+        "activerehashing", Kind::Bool, Mutable,
+        Later("the table of keys grows in small steps and needs no idle time");
+
+        /// Whether the server returns the memory that removed and resized values have left in partly used pages.
+        /// It moves other values together, in short slices of time.
+        activedefrag: bool = true,
+        "activedefrag", Kind::Bool, Mutable, Live;
+
+        /// Defragmentation starts when at least this many bytes are lost to fragmentation.
+        active_defrag_ignore_bytes: u64 = 10 << 20,
+        "active-defrag-ignore-bytes", memory(1), Mutable, Live;
+
+        /// Percentage of fragmentation at which defragmentation starts.
+        active_defrag_threshold_lower: u32 = 10,
+        "active-defrag-threshold-lower", int(0, 1000), Mutable, Live;
+
+        /// Percentage of fragmentation at which defragmentation uses the most CPU time.
+        active_defrag_threshold_upper: u32 = 100,
+        "active-defrag-threshold-upper", int(0, 1000), Mutable, Live;
+
+        /// Lowest percentage of CPU time that defragmentation uses.
+        active_defrag_cycle_min: u32 = 1,
+        "active-defrag-cycle-min", int(1, 99), Mutable, Live;
+
+        /// Highest percentage of CPU time that defragmentation uses.
+        active_defrag_cycle_max: u32 = 25,
+        "active-defrag-cycle-max", int(1, 99), Mutable, Live;
+
+        /// Microseconds that one step of defragmentation takes.
+        active_defrag_cycle_us: u32 = 500,
+        "active-defrag-cycle-us", int(0, 100_000), Mutable, Live;
+
+        /// Defragmentation moves collections with more elements than this in several steps. Big collections are
+        /// not moved at all yet.
+        active_defrag_max_scan_fields: u64 = 1000,
+        "active-defrag-max-scan-fields", int(1, i64::MAX), Mutable,
+        Later("big collections stay where they are");
+
+        /// Whether the allocator returns unused memory to the system in a background thread.
+        jemalloc_bg_thread: bool = true,
+        "jemalloc-bg-thread", Kind::Bool, Mutable,
+        Later("the allocator returns memory without such a thread");
+
+        /// Seed of the hash function of keys. Servers of the same version with the same seed return keys in the same order,
+        /// so clients can go on with a SCAN after a failover. Keep it secret: who knows it can choose keys that make the
+        /// server slow. If it is empty, the server draws a new one at each start.
+        hash_seed: Secret = Secret::default(),
+        "hash-seed", Kind::Secret, StartOnly, Live;
+    }
+}

@@ -1,0 +1,170 @@
+//! Directives for listening, connections and the event loop.
+
+use super::{COUNT, PORT, int};
+use crate::choice::{PollerChoice, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::error::ConfigError;
+use crate::lists::Addresses;
+use crate::setting::{Kind, OrAuto, Setting, SourceAddress, Text};
+
+const NO_RDMA: &str = "clients connect over TCP";
+
+const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
+    would miss its connections. Leave this setting out, and let the rules select by port or address.";
+
+/// Nodes of a cluster pass the name on, and drop one that would break their files.
+fn check_zone(name: &[u8]) -> Result<(), ConfigError> {
+    let is_forbidden = |byte: &u8| *byte <= b' ' || *byte == b',';
+    if name.len() > 255 || name.iter().any(is_forbidden) {
+        return Err(ConfigError::Words(
+            "Availability zones have at most 255 characters, without spaces and commas",
+        ));
+    }
+    Ok(())
+}
+
+group! {
+    /// Listening, connections and the event loop.
+    Network at network {
+        /// The system interface with which the server waits for socket events. `auto` picks the best
+        /// one that the system supports. CONFIG SET changes it without closing any connection.
+        poller: PollerChoice = PollerChoice::Auto,
+        "poller", choice::<PollerChoice>(), Mutable, Live;
+
+        /// With at least this many active connections, the event loop waits a moment for more requests
+        /// and then serves them together. 0, the default, turns this off. The benefit depends on the
+        /// clients and the machine, so measure it.
+        gather_connections: u32 = 0,
+        "gather-connections", int(0, 1_000_000), Mutable, Live;
+
+        /// How long the event loop waits for more requests, in microseconds. It stops waiting when half
+        /// of the active connections have sent something. 0 turns this off.
+        gather_grace_us: u32 = 15,
+        "gather-grace-us", int(0, 1000), Mutable, Live;
+
+        /// Addresses to listen on. `*` is every IPv4 address, `::*` every IPv6 address. With a leading
+        /// `-` the server starts even if the address is not available. Without this line the server
+        /// accepts clients on this machine only; with `requirepass`, users or `protected-mode no` it listens
+        /// on `* -::*`, which is every address.
+        bind: Addresses = Addresses::this_machine(),
+        "bind", Kind::List { shape: "up to 16 addresses" }, Mutable, Live;
+
+        /// The TCP port to listen on; 0 for none.
+        port: u16 = 6379,
+        "port", PORT, Mutable, Live;
+
+        /// TCP port for monitoring over HTTP; 0 for none. `/` is a page for browsers, `/metrics` has the
+        /// figures for Prometheus, and `/livez` and `/readyz` are for health checks. Visitors need no
+        /// password. They see no keys, no values, and no arguments of commands.
+        metrics_port: u16 = 0,
+        "metrics-port", PORT, Mutable, Live;
+
+        /// Addresses on which `metrics-port` listens, written as for `bind`. By default only programs on this
+        /// machine can connect. Everybody who can connect sees the figures of the server.
+        metrics_bind: Addresses = Addresses::this_machine(),
+        "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable, Live;
+
+        /// Path of a unix socket to listen on as well; empty for none.
+        unixsocket: Text = Text::default(),
+        "unixsocket", Kind::Text, StartOnly, Live;
+
+        /// Permissions of the unix socket, in octal; 0 uses the umask of the process.
+        unixsocketperm: u32 = 0,
+        "unixsocketperm", Kind::Octal { high: 0o777 }, StartOnly, Live;
+
+        /// Group that owns the unix socket, by name or number; empty for the group of the process.
+        unixsocketgroup: Text = Text::default(),
+        "unixsocketgroup", Kind::Text, StartOnly, Live;
+
+        /// Whether the server refuses clients from other machines while no password is set.
+        protected_mode: bool = true,
+        "protected-mode", Kind::Bool, Mutable, Live;
+
+        /// How many connections may wait to be accepted. The system may have a lower limit (somaxconn
+        /// on Linux).
+        tcp_backlog: u32 = 511,
+        "tcp-backlog", COUNT, StartOnly, Live;
+
+        /// After this many seconds without traffic the system checks whether the client is still
+        /// reachable; 0 never checks.
+        tcp_keepalive_secs: u32 = 300,
+        "tcp-keepalive", COUNT, Mutable, Live;
+
+        /// The server disconnects a client that sends nothing for this many seconds; 0 never does. This
+        /// does not apply to subscribers, replicas and blocked clients.
+        timeout_secs: u32 = 0,
+        "timeout", COUNT, Mutable, Live;
+
+        /// How many new connections the event loop accepts per iteration. The limit keeps the server
+        /// responsive for connected clients while many new ones arrive.
+        max_new_connections_per_cycle: u32 = 10,
+        "max-new-connections-per-cycle", int(1, 1000), Mutable, Live;
+
+        /// How many new TLS connections the event loop accepts per iteration. Their handshakes cost
+        /// much CPU time, so the limit is lower than for other connections.
+        max_new_tls_connections_per_cycle: u32 = 1,
+        "max-new-tls-connections-per-cycle", int(1, 1000), Mutable, Live;
+
+        /// How often per second background tasks run, such as expiring keys and closing idle clients.
+        /// Values below 1 become 1, values above 500 become 500.
+        hz: u32 = 10,
+        "hz", Kind::Clamped { low: 1, high: 500 }, Mutable, Live;
+
+        /// Whether background tasks run more often while many clients are connected.
+        dynamic_hz: bool = true,
+        "dynamic-hz", Kind::Bool, Mutable, Live;
+
+        /// For how many pipelined commands the server prefetches the keys into the CPU cache before it
+        /// runs the first command; 0 or 1 turns prefetching off.
+        prefetch_batch_max_size: u32 = 16,
+        "prefetch-batch-max-size", int(0, 128), Mutable, Live;
+
+        /// How many threads receive requests and send replies, including the one that runs the commands. The others
+        /// work only while that one is busy all the time, and only if clients are served faster with them. `auto`
+        /// allows as many as there are processors, up to 16.
+        io_threads: OrAuto<u32> = OrAuto(Some(1)),
+        "io-threads", Kind::OrAuto(&int(1, 128)), Mutable, Live;
+
+        /// Whether the I/O threads also read requests.
+        io_threads_do_reads: bool = false,
+        "io-threads-do-reads", Kind::Bool, StartOnly, Later("I/O threads always read and write");
+
+        /// Local IP address from which the server connects to other servers, such as its primary. Empty, or
+        /// an address that this machine does not have: the system chooses it.
+        bind_source_addr: SourceAddress = SourceAddress(None),
+        "bind-source-addr", Kind::Text, Mutable, Live;
+
+        /// Mark on all sockets that the system can use for routing and filtering; 0 for none.
+        socket_mark_id: u32 = 0,
+        "socket-mark-id", int(0, u32::MAX as i64), StartOnly, Missing(NO_MARKS);
+
+        /// Whether clients may use Multipath TCP.
+        mptcp: bool = false,
+        "mptcp", Kind::Bool, StartOnly, Later("clients connect over plain TCP");
+
+        /// Whether replication uses Multipath TCP.
+        repl_mptcp: bool = false,
+        "repl-mptcp", Kind::Bool, StartOnly, Later("replicas connect over plain TCP");
+
+        /// Addresses to listen on for RDMA.
+        rdma_bind: Text = Text::default(),
+        "rdma-bind", Kind::Text, Mutable, Later(NO_RDMA);
+
+        /// Port to listen on for RDMA; 0 for none.
+        rdma_port: u16 = 0,
+        "rdma-port", PORT, Mutable, Later(NO_RDMA);
+
+        /// Completion vector of RDMA connections; -1 lets the driver choose.
+        rdma_completion_vector: i32 = -1,
+        "rdma-completion-vector", int(-1, 1024), StartOnly, Later(NO_RDMA);
+
+        /// Receive buffer of an RDMA connection, in bytes.
+        rdma_rx_size: u64 = 1 << 20,
+        "rdma-rx-size", Kind::Memory { low: 64 << 10, high: 16 << 20 }, StartOnly, Later(NO_RDMA);
+
+        /// Name of the availability zone of this server, for clients that prefer a server nearby.
+        availability_zone: Text = Text::default(),
+        "availability-zone",
+        Kind::Checked { shape: "name without spaces and commas", check: check_zone }, Mutable, Live;
+    }
+}

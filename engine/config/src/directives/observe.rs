@@ -1,0 +1,74 @@
+//! Directives for the slow log, latency monitoring and keyspace notifications.
+
+use super::{LONG, int};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::events::EventClasses;
+use crate::lists::Percentiles;
+use crate::setting::{Kind, Setting};
+
+group! {
+    /// The slow log, latency monitoring and keyspace notifications.
+    Observe at observe {
+        /// The slow log records commands that take longer than this many microseconds. 0 records every
+        /// command, -1 none.
+        slowlog_log_slower_than_us: i64 = 10_000,
+        "slowlog-log-slower-than" | "commandlog-execution-slower-than",
+        int(-1, i64::MAX), Mutable, Live;
+
+        /// Number of entries that the slow log keeps.
+        slowlog_max_len: u64 = 128,
+        "slowlog-max-len" | "commandlog-slow-execution-max-len", LONG, Mutable, Live;
+
+        /// How many arguments of a command the slow log keeps.
+        slowlog_entry_max_argc: u32 = 32,
+        "slowlog-entry-max-argc", int(2, 1 << 20), Mutable, Live;
+
+        /// How many bytes of an argument the slow log keeps.
+        slowlog_entry_max_string_len: u32 = 128,
+        "slowlog-entry-max-string-len", int(1, 1 << 30), Mutable, Live;
+
+        /// LATENCY reports events that take at least this many milliseconds; 0 turns latency monitoring
+        /// off.
+        latency_monitor_threshold_ms: u64 = 0,
+        "latency-monitor-threshold", LONG, Mutable, Live;
+
+        /// Whether the server records the duration of every command, for LATENCY HISTOGRAM and INFO
+        /// latencystats.
+        latency_tracking: bool = true,
+        "latency-tracking", Kind::Bool, Mutable, Live;
+
+        /// The percentiles of command durations that INFO latencystats shows.
+        latency_tracking_info_percentiles: Percentiles = Percentiles(vec![50.0, 99.0, 99.9]),
+        "latency-tracking-info-percentiles", Kind::List { shape: "numbers from 0 to 100" },
+        Mutable, Live;
+
+        /// The keyspace notifications that the server publishes; empty turns them off. `K` uses the
+        /// channels `__keyspace@<db>__`, `E` the channels `__keyevent@<db>__`; at least one of the two is
+        /// needed. The other letters select events: `g` commands for any type such as DEL, `$` strings,
+        /// `l` lists, `s` sets, `h` hashes, `z` sorted sets, `t` streams, `x` expired keys, `e` evicted
+        /// keys, `d` modules, `m` reads of missing keys, `n` new keys, `o` replaced values, `c` replaced values of
+        /// another type, `A` all except `m`, `n`, `o` and `c`.
+        notify_keyspace_events: EventClasses = EventClasses::NONE,
+        "notify-keyspace-events", Kind::Letters, Mutable, Live;
+
+        /// Whether INFO has histograms of the sizes of keys.
+        key_memory_histograms: bool = false,
+        "key-memory-histograms", Kind::Bool, Mutable, Later("dovetail-check shows the largest keys of a snapshot");
+
+        /// COMMANDLOG records requests larger than this many bytes; -1 records none.
+        commandlog_request_larger_than: i64 = 1 << 20,
+        "commandlog-request-larger-than", int(-1, i64::MAX), Mutable, Live;
+
+        /// Number of large requests that COMMANDLOG keeps.
+        commandlog_large_request_max_len: u64 = 128,
+        "commandlog-large-request-max-len", LONG, Mutable, Live;
+
+        /// COMMANDLOG records replies larger than this many bytes; -1 records none.
+        commandlog_reply_larger_than: i64 = 1 << 20,
+        "commandlog-reply-larger-than", int(-1, i64::MAX), Mutable, Live;
+
+        /// Number of large replies that COMMANDLOG keeps.
+        commandlog_large_reply_max_len: u64 = 128,
+        "commandlog-large-reply-max-len", LONG, Mutable, Live;
+    }
+}

@@ -1,0 +1,169 @@
+//! Directives for snapshots and the append-only file.
+
+use super::{COUNT, MEMORY};
+use crate::choice::{AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotBy, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::error::ConfigError;
+use crate::lists::SavePoints;
+use crate::setting::{Kind, Setting, Text};
+
+const fn bare_name(check: fn(&[u8]) -> Result<(), ConfigError>) -> Kind {
+    Kind::Checked {
+        shape: "name without a directory",
+        check,
+    }
+}
+
+fn check_dbfilename(name: &[u8]) -> Result<(), ConfigError> {
+    no_slash(name, "dbfilename can't be a path, just a filename")
+}
+
+fn check_appendfilename(name: &[u8]) -> Result<(), ConfigError> {
+    not_empty(name, "appendfilename can't be empty")?;
+    no_slash(name, "appendfilename can't be a path, just a filename")
+}
+
+fn check_appenddirname(name: &[u8]) -> Result<(), ConfigError> {
+    not_empty(name, "appenddirname can't be empty")?;
+    no_slash(name, "appenddirname can't be a path, just a dirname")
+}
+
+fn not_empty(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
+    if name.is_empty() {
+        Err(ConfigError::Words(refusal))
+    } else {
+        Ok(())
+    }
+}
+
+fn no_slash(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
+    if name.contains(&b'/') {
+        Err(ConfigError::Words(refusal))
+    } else {
+        Ok(())
+    }
+}
+
+const KEEPS_SYNC_FILES: &str = "Dovetail does not delete these snapshots yet, so data would stay on \
+    the disk. Leave this setting out; with repl-diskless-sync yes a primary writes no such file.";
+
+group! {
+    /// Snapshots and the append-only file.
+    Persistence at persistence {
+        /// When the server saves a snapshot automatically: `save 300 100` saves after 300 seconds if there
+        /// were at least 100 changes. Several pairs may be given, on one line or on several lines;
+        /// `save ""` turns automatic snapshots off.
+        save: SavePoints = SavePoints::standard(),
+        "save", Kind::List { shape: "pairs of seconds and changes" }, Mutable, Live;
+
+        /// Who writes snapshots in the background: a child process with a copy of the memory (fork), or the server
+        /// itself in short slices between the requests of clients (slices). Slices need little memory and work where
+        /// the system refuses to fork, but they take processor time from the clients, and clients wait while a single
+        /// large value is written. `auto` uses a child process unless memory or processor cores are scarce. The same
+        /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
+        snapshot_by: SnapshotBy = SnapshotBy::Fork,
+        "snapshot-by", choice::<SnapshotBy>(), Mutable, Live;
+
+        /// File name of the snapshot, in the directory `dir`.
+        dbfilename: Text = Text::from("dump.rdb"),
+        "dbfilename", bare_name(check_dbfilename), Protected, Live;
+
+        /// The oldest server that can load the snapshots of this one: Redis 7.0 and Valkey 7.2
+        /// (redis7), Redis 7.4 (redis8), or Valkey 9.0 (valkey9). If this format cannot store some
+        /// expiry times of hash fields or set members, a snapshot gets the oldest format of Redis that
+        /// keeps them, and the log says so. `dovetail-check --convert` makes files for other servers.
+        rdb_format: RdbFormat = RdbFormat::Redis7,
+        "rdb-format", choice::<RdbFormat>(), Mutable, Live;
+
+        /// Whether snapshots and replies of DUMP contain compressed strings.
+        rdbcompression: bool = true,
+        "rdbcompression", Kind::Bool, Mutable, Live;
+
+        /// Whether the server writes a checksum at the end of a snapshot and verifies it when loading.
+        rdbchecksum: bool = true,
+        "rdbchecksum", Kind::Bool, StartOnly, Live;
+
+        /// Whether the server deletes snapshots that it made for replication only, after use.
+        rdb_del_sync_files: bool = false,
+        "rdb-del-sync-files", Kind::Bool, Mutable, Missing(KEEPS_SYNC_FILES);
+
+        /// Whether the server syncs a snapshot to disk in small steps while writing it, instead of once at
+        /// the end.
+        rdb_save_incremental_fsync: bool = true,
+        "rdb-save-incremental-fsync", Kind::Bool, Mutable, Live;
+
+        /// Whether the server refuses snapshots and payloads of RESTORE of a newer version (strict), or tries to
+        /// read them (relaxed).
+        rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict,
+        "rdb-version-check", choice::<RdbVersionCheck>(), Mutable, Live;
+
+        /// Whether the server refuses writes after an automatic snapshot has failed.
+        stop_writes_on_bgsave_error: bool = true,
+        "stop-writes-on-bgsave-error", Kind::Bool, Mutable, Live;
+
+        /// Whether the server checks the data of RESTORE and of snapshots in full; `clients` checks only
+        /// data from clients.
+        sanitize_dump_payload: SanitizePayload = SanitizePayload::No,
+        "sanitize-dump-payload", choice::<SanitizePayload>(), Mutable, Live;
+
+        /// Whether the server records every write in the append-only file.
+        appendonly: bool = false,
+        "appendonly", Kind::Bool, Mutable, Live;
+
+        /// Prefix of the file names of the append-only file.
+        appendfilename: Text = Text::from("appendonly.aof"),
+        "appendfilename", bare_name(check_appendfilename), StartOnly, Live;
+
+        /// Directory of the append-only file, in the directory `dir`.
+        appenddirname: Text = Text::from("appendonlydir"),
+        "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
+
+        /// When the server syncs the append-only file to disk: once per second (everysec), before each
+        /// reply (always), or never, which leaves it to the system (no).
+        appendfsync: AppendFsync = AppendFsync::EverySec,
+        "appendfsync", choice::<AppendFsync>(), Mutable, Live;
+
+        /// Whether the server stops syncing the append-only file while a child process writes a snapshot
+        /// or rewrites the append-only file.
+        no_appendfsync_on_rewrite: bool = false,
+        "no-appendfsync-on-rewrite", Kind::Bool, Mutable, Live;
+
+        /// The server rewrites the append-only file when it has grown by this percentage since the last
+        /// rewrite; 0 turns automatic rewrites off.
+        auto_aof_rewrite_percentage: u32 = 100,
+        "auto-aof-rewrite-percentage", COUNT, Mutable, Live;
+
+        /// The server never rewrites an append-only file automatically that is smaller than this.
+        auto_aof_rewrite_min_size: u64 = 64 << 20,
+        "auto-aof-rewrite-min-size", MEMORY, Mutable, Live;
+
+        /// What the server does at start when the append-only file ends with an incomplete record: `yes`
+        /// removes that record, `no` refuses to start.
+        aof_load_truncated: bool = true,
+        "aof-load-truncated", Kind::Bool, Mutable, Live;
+
+        /// Whether a rewritten append-only file begins with a snapshot, which loads faster than commands.
+        aof_use_rdb_preamble: bool = true,
+        "aof-use-rdb-preamble", Kind::Bool, Mutable, Live;
+
+        /// Whether the append-only file contains timestamps, so that `dovetail-check` can restore the
+        /// dataset as of a given time.
+        aof_timestamp_enabled: bool = false,
+        "aof-timestamp-enabled", Kind::Bool, Mutable, Live;
+
+        /// Whether the server writes a checksum after each batch of records in the append-only file. It
+        /// verifies the checksums when loading; Redis and Valkey ignore them.
+        aof_checksum: bool = false,
+        "aof-checksum", Kind::Bool, Mutable, Live;
+
+        /// Whether the server syncs a rewrite of the append-only file to disk in small steps, instead of
+        /// once at the end.
+        aof_rewrite_incremental_fsync: bool = true,
+        "aof-rewrite-incremental-fsync", Kind::Bool, Mutable, Live;
+
+        /// Whether the server keeps the old files of the append-only file after a rewrite has replaced
+        /// them.
+        aof_disable_auto_gc: bool = false,
+        "aof-disable-auto-gc", Kind::Bool, Mutable, Live;
+    }
+}

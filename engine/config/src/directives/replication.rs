@@ -1,0 +1,192 @@
+//! Directives for replication between a primary and its replicas.
+
+use super::{COUNT, LONG, MEMORY, PORT, int, memory};
+use crate::ConfigError;
+use crate::choice::{DisklessLoad, PropagationError, ReplicationMode, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::lists::ReplicaOf;
+use crate::setting::{Kind, OrAuto, Secret, Setting, Text};
+
+const REPLICAS_CONTINUE: &str = "A replica of Dovetail always continues when it cannot write its \
+    files, and logs the error. Leave this setting out, and watch rdb_last_bgsave_status and \
+    aof_last_write_status in INFO.";
+
+fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
+    let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    match (1..=64).contains(&name.len()) && name.iter().all(fits) {
+        true => Ok(()),
+        false => Err(ConfigError::Words(
+            "must be 1 to 64 letters, digits, - and _",
+        )),
+    }
+}
+
+group! {
+    /// Replication between a primary and its replicas.
+    Replication at replication {
+        /// Host and port of the primary that this server replicates. Without it, this server is a primary.
+        replicaof: ReplicaOf = ReplicaOf(None),
+        "replicaof" | "slaveof", Kind::List { shape: "host and port" }, StartOnly, Live;
+
+        /// User name with which a replica authenticates to its primary.
+        masteruser: Text = Text::default(),
+        "masteruser" | "primaryuser", Kind::Text, Mutable, Live;
+
+        /// Password with which a replica authenticates to its primary.
+        masterauth: Secret = Secret::default(),
+        "masterauth" | "primaryauth", Kind::Secret, Mutable, Live;
+
+        /// Whether a replica answers reads, possibly with old data, while it has no link to its primary or
+        /// is still synchronizing.
+        replica_serve_stale_data: bool = true,
+        "replica-serve-stale-data" | "slave-serve-stale-data", Kind::Bool, Mutable, Live;
+
+        /// Whether a replica refuses writes from clients.
+        replica_read_only: bool = true,
+        "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
+
+        /// Whether the primary sends snapshots to replicas directly, without writing a file first.
+        repl_diskless_sync: bool = true,
+        "repl-diskless-sync", Kind::Bool, Mutable, Live;
+
+        /// Seconds that a primary waits for more replicas before it starts to send a snapshot without a
+        /// file.
+        repl_diskless_sync_delay_secs: u32 = 5,
+        "repl-diskless-sync-delay", COUNT, Mutable, Live;
+
+        /// The primary stops waiting for more replicas as soon as this many are ready; 0 always waits the
+        /// full time.
+        repl_diskless_sync_max_replicas: u32 = 0,
+        "repl-diskless-sync-max-replicas", COUNT, Mutable, Live;
+
+        /// How a replica that has data loads a snapshot from its primary: `swapdb` loads it into memory and
+        /// serves the old data until it is complete; the other values write it to a file first. A replica
+        /// without data always loads the snapshot directly.
+        repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
+        "repl-diskless-load", choice::<DisklessLoad>(), Mutable, Live;
+
+        /// A replica keeps its data if its primary has restarted and lost some of them: it has older data, or less than this
+        /// percentage of the keys of the replica. 0 takes over every dataset.
+        replica_min_keys_percent: u32 = 50,
+        "replica-min-keys-percent", int(0, 100), Mutable, Live;
+
+        /// Seconds between two PINGs from the primary to its replicas.
+        repl_ping_replica_period_secs: u32 = 10,
+        "repl-ping-replica-period" | "repl-ping-slave-period", int(1, i32::MAX as i64),
+        Mutable, Live;
+
+        /// After this many seconds without data from the other side, a primary or replica closes the
+        /// replication connection.
+        repl_timeout_secs: u32 = 60,
+        "repl-timeout", int(1, i32::MAX as i64), Mutable, Live;
+
+        /// Whether the system combines small packets to replicas, which saves bandwidth and adds delay.
+        repl_disable_tcp_nodelay: bool = false,
+        "repl-disable-tcp-nodelay", Kind::Bool, Mutable,
+        Later("packets to replicas are never delayed");
+
+        /// Size of the replication backlog: the recent writes that a replica can fetch after a short
+        /// disconnection, instead of a full resync. `auto` derives the size from the rate of writes and the
+        /// duration of snapshots: at least 1mb, at most 1% of the memory, and above 64mb never more than the
+        /// dataset uses.
+        repl_backlog_size: OrAuto<u64> = OrAuto(None),
+        "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable, Live;
+
+        /// The primary frees the replication backlog when it has had no replica for this many seconds; 0
+        /// never frees it.
+        repl_backlog_ttl_secs: u64 = 3600,
+        "repl-backlog-ttl", LONG, Mutable, Live;
+
+        /// Priority for promotion by Sentinel: the replica with the lowest number is promoted first, one
+        /// with 0 never.
+        replica_priority: u32 = 100,
+        "replica-priority" | "slave-priority", COUNT, Mutable, Live;
+
+        /// Whether Sentinel reports this replica to clients.
+        replica_announced: bool = true,
+        "replica-announced", Kind::Bool, Mutable, Live;
+
+        /// IP address that a replica announces to its primary; empty announces the real one.
+        replica_announce_ip: Text = Text::default(),
+        "replica-announce-ip" | "slave-announce-ip", Kind::Text, Mutable, Live;
+
+        /// Port that a replica announces to its primary; 0 announces the real one.
+        replica_announce_port: u16 = 0,
+        "replica-announce-port" | "slave-announce-port", PORT, Mutable, Live;
+
+        /// A primary refuses writes while it has fewer replicas than this whose lag is within
+        /// `min-replicas-max-lag`; 0 turns this off.
+        min_replicas_to_write: u32 = 0,
+        "min-replicas-to-write" | "min-slaves-to-write", COUNT, Mutable, Live;
+
+        /// A replica counts for `min-replicas-to-write` if its last acknowledgement is at most this
+        /// many seconds old.
+        min_replicas_max_lag_secs: u32 = 10,
+        "min-replicas-max-lag" | "min-slaves-max-lag", COUNT, Mutable, Live;
+
+        /// Whether a replica ignores `maxmemory` and leaves eviction to its primary.
+        replica_ignore_maxmemory: bool = true,
+        "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
+
+        /// Whether a replica frees its old data in a background thread before a full resync.
+        replica_lazy_flush: bool = false,
+        "replica-lazy-flush" | "slave-lazy-flush", Kind::Bool, Mutable, Live;
+
+        /// Whether a replica continues when it cannot write its files; otherwise it exits.
+        replica_ignore_disk_write_errors: bool = true,
+        "replica-ignore-disk-write-errors", Kind::Bool, Mutable, Missing(REPLICAS_CONTINUE);
+
+        /// What a replica does when a command from its primary fails: `ignore` logs the error and
+        /// continues; `panic-on-replicas` shuts the replica down; `panic` does so too, and refuses to start
+        /// on an append-only file with a command that fails.
+        propagation_error_behavior: PropagationError = PropagationError::Ignore,
+        "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
+
+        /// Which servers must have a write before the client gets its reply: only the primary (async), a
+        /// majority of all copies (quorum), or all copies (all).
+        replication_mode: ReplicationMode = ReplicationMode::Async,
+        "replication-mode", choice::<ReplicationMode>(), Mutable, Live;
+
+        /// Number of copies of the dataset, including the primary, for the replication modes quorum and
+        /// all.
+        replication_copies: u32 = 3,
+        "replication-copies", int(1, 1000), Mutable, Live;
+
+        /// The client gets an error if a write has not reached enough copies after this many milliseconds.
+        replication_timeout_ms: u32 = 1000,
+        "replication-timeout", int(1, i32::MAX as i64), Mutable, Live;
+
+        /// If the process of a primary with replicas was suspended for more than this many milliseconds,
+        /// another server may have been promoted. The primary then refuses writes until it hears from a
+        /// replica or Sentinel, for one second at most. 0 turns this off. `auto` is 2000 if
+        /// `replication-mode` is quorum or all, and 0 if it is async: there writes are only delayed.
+        stall_guard_ms: OrAuto<u32> = OrAuto(None),
+        "stall-guard-ms", Kind::OrAuto(&COUNT), Mutable, Live;
+
+        /// Whether a replica receives the snapshot and new writes over two connections at the same time.
+        dual_channel_replication_enabled: bool = false,
+        "dual-channel-replication-enabled", Kind::Bool, Mutable,
+        Later("one connection carries both");
+
+        /// Maximum number of bytes of new writes that a replica buffers while it loads a snapshot; 0
+        /// uses the output buffer limit of replicas.
+        replica_full_sync_buffer_limit: u64 = 0,
+        "replica-full-sync-buffer-limit", MEMORY, Mutable,
+        Later("the primary keeps these writes, within its own limit");
+
+        /// The servers of NATS JetStream through which changes travel to other servers: `nats://host:port`, several
+        /// separated by commas. A primary writes its changes there, and servers with `replicaof replication-log 0`
+        /// follow. A build with cargo needs `--features jetstream`.
+        replication_log: Secret = Secret::default(),
+        "replication-log", Kind::Secret, StartOnly, Live;
+
+        /// The name of the dataset in the log between the servers. Each primary needs its own.
+        replication_log_name: Text = Text::from("dovetail"),
+        "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_log_name },
+        StartOnly, Live;
+
+        /// Whether data is being imported. The server does not expire or evict keys meanwhile.
+        import_mode: bool = false,
+        "import-mode", Kind::Bool, Mutable, Live;
+    }
+}

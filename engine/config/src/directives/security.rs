@@ -1,0 +1,112 @@
+//! Directives for passwords, users and permissions.
+
+use super::LONG;
+use crate::choice::{Permission, PubsubDefault, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directives::startup::{Declarations, Renames};
+use crate::setting::{Kind, Secret, Setting, Text};
+use sha2::{Digest, Sha256};
+
+impl Security {
+    /// The first setting that defines users, as an error message may show it: without rules and passwords. A line that
+    /// only gives the default user all rights is none, also if it repeats the password in `requirepass`. Redis writes
+    /// such a line into every file that CONFIG REWRITE updates.
+    #[must_use]
+    pub fn first_user(&self) -> Option<String> {
+        let Declarations(lines) = &self.users;
+        let hash = Sha256::digest(self.requirepass.expose());
+        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let rule = format!("#{hash}");
+        let is_repeated = |word: &[u8]| !self.requirepass.is_empty() && word == rule.as_bytes();
+        let mut restricting = lines.iter().filter(|words| {
+            let rules = words.iter().map(|word| match word.as_bytes() {
+                word if is_repeated(word) => b"nopass".as_slice(),
+                word => word,
+            });
+            !is_unrestricted_default_user(&rules.collect::<Vec<_>>())
+        });
+        let line = restricting
+            .next()
+            .map(|words| format!("user {} ...", words[0]));
+        let file = format!("aclfile {}", self.aclfile);
+        line.or(Some(file).filter(|_| !self.aclfile.is_empty()))
+    }
+}
+
+/// Whether the line gives the default user all rights without a password.
+fn is_unrestricted_default_user(words: &[&[u8]]) -> bool {
+    // A new user has no rights, so the line must grant each of these.
+    const NEEDED: &[&[&str]] = &[
+        &["on"],
+        &["nopass"],
+        &["~*", "allkeys"],
+        &["+@all", "allcommands"],
+    ];
+    // Redis 6.0 had no rules for channels, and wrote none.
+    const HARMLESS: &[&str] = &[
+        "&*",
+        "allchannels",
+        "sanitize-payload",
+        "skip-sanitize-payload",
+        "alldbs",
+    ];
+    let [b"default", rules @ ..] = words else {
+        return false;
+    };
+    let is_one_of = |rule: &[u8], known: &[&str]| {
+        let mut known = known.iter();
+        known.any(|word| rule.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    let is_granted = |known: &&[&str]| rules.iter().any(|rule| is_one_of(rule, known));
+    let restricts_nothing = |rule: &&[u8]| {
+        is_one_of(rule, HARMLESS) || NEEDED.iter().any(|known| is_one_of(rule, known))
+    };
+    NEEDED.iter().all(is_granted) && rules.iter().all(restricts_nothing)
+}
+
+group! {
+    /// Passwords, users and permissions.
+    Security at security {
+        /// Password that clients must send with AUTH before other commands; empty requires none.
+        requirepass: Secret = Secret::default(),
+        "requirepass", Kind::Secret, Mutable, Live;
+
+        /// Whether CONFIG SET may change protected directives, such as `dir`: `no`, `yes`, or `local` for
+        /// clients on this machine only.
+        enable_protected_configs: Permission = Permission::No,
+        "enable-protected-configs", choice::<Permission>(), StartOnly, Live;
+
+        /// Whether clients may use DEBUG: `no`, `yes`, or `local` for clients on this machine only.
+        enable_debug_command: Permission = Permission::No,
+        "enable-debug-command", choice::<Permission>(), StartOnly, Live;
+
+        /// Whether clients may use MODULE. This server does not support modules.
+        enable_module_command: Permission = Permission::No,
+        "enable-module-command", choice::<Permission>(), StartOnly,
+        Later("MODULE cannot load anything");
+
+        /// Renames a command; the new name `""` disables it.
+        rename_command: Renames = Renames::default(),
+        "rename-command", Kind::Checked { shape: "name and new name", check: |_| Ok(()) },
+        StartOnly, Live, FileOnly;
+
+        /// Defines a user: the name, and the rules that ACL SETUSER takes. CONFIG REWRITE updates these
+        /// lines.
+        users: Declarations = Declarations::default(),
+        "user", Kind::Checked { shape: "name and rules", check: |_| Ok(()) },
+        StartOnly, Live, FileOnly;
+
+        /// File with the users, one `user` line for each. ACL LOAD reads it again, and ACL SAVE writes it.
+        /// Do not use it together with `user` lines in the configuration.
+        aclfile: Text = Text::default(),
+        "aclfile", Kind::PlainText, StartOnly, Live;
+
+        /// Number of entries that ACL LOG keeps.
+        acllog_max_len: u64 = 128,
+        "acllog-max-len", LONG, Mutable, Live;
+
+        /// Whether new users may use all pub/sub channels (allchannels) or none (resetchannels).
+        acl_pubsub_default: PubsubDefault = PubsubDefault::ResetChannels,
+        "acl-pubsub-default", choice::<PubsubDefault>(), Mutable, Live;
+    }
+}

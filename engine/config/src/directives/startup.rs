@@ -1,0 +1,206 @@
+//! Directives that exist only in configuration files and on the command line, such as `include`.
+
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::error::ConfigError;
+use crate::setting::{Kind, Line, Secret, Setting, Source, Text};
+use std::collections::BTreeMap;
+
+/// All lines of one directive; each line is its words without the name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declarations(pub Vec<Vec<Text>>);
+
+impl Setting for Declarations {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        if words.is_empty() {
+            return Err(ConfigError::BadDirective);
+        }
+        if let Kind::Checked { check, .. } = kind {
+            check(words[0])?;
+        }
+        let mut lines = self.0.clone();
+        lines.push(words.iter().map(|word| Text::from(*word)).collect());
+        Ok(Self(lines))
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// None: CONFIG REWRITE keeps the lines of the old file.
+    fn lines(&self, _: &Kind, _: &Self) -> Vec<Line> {
+        Vec::new()
+    }
+}
+
+/// The `include` lines.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Includes {
+    lines: Declarations,
+    /// The directives that included files set, each with its value after the start. If the value has changed
+    /// since then, CONFIG REWRITE writes it after the last `include` line.
+    pub(crate) loaded: BTreeMap<&'static str, Secret>,
+}
+
+impl Setting for Includes {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        Ok(Self {
+            lines: self.lines.parse(kind, words, source)?,
+            loaded: self.loaded.clone(),
+        })
+    }
+
+    fn render(&self, kind: &Kind) -> Vec<u8> {
+        self.lines.render(kind)
+    }
+
+    fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
+        self.lines.lines(kind, &default.lines)
+    }
+}
+
+/// A `rename-command` line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rename {
+    /// The old name of the command.
+    pub from: String,
+    /// The new name; empty disables the command.
+    pub to: String,
+}
+
+/// The renamed commands, in the order of their lines.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Renames(pub Vec<Rename>);
+
+impl Renames {
+    /// Whether a command has the name `name` after all renames. `known`: whether one has it before them.
+    #[must_use]
+    pub fn is_taken(&self, name: &[u8], known: bool) -> bool {
+        self.0.iter().fold(known, |taken, rename| {
+            let is = |text: &String| text.as_bytes().eq_ignore_ascii_case(name);
+            is(&rename.to) || taken && !is(&rename.from)
+        })
+    }
+}
+
+impl<'a> IntoIterator for &'a Renames {
+    type Item = (&'a str, &'a str);
+    type IntoIter = std::iter::Map<std::slice::Iter<'a, Rename>, fn(&'a Rename) -> Self::Item>;
+
+    /// Pairs of old and new name.
+    fn into_iter(self) -> Self::IntoIter {
+        self.0
+            .iter()
+            .map(|rename| (rename.from.as_str(), rename.to.as_str()))
+    }
+}
+
+impl Setting for Renames {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let [from, to] = words else {
+            return Err(ConfigError::BadDirective);
+        };
+        let mut renames = self.0.clone();
+        let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+        renames.push(Rename {
+            from: text(from),
+            to: text(to),
+        });
+        Ok(Self(renames))
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn lines(&self, _: &Kind, _: &Self) -> Vec<Line> {
+        Vec::new()
+    }
+}
+
+fn refuse_sentinel(_: &[u8]) -> Result<(), ConfigError> {
+    Err(ConfigError::Words(
+        "sentinel directive while not in sentinel mode",
+    ))
+}
+
+const WORDS: Kind = Kind::Checked {
+    shape: "words",
+    check: |_| Ok(()),
+};
+
+const NO_MODULES: &str = "Dovetail cannot load modules, so the commands and the data of this one would \
+    be missing. Leave this line out if nothing needs the module, or keep the server that has it.";
+
+const NO_PRELOAD: &str = "Dovetail loads only its own files. Copy the snapshot or the log into `dir`, and leave this \
+    line out.";
+const NO_SECOND_CERTIFICATE: &str = "Dovetail has one certificate. Name the one that all clients accept in tls-cert-file, \
+    and leave this line out.";
+const NO_PEER_NAME: &str = "Dovetail compares certificates with the host that it connects to: use tls-check-hostnames yes \
+    instead.";
+
+/// The files of the modules that servers load whether or not they are used. They only add types of values.
+const USUAL_MODULES: &[&str] = &[
+    "libjson.so",
+    "libsearch.so",
+    "libvalkey_bloom.so",
+    "redisbloom.so",
+    "rediscompat.so",
+    "redisearch.so",
+    "redisgears.so",
+    "redistimeseries.so",
+    "rejson.so",
+];
+
+fn refuse_unknown_module(path: &[u8]) -> Result<(), ConfigError> {
+    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    match USUAL_MODULES.iter().any(|usual| usual.as_bytes() == name) {
+        true => Ok(()),
+        false => Err(ConfigError::Missing(NO_MODULES)),
+    }
+}
+
+group! {
+    /// Lines of configuration files that perform an action instead of setting a value.
+    Startup at startup {
+        /// Reads another configuration file here. The name may be a pattern. Later lines override the
+        /// lines of that file.
+        include: Includes = Includes::default(),
+        "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
+        StartOnly, Live, FileOnly;
+
+        /// Loads a module. This server does not support modules. It skips those that come with Redis 8, Redis Stack and
+        /// Valkey's bundle, and does not start with any other.
+        loadmodule: Declarations = Declarations::default(),
+        "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
+        StartOnly, Later("their commands are unknown, and files with their values are refused"), FileOnly;
+
+        /// Configures Sentinel; allowed only in a configuration file of Sentinel.
+        sentinel: Declarations = Declarations::default(),
+        "sentinel", Kind::Checked { shape: "words", check: refuse_sentinel },
+        StartOnly, Live, FileOnly;
+
+        /// Directives of old Redis versions that have no effect any more.
+        obsolete: Declarations = Declarations::default(),
+        "list-max-ziplist-entries" | "list-max-ziplist-value", WORDS,
+        StartOnly, Later("Redis ignores them too"), FileOnly;
+
+        /// Directives of newer versions of Redis and Valkey that tune what this server does in another way, or what only
+        /// their own commands need.
+        foreign: Declarations = Declarations::default(),
+        "lookahead" | "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
+            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", WORDS,
+        StartOnly, Later("the server works as well without them"), FileOnly;
+
+        /// A file that Redis 8.10 loads at its start. Only an empty name is accepted.
+        preload_file: Text = Text::default(),
+        "preload-file", Kind::Text, StartOnly, Missing(NO_PRELOAD), Hidden;
+
+        /// A second certificate of Valkey 9.2. Only an empty name is accepted.
+        tls_alt_cert_file: Text = Text::default(),
+        "tls-alt-cert-file" | "tls-alt-key-file", Kind::Text, StartOnly, Missing(NO_SECOND_CERTIFICATE), Hidden;
+
+        /// The name that Redis 8.10 expects in the certificates of other servers. Only an empty one is accepted.
+        tls_expected_peer_name: Text = Text::default(),
+        "tls-expected-peer-name", Kind::Text, StartOnly, Missing(NO_PEER_NAME), Hidden;
+    }
+}

@@ -1,0 +1,61 @@
+//! Directives for tests and debugging. CONFIG GET shows them by their exact name only.
+
+use super::int;
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::setting::{Kind, Setting};
+
+group! {
+    /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.
+    TestAids at test_aids {
+        /// Microseconds to pause after each key when writing a snapshot. A negative number -n pauses one
+        /// microsecond after every n keys.
+        rdb_key_save_delay_us: i32 = 0,
+        "rdb-key-save-delay", int(i32::MIN as i64, i32::MAX as i64), Mutable, Live, Hidden;
+
+        /// Microseconds to pause after each key when loading data. A negative number -n pauses one
+        /// microsecond after every n keys.
+        key_load_delay_us: i32 = 0,
+        "key-load-delay", int(i32::MIN as i64, i32::MAX as i64), Mutable, Live, Hidden;
+
+        /// While loading data, the server handles client requests each time it has read this many bytes.
+        loading_process_events_interval_bytes: u32 = 2 << 20,
+        "loading-process-events-interval-bytes", int(1024, i32::MAX as i64),
+        Mutable, Live, Hidden;
+
+        /// The server logs each command that blocks it for at least this many milliseconds; 0 logs none.
+        watchdog_period_ms: u32 = 0,
+        "watchdog-period", int(0, i32::MAX as i64), Mutable, Live, Hidden;
+
+        /// Whether the threads of `io-threads` serve all clients also if there is little to do.
+        io_threads_always_active: bool = false,
+        "io-threads-always-active", Kind::Bool, Mutable, Live, Hidden;
+
+        /// The protocol version of clients that do not send HELLO.
+        client_default_resp: u32 = 2,
+        "client-default-resp", int(2, 3), Mutable, Later("clients start with version 2"), Hidden;
+
+        /// Whether the server checks expensive assertions.
+        enable_debug_assert: bool = false,
+        "enable-debug-assert", Kind::Bool, StartOnly,
+        Later("the checks are part of debug builds"), Hidden;
+
+        /// Whether the process exits normally after a panic, instead of aborting.
+        use_exit_on_panic: bool = false,
+        "use-exit-on-panic", Kind::Bool, Mutable,
+        Later("a panic always ends the process with an error"), Hidden;
+
+        /// Whether scripts may use deprecated functions.
+        lua_enable_deprecated_api: bool = false,
+        "lua-enable-deprecated-api", Kind::Bool, StartOnly,
+        Later("there are no deprecated functions"), Hidden;
+
+        /// Whether a replica receives the snapshot over a separate connection.
+        repl_rdb_channel: bool = false,
+        "repl-rdb-channel", Kind::Bool, Mutable, Later("one connection carries both"), Hidden;
+
+        /// The longest time between two pings to a cluster node, in milliseconds. 0 chooses it by the size of the cluster.
+        cluster_ping_interval_ms: u32 = 0,
+        "cluster-ping-interval", int(0, i32::MAX as i64), Mutable,
+        Live, Hidden;
+    }
+}

@@ -1,0 +1,148 @@
+//! The configuration: a table of all directives, and one struct with typed fields per group of directives.
+//!
+//! The rest of the program reads plain fields, such as `config.limits.maxclients`. The table in
+//! `directives/` has the name, syntax, default and description of each directive. Parsing, CONFIG GET, SET
+//! and REWRITE, `dovetail.conf` and `docs/config.md` use this table. This module reads and writes text only;
+//! the server opens the files.
+//!
+//! Units: field names end in `_secs`, `_ms`, `_us`, `_minutes` or `_bytes`. Sizes without a unit are bytes.
+//! Source: the public documentation of redis.conf, and the ranges and error texts of running servers.
+
+#![forbid(unsafe_code)]
+
+mod choice;
+mod directive;
+mod directives;
+mod document;
+mod error;
+mod events;
+mod get_set;
+mod lists;
+mod load;
+mod memory_limit;
+mod number;
+mod rewrite;
+mod setting;
+pub mod text;
+
+use get_set::settable_names;
+
+pub use choice::{
+    AppendFsync, Choice, ClusterConfigSave, DisklessLoad, EndpointType, ExpiryCycle, Locality,
+    LogFormat, LogLevel, LogTimestamp, MaxmemoryPolicy, OomScoreAdj, Permission, PollerChoice,
+    PropagationError, PubsubDefault, RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload,
+    SnapshotBy, Supervision, SyslogFacility, TlsAuthClients, TlsClientUser,
+};
+pub use directive::{Directive, Effect, Group, Mutability, Visibility};
+pub use directives::cluster::Cluster;
+pub use directives::encodings::Encodings;
+pub use directives::limits::Limits;
+pub use directives::logging::Logging;
+pub use directives::memory::Memory;
+pub use directives::network::Network;
+pub use directives::observe::Observe;
+pub use directives::persistence::Persistence;
+pub use directives::process::Process;
+pub use directives::replication::Replication;
+pub use directives::security::Security;
+pub use directives::startup::{Declarations, Includes, Rename, Renames, Startup};
+pub use directives::test_aids::TestAids;
+pub use directives::tls::Tls;
+pub use directives::{GROUPS, all, find};
+pub use document::{render_default_conf, render_ignored, render_markdown};
+pub use error::{ConfigError, SetError};
+pub use events::EventClasses;
+pub use get_set::{Changes, matching};
+pub use lists::{
+    Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
+    OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions,
+};
+pub use load::{ConfigSource, LoadError};
+pub use memory_limit::MemoryLimit;
+pub use number::{memory_text, parse_memory};
+pub use rewrite::rewrite_users;
+pub use setting::{Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text};
+
+/// The version of Redis whose behaviour and texts this server follows.
+pub const REDIS_VERSION: &str = "7.2.4";
+
+/// All settings. The default is the configuration of a server without a file and options.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Config {
+    /// Listening, connections and the event loop.
+    pub network: Network,
+    /// Limits on connections, requests, replies and client memory.
+    pub limits: Limits,
+    /// Passwords, users and permissions.
+    pub security: Security,
+    /// The process: its directory, start, shutdown and system settings.
+    pub process: Process,
+    /// What the server logs, where, and in which format.
+    pub logging: Logging,
+    /// The slow log, latency monitoring and keyspace notifications.
+    pub observe: Observe,
+    /// The memory limit, eviction, expiry and lazy freeing.
+    pub memory: Memory,
+    /// The sizes up to which values keep their compact encoding.
+    pub encodings: Encodings,
+    /// Snapshots and the append-only file.
+    pub persistence: Persistence,
+    /// Replication between a primary and its replicas.
+    pub replication: Replication,
+    /// Encrypted connections (TLS).
+    pub tls: Tls,
+    /// Redis Cluster, in which several servers share the keys.
+    pub cluster: Cluster,
+    /// Lines of configuration files that perform an action instead of setting a value.
+    pub startup: Startup,
+    /// Directives for tests and debugging.
+    pub test_aids: TestAids,
+    /// Whether the memory is limited, if the server runs in the image for containers, which has defaults of its own.
+    container: Option<bool>,
+}
+
+impl Config {
+    /// The defaults of the image for containers. `has_memory_limit`: the container has one.
+    #[must_use]
+    pub fn in_container(has_memory_limit: bool) -> Self {
+        let mut config = Self {
+            container: Some(has_memory_limit),
+            ..Self::default()
+        };
+        // The operator decides who can reach a container over the network, so protected mode is not needed.
+        config.network.protected_mode = false;
+        // Without a limit of its own, the server is killed when it reaches that of the container.
+        config.memory.maxmemory.is_auto = has_memory_limit;
+        config
+    }
+
+    /// The values of all directives that no line sets.
+    fn defaults(&self) -> Self {
+        self.container
+            .map_or_else(Self::default, Self::in_container)
+    }
+
+    /// The addresses to listen on if no line sets `bind`. Clients on other machines may connect if they need a
+    /// password, if there are users with rules, or if the operator has switched `protected-mode` off.
+    #[must_use]
+    pub fn default_bind(&self) -> Addresses {
+        let is_open = self.security.requirepass.is_empty() && self.security.first_user().is_none();
+        match is_open && self.network.protected_mode {
+            true => Addresses::this_machine(),
+            false => Addresses::everywhere(),
+        }
+    }
+
+    /// The directives with a value other than their default that have no effect in this version.
+    #[must_use]
+    pub fn ignored_directives(&self) -> Vec<&'static Directive> {
+        let default = Self::default();
+        let is_idle = |row: &&Directive| {
+            matches!(row.effect, Effect::Later(_)) && !row.has_same_value(self, &default)
+        };
+        all().filter(is_idle).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

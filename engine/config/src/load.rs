@@ -1,0 +1,346 @@
+//! Loads the configuration from the text of files and command-line options, including other files.
+
+use super::directive::{Directive, Visibility};
+use super::error::ConfigError;
+use super::setting::{Kind, Source};
+use super::{Config, Declarations, REDIS_VERSION, find, text};
+use dovetail_base::glob;
+use dovetail_base::nearest::nearest;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The maximum number of levels of included files.
+const MAX_INCLUDE_DEPTH: usize = 16;
+
+/// What the loader needs from the process: files, the working directory, and the command table.
+pub trait ConfigSource {
+    /// Reads a whole file.
+    ///
+    /// # Errors
+    /// The error text of the system, such as `No such file or directory`.
+    fn read(&mut self, path: &[u8]) -> Result<Vec<u8>, String>;
+
+    /// The files that match `pattern`, sorted; may be empty.
+    fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>>;
+
+    /// Makes `path` the working directory. Later relative file names start there.
+    ///
+    /// # Errors
+    /// The error text of the system, such as `No such file or directory`.
+    fn change_directory(&mut self, path: &[u8]) -> Result<(), String>;
+
+    /// Whether Redis or Valkey have a command `name`, ignoring case.
+    fn has_command(&self, name: &[u8]) -> bool;
+
+    /// Checks a `user` line: the name and the rules.
+    ///
+    /// # Errors
+    /// The reason, without any password.
+    fn check_user(&self, words: &[&[u8]]) -> Result<(), String>;
+}
+
+/// Why the configuration cannot be loaded. `Display` prints the full text for standard error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LoadError {
+    /// A line is invalid.
+    Line {
+        /// The number of the line in its file, from 1. The numbers of command-line options follow those of the file.
+        number: usize,
+        /// The line without surrounding white space.
+        line: Vec<u8>,
+        /// Why.
+        reason: ConfigError,
+    },
+    /// A file could not be read.
+    Open {
+        /// The path of the file.
+        path: Vec<u8>,
+        /// The error text of the system.
+        reason: String,
+    },
+    /// Two directives contradict each other.
+    Conflict(&'static str),
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let headline = |f: &mut fmt::Formatter<'_>| {
+            writeln!(
+                f,
+                "\n*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***"
+            )
+        };
+        match self {
+            Self::Line {
+                number,
+                line,
+                reason,
+            } => {
+                headline(f)?;
+                writeln!(f, "Reading the configuration file, at line {number}")?;
+                writeln!(f, ">>> '{}'", shown(line, reason))?;
+                writeln!(f, "{reason}")?;
+                match advice(line, reason) {
+                    Some(advice) => writeln!(f, "{advice}"),
+                    None => Ok(()),
+                }
+            }
+            Self::Open { path, reason } => {
+                let path = String::from_utf8_lossy(path);
+                writeln!(f, "Fatal error, can't open config file '{path}': {reason}")
+            }
+            Self::Conflict(reason) => {
+                headline(f)?;
+                writeln!(f, "{reason}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for LoadError {}
+
+/// The part of `line` that an error message shows: of a `user` line, which may contain passwords, and of one that needs
+/// a missing feature, only the directive and its first value.
+fn shown(line: &[u8], reason: &ConfigError) -> String {
+    let text = String::from_utf8_lossy(line);
+    let mut words = text.split_ascii_whitespace();
+    match (words.next(), words.next(), words.next()) {
+        (Some(name), Some(value), Some(_))
+            if matches!(reason, ConfigError::Missing(_)) || name.eq_ignore_ascii_case("user") =>
+        {
+            format!("{name} {value} ...")
+        }
+        _ => text.into_owned(),
+    }
+}
+
+/// What the operator can change about a refused line; `None` if the reason says it already.
+fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
+    let mut words = line.split(u8::is_ascii_whitespace);
+    let word = words.next()?;
+    let Some((name, row)) = find(word) else {
+        let unknown = format!("There is no directive '{}'.", String::from_utf8_lossy(word));
+        return Some(match nearest(word, super::settable_names()) {
+            Some(known) => format!("{unknown} Did you mean '{known}'?"),
+            None => format!("{unknown} Remove the line, or correct the name."),
+        });
+    };
+    let fixed = match (row.name, reason) {
+        (
+            _,
+            ConfigError::Missing(_)
+            | ConfigError::NotOneOf(_)
+            | ConfigError::NotYesNo
+            | ConfigError::DuplicateUser(_),
+        ) => return None,
+        (_, ConfigError::UnbalancedQuotes) => {
+            "Close each quote, and write a space after it. Inside of \"...\", write a quote as \\\"."
+        }
+        (_, ConfigError::NoSuchCommand) => "Correct the name of the command, or remove the line.",
+        (_, ConfigError::CommandExists) => "Choose a new name that no command has.",
+        ("sentinel", _) => "To run a sentinel, start the program with --sentinel.",
+        ("dir", ConfigError::Other(_)) => {
+            "Create this directory and let the server enter it, or name another one."
+        }
+        _ => {
+            let example = match row.kind {
+                Kind::Memory { .. } | Kind::MemoryOrPercent | Kind::OrAuto(Kind::Memory { .. }) => {
+                    ", such as 512, 100mb or 1gb"
+                }
+                _ => "",
+            };
+            return Some(format!(
+                "The directive '{name}' takes: {}{example}",
+                row.kind
+            ));
+        }
+    };
+    Some(fixed.to_owned())
+}
+
+impl Config {
+    /// Applies the lines of `text` in order, and the lines of the files that they include.
+    ///
+    /// # Errors
+    /// At the first invalid line. The lines before it have been applied. A line that needs a missing feature
+    /// is an error only if no later line sets the directive back to its default.
+    pub fn load(&mut self, text: &[u8], source: &mut dyn ConfigSource) -> Result<(), LoadError> {
+        let mut loader = Loader {
+            config: self,
+            source,
+            already_set: Vec::new(),
+            included: BTreeMap::new(),
+            missing: BTreeMap::new(),
+            depth: 0,
+        };
+        loader.apply_text(text)?;
+        debug_assert_eq!(loader.depth, 0, "no included file is open");
+        let Loader {
+            already_set,
+            included,
+            missing,
+            ..
+        } = loader;
+        if !already_set.contains(&"bind") {
+            self.network.bind = self.default_bind();
+        }
+        let included = included.into_iter();
+        let loaded = included.map(|(name, row)| (name, row.value(self).into()));
+        self.startup.include.loaded = loaded.collect();
+        let mut missing = missing.into_iter().filter(|(name, _)| {
+            let row = find(name.as_bytes());
+            row.is_some_and(|(_, row)| row.check_feature(self).is_err())
+        });
+        let missing = missing.next().map(|(_, error)| error);
+        if self.cluster.cluster_enabled && self.replication.replicaof.0.is_some() {
+            return Err(LoadError::Conflict(
+                "replicaof directive not allowed in cluster mode",
+            ));
+        }
+        if self.cluster.cluster_enabled {
+            self.bus_port().map_err(LoadError::Conflict)?;
+        }
+        if !self.security.users.0.is_empty() && !self.security.aclfile.is_empty() {
+            return Err(LoadError::Conflict(
+                "There are users in 'user' lines and in the file that aclfile names. Define all of them in one place: \
+                 remove the lines, or aclfile",
+            ));
+        }
+        missing.map_or(Ok(()), Err)
+    }
+}
+
+struct Loader<'a> {
+    config: &'a mut Config,
+    source: &'a mut dyn ConfigSource,
+    /// Directives that an earlier line has set.
+    already_set: Vec<&'static str>,
+    /// Directives that an included file has set.
+    included: BTreeMap<&'static str, &'static Directive>,
+    /// Directives whose current value needs a missing feature, each with the error for its line.
+    missing: BTreeMap<&'static str, LoadError>,
+    depth: usize,
+}
+
+/// Why a line cannot be applied.
+enum LineError {
+    /// The line itself is invalid.
+    Refused(ConfigError),
+    /// A file that the line includes has an error.
+    InInclude(LoadError),
+}
+
+impl Loader<'_> {
+    fn apply_text(&mut self, text: &[u8]) -> Result<(), LoadError> {
+        for (number, line) in text::lines(text) {
+            if text::is_blank_or_comment(line) {
+                continue;
+            }
+            self.apply_line(number, line).map_err(|stop| match stop {
+                LineError::Refused(reason) => LoadError::Line {
+                    number,
+                    line: line.to_vec(),
+                    reason,
+                },
+                LineError::InInclude(error) => error,
+            })?;
+        }
+        Ok(())
+    }
+
+    fn apply_line(&mut self, number: usize, line: &[u8]) -> Result<(), LineError> {
+        let words = text::split(line).map_err(LineError::Refused)?;
+        let Some((name, values)) = words.split_first() else {
+            return Ok(());
+        };
+        let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
+        let (_, row) = find(name).ok_or(LineError::Refused(ConfigError::BadDirective))?;
+        if row.visibility == Visibility::FileOnly {
+            self.check_declaration(row, &values)
+                .map_err(LineError::Refused)?;
+        }
+        let origin = match self.already_set.contains(&row.name) {
+            true => Source::LaterLine,
+            false => Source::FirstLine,
+        };
+        row.set(self.config, &values, origin)
+            .map_err(LineError::Refused)?;
+        self.already_set.push(row.name);
+        if self.depth > 0 && row.visibility != Visibility::FileOnly {
+            self.included.insert(row.name, row);
+        }
+        self.note_missing_feature(row, number, line);
+        match (row.name, values.as_slice()) {
+            ("include", [path]) => self.include(path),
+            ("dir", [path]) => self
+                .source
+                .change_directory(path)
+                .map_err(|reason| LineError::Refused(ConfigError::Other(reason))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Remembers the first line that makes its directive ask for a missing feature. A later line may take it
+    /// back, so this is an error only at the end.
+    fn note_missing_feature(&mut self, row: &Directive, number: usize, line: &[u8]) {
+        if let Err(reason) = row.check_feature(self.config) {
+            let first = self.missing.entry(row.name);
+            first.or_insert_with(|| LoadError::Line {
+                number,
+                line: line.to_vec(),
+                reason,
+            });
+        }
+    }
+
+    /// Checks a line such as `user` or `rename-command` against earlier lines and existing commands.
+    fn check_declaration(&self, row: &Directive, values: &[&[u8]]) -> Result<(), ConfigError> {
+        let security = &self.config.security;
+        let Declarations(users) = &security.users;
+        match (row.name, values) {
+            ("include", [_]) => Ok(()),
+            ("include", _) => Err(ConfigError::BadDirective),
+            ("user", [name, ..]) if users.iter().any(|user| user[0].as_bytes() == *name) => Err(
+                ConfigError::DuplicateUser(String::from_utf8_lossy(name).into_owned()),
+            ),
+            ("user", [_, ..]) => self.source.check_user(values).map_err(ConfigError::Other),
+            ("rename-command", [from, to]) => {
+                let taken = |name| {
+                    security
+                        .rename_command
+                        .is_taken(name, self.source.has_command(name))
+                };
+                if !taken(from) {
+                    Err(ConfigError::NoSuchCommand)
+                } else if !to.is_empty() && !from.eq_ignore_ascii_case(to) && taken(to) {
+                    Err(ConfigError::CommandExists)
+                } else {
+                    Ok(())
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn include(&mut self, path: &[u8]) -> Result<(), LineError> {
+        if self.depth == MAX_INCLUDE_DEPTH {
+            return Err(LineError::Refused(ConfigError::IncludeDepth));
+        }
+        let files = if glob::is_pattern(path) {
+            self.source.expand(path)
+        } else {
+            vec![path.to_vec()]
+        };
+        self.depth += 1;
+        for path in files {
+            let text = self
+                .source
+                .read(&path)
+                .map_err(|reason| LineError::InInclude(LoadError::Open { path, reason }))?;
+            self.apply_text(&text).map_err(LineError::InInclude)?;
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! The value of `maxmemory`: a number of bytes that the operator or the server has chosen.
+
+use super::error::ConfigError;
+use super::setting::{Kind, OrAuto, Setting, Source};
+
+/// The limit for the dataset.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct MemoryLimit {
+    /// The limit in bytes; 0 is no limit.
+    pub bytes: u64,
+    /// Whether the server derives it from the memory that it may use. The host does this, because only it knows the
+    /// process: before the start, and in `Host::reconfigure`. Until then, `bytes` is 0.
+    pub is_auto: bool,
+}
+
+impl From<u64> for MemoryLimit {
+    fn from(bytes: u64) -> Self {
+        Self {
+            bytes,
+            is_auto: false,
+        }
+    }
+}
+
+impl Setting for MemoryLimit {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let parsed = OrAuto::<u64>(None).parse(kind, words, source)?;
+        Ok(Self {
+            bytes: parsed.0.unwrap_or(0),
+            is_auto: parsed.0.is_none(),
+        })
+    }
+
+    /// The bytes, also if the server has chosen them: monitoring programs expect a number.
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        self.bytes.to_string().into_bytes()
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        OrAuto((!self.is_auto).then_some(self.bytes)).file_text(kind)
+    }
+}

@@ -1,0 +1,518 @@
+//! The syntax of directive values, and how the field types of the configuration parse and print them.
+
+use super::error::ConfigError;
+use super::number;
+use super::text::quote;
+use std::fmt;
+use std::net::IpAddr;
+
+/// The syntax of a directive's value.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// `yes` or `no`.
+    Bool,
+    /// A decimal integer from `low` to `high`, both included.
+    Int {
+        /// The lowest allowed value.
+        low: i64,
+        /// The highest allowed value.
+        high: i64,
+    },
+    /// A decimal integer. Values outside of `low` to `high` are accepted and set to the nearer bound.
+    Clamped {
+        /// The lowest effective value.
+        low: i64,
+        /// The highest effective value.
+        high: i64,
+    },
+    /// File permissions in octal.
+    Octal {
+        /// The highest allowed value.
+        high: u32,
+    },
+    /// Bytes with an optional unit, from `low` to `high`, both included.
+    Memory {
+        /// The lowest allowed value.
+        low: u64,
+        /// The highest allowed value.
+        high: u64,
+    },
+    /// Bytes, or -1 for no limit.
+    SignedMemory,
+    /// Bytes, a percentage of maxmemory, or the word `auto`.
+    MemoryOrPercent,
+    /// A value of this syntax, or the word `auto`.
+    OrAuto(&'static Self),
+    /// One of these words.
+    Choice(&'static [&'static str]),
+    /// One or more of these words.
+    Choices(&'static [&'static str]),
+    /// Any bytes; when empty, CONFIG REWRITE leaves the line out.
+    Text,
+    /// Any bytes; when empty, CONFIG REWRITE writes `""`.
+    PlainText,
+    /// A string that `check` accepts.
+    Checked {
+        /// The syntax in words, for the documents.
+        shape: &'static str,
+        /// Returns why the string is refused.
+        check: fn(&[u8]) -> Result<(), ConfigError>,
+    },
+    /// Any bytes; they must not appear in the log.
+    Secret,
+    /// The event class letters of keyspace notifications.
+    Letters,
+    /// Several words.
+    List {
+        /// The syntax in words, for the documents.
+        shape: &'static str,
+    },
+}
+
+impl Kind {
+    /// Whether a value may have several words.
+    #[must_use]
+    pub const fn takes_many(&self) -> bool {
+        matches!(self, Self::Choices(_) | Self::List { .. })
+    }
+}
+
+impl fmt::Display for Kind {
+    /// The syntax in words, for the generated documents.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bound = |value: i64| match value {
+            i64::MAX => "2^63-1".to_owned(),
+            2_147_483_647 => "2^31-1".to_owned(),
+            4_294_967_295 => "2^32-1".to_owned(),
+            -2_147_483_648 => "-2^31".to_owned(),
+            other => other.to_string(),
+        };
+        match self {
+            Self::Bool => f.write_str("yes or no"),
+            Self::Int { low, high } => write!(f, "integer {} to {}", bound(*low), bound(*high)),
+            Self::Clamped { low, high } => write!(f, "integer, limited to {low} to {high}"),
+            Self::Octal { high } => write!(f, "octal 0 to {high:o}"),
+            Self::Memory { low: 0, .. } => f.write_str("memory"),
+            Self::Memory { low, .. } => {
+                write!(f, "memory, at least {}", number::memory_text(*low))
+            }
+            Self::SignedMemory => f.write_str("memory, or -1 for no limit"),
+            Self::MemoryOrPercent => f.write_str("memory, a percentage of maxmemory, or auto"),
+            Self::OrAuto(value) => write!(f, "{value}, or auto"),
+            Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
+            Self::Choices(words) => write!(f, "one or more of {}", words.join(", ")),
+            Self::Text | Self::PlainText => f.write_str("string"),
+            Self::Checked { shape, .. } | Self::List { shape } => f.write_str(shape),
+            Self::Secret => f.write_str("secret string"),
+            Self::Letters => f.write_str("event letters"),
+        }
+    }
+}
+
+/// Where a new value comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// CONFIG SET by a client.
+    Client,
+    /// The first line for the directive, in a file or a command-line option.
+    FirstLine,
+    /// Any later line for the same directive.
+    LaterLine,
+}
+
+/// One line that CONFIG REWRITE may write for a directive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// The line without the name of the directive.
+    pub value: Vec<u8>,
+    /// When CONFIG REWRITE writes the line.
+    pub needed: Need,
+}
+
+/// When CONFIG REWRITE writes a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Always, because the value differs from the default.
+    Always,
+    /// Only in place of an existing line of the directive, because the value is the default.
+    IfPresent,
+    /// Only if the file has any line of the directive: the default value consists of several lines.
+    IfAnyPresent,
+}
+
+/// A type for the value of a directive.
+pub trait Setting: Clone + PartialEq {
+    /// Parses a value. `self` is the current value, for directives whose lines add to it.
+    ///
+    /// # Errors
+    /// When `words` do not have the syntax of `kind`; the error text is the one of Redis.
+    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError>;
+
+    /// The value as CONFIG GET shows it.
+    fn render(&self, kind: &Kind) -> Vec<u8>;
+
+    /// The value as CONFIG REWRITE writes it: with units, and quoted where needed.
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        self.render(kind)
+    }
+
+    /// The lines that a configuration file needs for this value. The value `default` needs no line.
+    fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
+        let needed = if self == default {
+            Need::IfPresent
+        } else {
+            Need::Always
+        };
+        vec![Line {
+            value: self.file_text(kind),
+            needed,
+        }]
+    }
+
+    /// The lines that lead to this value whatever earlier lines of the directive have set.
+    fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
+        let lines = self.lines(kind, self);
+        if lines.is_empty() {
+            return vec![EMPTY.to_vec()];
+        }
+        lines.into_iter().map(|line| line.value).collect()
+    }
+}
+
+/// A line that sets an empty value.
+pub(super) const EMPTY: &[u8] = b"\"\"";
+
+/// The word of a value that must be exactly one word.
+///
+/// # Errors
+/// When `words` is empty or has several words.
+pub(super) fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ConfigError> {
+    match words {
+        [word] => Ok(word),
+        _ => Err(ConfigError::WrongArity),
+    }
+}
+
+impl Setting for bool {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let word = single(words)?;
+        if word.eq_ignore_ascii_case(b"yes") {
+            Ok(true)
+        } else if word.eq_ignore_ascii_case(b"no") {
+            Ok(false)
+        } else {
+            Err(ConfigError::NotYesNo)
+        }
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        if *self {
+            b"yes".to_vec()
+        } else {
+            b"no".to_vec()
+        }
+    }
+}
+
+macro_rules! number_settings {
+    ($($type:ty),*) => {$(
+        impl Setting for $type {
+            fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+                let value = number::parse(kind, single(words)?)?;
+                let value = Self::try_from(value);
+                debug_assert!(value.is_ok(), "the range in the table fits the type of the field");
+                Ok(value.unwrap_or(Self::MAX))
+            }
+
+            fn render(&self, kind: &Kind) -> Vec<u8> {
+                match kind {
+                    Kind::Octal { .. } => format!("{self:o}").into_bytes(),
+                    _ => self.to_string().into_bytes(),
+                }
+            }
+
+            fn file_text(&self, kind: &Kind) -> Vec<u8> {
+                match (kind, u64::try_from(*self)) {
+                    (Kind::Memory { .. } | Kind::SignedMemory, Ok(bytes)) => {
+                        number::memory_text(bytes).into_bytes()
+                    }
+                    _ => self.render(kind),
+                }
+            }
+        }
+    )*};
+}
+
+number_settings!(u16, u32, u64, i32, i64);
+
+/// A string of any bytes.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Text(Box<[u8]>);
+
+impl Text {
+    /// The text as bytes.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The text as a string; bytes that are not UTF-8 are replaced.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        String::from_utf8_lossy(&self.0).into_owned()
+    }
+
+    /// Whether the text has no bytes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.as_bytes().into())
+    }
+}
+
+impl From<&[u8]> for Text {
+    fn from(bytes: &[u8]) -> Self {
+        Self(bytes.into())
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(&self.0))
+    }
+}
+
+impl Setting for Text {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let word = single(words)?;
+        if let Kind::Checked { check, .. } = kind {
+            check(word)?;
+        }
+        Ok(Self::from(word))
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        self.0.to_vec()
+    }
+
+    fn file_text(&self, _: &Kind) -> Vec<u8> {
+        quote(&self.0)
+    }
+
+    fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
+        if self.is_empty() && default.is_empty() && matches!(kind, Kind::Text | Kind::Secret) {
+            return Vec::new();
+        }
+        let needed = if self == default {
+            Need::IfPresent
+        } else {
+            Need::Always
+        };
+        vec![Line {
+            value: self.file_text(kind),
+            needed,
+        }]
+    }
+}
+
+/// A string that debug output does not show.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Secret(Text);
+
+impl Secret {
+    /// The secret as bytes.
+    #[must_use]
+    pub fn expose(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
+    /// Whether the secret has no bytes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl From<Vec<u8>> for Secret {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(Text(bytes.into()))
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_empty() {
+            "Secret(none)"
+        } else {
+            "Secret(set)"
+        })
+    }
+}
+
+impl Setting for Secret {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        self.0.parse(kind, words, source).map(Self)
+    }
+
+    fn render(&self, kind: &Kind) -> Vec<u8> {
+        self.0.render(kind)
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        self.0.file_text(kind)
+    }
+
+    fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
+        self.0.lines(kind, &default.0)
+    }
+}
+
+/// Bytes, or a percentage of maxmemory.
+#[derive(Clone, Copy, Debug, Eq)]
+pub enum MemoryOrPercent {
+    /// The server chooses a number of bytes, as for [`MemoryLimit`](super::MemoryLimit). Until then, it is 0: no limit.
+    Auto(u64),
+    /// A number of bytes; 0 is no limit.
+    Bytes(u64),
+    /// 1 to 100 percent.
+    Percent(u8),
+}
+
+/// What the operator has written is the same, whatever the server has chosen.
+impl PartialEq for MemoryOrPercent {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Auto(_), Self::Auto(_)) => true,
+            (Self::Bytes(one), Self::Bytes(other)) => one == other,
+            (Self::Percent(one), Self::Percent(other)) => one == other,
+            _ => false,
+        }
+    }
+}
+
+impl MemoryOrPercent {
+    /// The limit in bytes for the given `maxmemory`; 0 is no limit.
+    #[must_use]
+    pub fn bytes(self, maxmemory: u64) -> u64 {
+        match self {
+            Self::Auto(bytes) | Self::Bytes(bytes) => bytes,
+            Self::Percent(percent) => {
+                debug_assert!(
+                    (1..=100).contains(&percent),
+                    "{percent}% of maxmemory would be no limit"
+                );
+                let share = u128::from(maxmemory) * u128::from(percent) / 100;
+                u64::try_from(share).unwrap_or(u64::MAX)
+            }
+        }
+    }
+}
+
+impl Setting for MemoryOrPercent {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let word = single(words)?;
+        if word.eq_ignore_ascii_case(AUTO) {
+            return Ok(Self::Auto(0));
+        }
+        let Some((b'%', digits)) = word.split_last() else {
+            return number::parse_memory(word)
+                .map(Self::Bytes)
+                .ok_or(ConfigError::NotMemoryOrPercent);
+        };
+        let percent = dovetail_base::number::parse_i64(digits)
+            .filter(|percent| *percent >= 0)
+            .ok_or(ConfigError::NotMemoryOrPercent)?;
+        match u8::try_from(percent) {
+            Ok(0) => Ok(Self::Bytes(0)),
+            Ok(percent) if percent <= 100 => Ok(Self::Percent(percent)),
+            _ => Err(ConfigError::PercentTooHigh),
+        }
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        match self {
+            // The bytes, also if the server has chosen them: monitoring programs expect a number.
+            Self::Auto(bytes) | Self::Bytes(bytes) => bytes.to_string().into_bytes(),
+            Self::Percent(percent) => format!("{percent}%").into_bytes(),
+        }
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        match self {
+            Self::Auto(_) => AUTO.to_vec(),
+            Self::Bytes(bytes) => number::memory_text(*bytes).into_bytes(),
+            Self::Percent(_) => self.render(kind),
+        }
+    }
+}
+
+/// The local address of outgoing connections; `None` lets the system choose it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SourceAddress(pub Option<IpAddr>);
+
+impl Setting for SourceAddress {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let word = single(words)?;
+        if word.is_empty() {
+            return Ok(Self(None));
+        }
+        let address = str::from_utf8(word).ok().and_then(|text| text.parse().ok());
+        let why = ConfigError::Words("argument must be an IP address of this machine, or empty");
+        address.map(|address| Self(Some(address))).ok_or(why)
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        let text = self.0.map(|address| address.to_string());
+        text.unwrap_or_default().into_bytes()
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        Text::from(&*self.render(kind)).file_text(kind)
+    }
+}
+
+/// A value that the server can also choose itself; `None` is `auto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OrAuto<T>(pub Option<T>);
+
+/// The word for [`OrAuto`] without a value.
+const AUTO: &[u8] = b"auto";
+
+/// The syntax of a value that is not `auto`.
+const fn inner(kind: &Kind) -> &Kind {
+    match kind {
+        Kind::OrAuto(value) => value,
+        other => other,
+    }
+}
+
+impl<T: Setting + Default> Setting for OrAuto<T> {
+    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        if single(words)?.eq_ignore_ascii_case(AUTO) {
+            return Ok(Self(None));
+        }
+        let value = T::default().parse(inner(kind), words, source);
+        value.map(|value| Self(Some(value)))
+    }
+
+    fn render(&self, kind: &Kind) -> Vec<u8> {
+        let value = self.0.as_ref().map(|value| value.render(inner(kind)));
+        value.unwrap_or_else(|| AUTO.to_vec())
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        let value = self.0.as_ref().map(|value| value.file_text(inner(kind)));
+        value.unwrap_or_else(|| AUTO.to_vec())
+    }
+}

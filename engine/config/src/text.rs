@@ -1,0 +1,243 @@
+//! The syntax of configuration files: lines, words and quoting; and command-line options as such lines.
+
+use super::error::ConfigError;
+use dovetail_resp::words;
+
+/// `bytes` in double quotes, with escapes for quotes, backslashes and bytes that are not printable.
+#[must_use]
+pub fn quote(bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(bytes.len() + 2);
+    out.push(b'"');
+    for &byte in bytes {
+        match byte {
+            b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            b'\t' => out.extend_from_slice(b"\\t"),
+            0x07 => out.extend_from_slice(b"\\a"),
+            0x08 => out.extend_from_slice(b"\\b"),
+            b' '..=b'~' => out.push(byte),
+            _ => out.extend_from_slice(format!("\\x{byte:02x}").as_bytes()),
+        }
+    }
+    out.push(b'"');
+    debug_assert_eq!(
+        split(&out),
+        Ok(vec![bytes.to_vec()]),
+        "quoted text is parsed as the same bytes"
+    );
+    out
+}
+
+/// `word` for a line of a file, in quotes only if it needs them.
+#[must_use]
+pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
+    let plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
+    if !word.is_empty() && word.iter().all(plain) {
+        word.to_vec()
+    } else {
+        quote(word)
+    }
+}
+
+/// The lines of a file, numbered from 1, without surrounding white space.
+pub fn lines(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    text.split(|byte| *byte == b'\n')
+        .enumerate()
+        .map(|(index, line)| (index + 1, trim(line)))
+}
+
+/// Whether a trimmed line is empty or a comment.
+#[must_use]
+pub fn is_blank_or_comment(line: &[u8]) -> bool {
+    line.first().is_none_or(|byte| *byte == b'#')
+}
+
+/// The words of a line, without their quotes.
+///
+/// # Errors
+/// When a closing quote is missing or text follows it directly.
+pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ConfigError> {
+    words::split(line).map_err(|_| ConfigError::UnbalancedQuotes)
+}
+
+fn trim(line: &[u8]) -> &[u8] {
+    let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r');
+    let Some(start) = line.iter().position(|byte| !blank(byte)) else {
+        return b"";
+    };
+    let end = line
+        .iter()
+        .rposition(|byte| !blank(byte))
+        .map_or(start, |last| last + 1);
+    &line[start..end]
+}
+
+/// Turns command-line options (`--name value...`) into lines of a configuration file.
+///
+/// A name may have its values in the same argument: `"--maxmemory 1gb"`. Otherwise the next argument is a value
+/// even if it begins with `--`. The exception is `--save`, which may have no value. Words before the first name
+/// form a line without a name.
+#[must_use]
+pub fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
+    let mut text = Vec::new();
+    let mut rest = arguments.iter().peekable();
+    while let Some(argument) = rest.next() {
+        let Some(name) = argument.strip_prefix(b"--") else {
+            text.extend_from_slice(&quote(argument));
+            text.push(b' ');
+            continue;
+        };
+        if !text.is_empty() {
+            text.push(b'\n');
+        }
+        text.extend_from_slice(name);
+        text.push(b' ');
+        if split(name).is_ok_and(|words| words.len() > 1) {
+            continue;
+        }
+        let lone_save = name.eq_ignore_ascii_case(b"save")
+            && rest.peek().is_none_or(|next| next.starts_with(b"--"));
+        if lone_save {
+            text.extend_from_slice(b"\"\"");
+        } else if let Some(value) = rest.next() {
+            text.extend_from_slice(&quote(value));
+            text.push(b' ');
+        }
+    }
+    text
+}
+
+/// The text to load for a file and command-line options. The options follow, so that they override the file.
+#[must_use]
+pub fn with_options(file: &[u8], arguments: &[Vec<u8>]) -> Vec<u8> {
+    if arguments.is_empty() {
+        return file.to_vec();
+    }
+    [file, b"\n", &options_to_lines(arguments)].concat()
+}
+
+/// Whether two texts are equal, for assertions at compile time.
+#[must_use]
+pub const fn is_same(one: &str, other: &str) -> bool {
+    let (one, other) = (one.as_bytes(), other.as_bytes());
+    let mut at = 0;
+    while at < one.len() && at < other.len() && one[at] == other[at] {
+        at += 1;
+    }
+    at == one.len() && at == other.len()
+}
+
+/// Whether no word is in the list twice, for assertions at compile time.
+pub(super) const fn are_unique(words: &[&str]) -> bool {
+    let mut last = 0;
+    while last < words.len() {
+        let mut before = 0;
+        while before < last {
+            if is_same(words[before], words[last]) {
+                return false;
+            }
+            before += 1;
+        }
+        last += 1;
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(arguments: &[&str]) -> Vec<String> {
+        let arguments: Vec<_> = arguments.iter().map(|a| a.as_bytes().to_vec()).collect();
+        let text = options_to_lines(&arguments);
+        lines(&text)
+            .map(|(_, line)| String::from_utf8(line.to_vec()).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn quoted_text_is_parsed_back_unchanged() {
+        let all: Vec<u8> = (0..=255).collect();
+        assert_eq!(split(&quote(&all)).unwrap(), [all]);
+        assert_eq!(quote(b"a\"b\\\n\x01\xff x"), br#""a\"b\\\n\x01\xff x""#);
+        assert_eq!(quote_if_needed(b"127.0.0.1"), b"127.0.0.1");
+        assert_eq!(quote_if_needed(b"a b"), b"\"a b\"");
+        assert_eq!(quote_if_needed(b""), b"\"\"");
+    }
+
+    #[test]
+    fn lines_are_trimmed_and_numbered() {
+        let text = b"\ta 1\r\n\n # c \n";
+        let lines: Vec<_> = lines(text).collect();
+        assert_eq!(lines, [(1, &b"a 1"[..]), (2, b""), (3, b"# c"), (4, b"")]);
+        assert!(
+            is_blank_or_comment(b"") && is_blank_or_comment(b"# c") && !is_blank_or_comment(b"a#")
+        );
+    }
+
+    #[test]
+    fn every_option_becomes_a_line() {
+        assert_eq!(
+            options(&[
+                "--port",
+                "7000",
+                "--save",
+                "",
+                "--bind",
+                "127.0.0.1",
+                "-::1"
+            ]),
+            ["port \"7000\"", "save \"\"", "bind \"127.0.0.1\" \"-::1\""]
+        );
+    }
+
+    #[test]
+    fn the_word_after_an_option_is_its_value_even_with_dashes() {
+        assert_eq!(
+            options(&["--requirepass", "--port", "abc", "--port", "1"]),
+            ["requirepass \"--port\" \"abc\"", "port \"1\""]
+        );
+        assert_eq!(options(&["--port"]), ["port"]);
+    }
+
+    #[test]
+    fn an_option_may_have_its_values_in_the_same_word() {
+        assert_eq!(
+            options(&["--maxmemory 700mb", "--maxmemory-policy volatile-lru"]),
+            ["maxmemory 700mb", "maxmemory-policy volatile-lru"]
+        );
+        assert_eq!(
+            options(&[
+                "--requirepass \"a b\"",
+                "--save 60 1",
+                "300",
+                "10",
+                "--port ",
+                "7"
+            ]),
+            [
+                "requirepass \"a b\"",
+                "save 60 1 \"300\" \"10\"",
+                "port  \"7\""
+            ]
+        );
+    }
+
+    #[test]
+    fn the_option_save_may_have_no_value() {
+        assert_eq!(
+            options(&["--save", "--port", "1"]),
+            ["save \"\"", "port \"1\""]
+        );
+        assert_eq!(options(&["--save"]), ["save \"\""]);
+        assert_eq!(options(&["--save", "60", "1"]), ["save \"60\" \"1\""]);
+    }
+
+    #[test]
+    fn options_follow_the_file() {
+        let arguments = [b"--port".to_vec(), b"1".to_vec()];
+        assert_eq!(with_options(b"hz 1\n", &arguments), b"hz 1\n\nport \"1\" ");
+        assert_eq!(with_options(b"hz 1\n", &[]), b"hz 1\n");
+    }
+}

@@ -1,0 +1,19 @@
+//! The Redis protocol, RESP2 and RESP3: parses requests, writes replies, and parses the replies of other
+//! servers.
+
+#![forbid(unsafe_code)]
+
+mod args;
+mod buf;
+mod http;
+mod parser;
+mod reply;
+mod value;
+pub mod words;
+
+pub use args::{Args, OwnedArgs, Span};
+pub use buf::{Mark, ReplyBuf};
+pub use http::{HTTP_WARNING, is_http};
+pub use parser::{LARGE_WORD_BYTES, Limits, Parser, ProtocolError, Stop};
+pub use reply::{Protocol, Reply};
+pub use value::{BadReply, Value, ValueReader};

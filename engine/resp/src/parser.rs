@@ -1,0 +1,453 @@
+//! Splits the input of a client into requests: arrays of bulk strings, and inline commands.
+//!
+//! [`Parser`] reads each byte once and records the positions of the words. It remembers its position in an
+//! incomplete request, so that a request with a million words costs one pass, no matter in how many pieces it
+//! arrives.
+//! Source: the Redis protocol specification. Error texts and limits are those of Redis.
+
+use super::args::Span;
+use bytes::Bytes;
+use memchr::memchr;
+use std::fmt;
+use std::ops::Range;
+
+/// The longest inline request, and the longest line with a count or length, in bytes.
+const LINE_BYTES_MAX: usize = 64 * 1024;
+/// Words of at least this length are received into their own buffer.
+pub const LARGE_WORD_BYTES: usize = 32 * 1024;
+/// The largest number of words in a request of a client that has not authenticated.
+const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
+/// The longest word of a client that has not authenticated, in bytes.
+const UNAUTHENTICATED_WORD_BYTES_MAX: i64 = 16384;
+
+/// The first bytes of a TLS handshake. No command begins with them.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
+
+/// An idle parser keeps room for this many spans.
+const SPANS_KEPT: usize = 1024;
+
+/// The limits for the requests of a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// `proto-max-bulk-len`.
+    pub word_bytes_max: u64,
+    /// Whether the client has authenticated.
+    pub authenticated: bool,
+}
+
+/// Why the input is not a valid request. The server replies with this error and closes the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProtocolError {
+    /// No end of line within 64 KiB.
+    InlineTooBig,
+    /// An inline request has a quote without a closing one.
+    UnbalancedQuotes,
+    /// The line with the number of words is longer than 64 KiB.
+    CountLineTooBig,
+    /// The number of words is not a number, or too large.
+    InvalidCount,
+    /// A word starts with this byte instead of `$`.
+    ExpectedDollar(u8),
+    /// The line with the length of a word is longer than 64 KiB.
+    LengthLineTooBig,
+    /// The length of a word is not a number, negative, or above the limit.
+    InvalidLength,
+    /// Too many words for a client that has not authenticated.
+    UnauthenticatedCount,
+    /// A word is too long for a client that has not authenticated.
+    UnauthenticatedLength,
+    /// The client begins a TLS handshake.
+    Encrypted,
+}
+
+impl ProtocolError {
+    /// The text of the error reply, with its prefix `ERR`. An unexpected byte is included as it was received.
+    #[must_use]
+    pub fn line(self) -> Vec<u8> {
+        match self {
+            Self::ExpectedDollar(byte) => {
+                let mut line = b"ERR Protocol error: expected '$', got '".to_vec();
+                line.extend([byte, b'\'']);
+                line
+            }
+            other => format!("ERR {other}").into_bytes(),
+        }
+    }
+}
+
+impl fmt::Display for ProtocolError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Protocol error: ")?;
+        match self {
+            Self::InlineTooBig => out.write_str("too big inline request"),
+            Self::UnbalancedQuotes => out.write_str("unbalanced quotes in request"),
+            Self::CountLineTooBig => out.write_str("too big mbulk count string"),
+            Self::InvalidCount => out.write_str("invalid multibulk length"),
+            Self::ExpectedDollar(byte) => write!(out, "expected '$', got '{}'", char::from(*byte)),
+            Self::LengthLineTooBig => out.write_str("too big bulk count string"),
+            Self::InvalidLength => out.write_str("invalid bulk length"),
+            Self::UnauthenticatedCount => out.write_str("unauthenticated multibulk length"),
+            Self::UnauthenticatedLength => out.write_str("unauthenticated bulk length"),
+            Self::Encrypted => out.write_str("this port does not accept TLS"),
+        }
+    }
+}
+
+/// Why the parser has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// A request is complete. Take it with [`Parser::finish`], then continue.
+    Request,
+    /// An inline request follows after complete requests. Run these first: the parser removes the quotes of
+    /// an inline request in place, so that it could not parse it again if one of the earlier requests blocks
+    /// the client.
+    Inline,
+    /// The input ends inside a request, or exactly after one.
+    NeedMore,
+    /// A large word follows. The buffer has only a part of it.
+    Large {
+        /// The offset of the word in the buffer.
+        start: usize,
+        /// The length of the whole word, without the line end.
+        len: usize,
+    },
+    /// The input is not a valid request.
+    Bad(ProtocolError),
+}
+
+/// Parses the input of one connection, and remembers its position in an incomplete request.
+#[derive(Debug, Default)]
+pub struct Parser {
+    /// The number of words that are missing in the incomplete request; 0 between requests.
+    missing: u64,
+    /// The length of the next word, if the line with this length was parsed already.
+    awaiting: Option<usize>,
+    /// The words of all complete requests, then those of the incomplete one.
+    spans: Vec<Span>,
+    /// The index in `spans` of the first word of the incomplete request.
+    first: usize,
+    /// The large words, which have their own buffers. Only the last complete request or the incomplete one
+    /// can have any.
+    large: Vec<Bytes>,
+    /// The size of all large words, in bytes.
+    large_bytes: usize,
+    /// The offset in the buffer up to which the input was parsed.
+    pos: usize,
+}
+
+impl Parser {
+    /// Whether there is no incomplete request.
+    #[must_use]
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.missing == 0 && self.spans.len() == self.first
+    }
+
+    /// The offset in the buffer up to which the input was parsed.
+    #[must_use]
+    #[inline]
+    pub fn position(&self) -> usize {
+        self.pos
+    }
+
+    /// Must be called when the first `by` bytes were removed from the buffer. Forgets all complete requests.
+    pub fn cut(&mut self, by: usize) {
+        self.forget();
+        if by == 0 {
+            // This is the usual case for a long request that arrives in many pieces: do not visit its spans.
+            return;
+        }
+        debug_assert!(by <= self.pos, "only parsed bytes are removed");
+        self.pos -= by;
+        for span in &mut self.spans {
+            *span = span.shifted_back(by);
+        }
+    }
+
+    /// Ends a complete request. Its words are `words()[range]`, where `range` is the result.
+    #[inline]
+    pub fn finish(&mut self) -> Range<usize> {
+        debug_assert_eq!(self.missing, 0, "only a complete request is closed");
+        debug_assert_eq!(self.awaiting, None, "no word has only a length");
+        let range = self.first..self.spans.len();
+        debug_assert!(!range.is_empty(), "a request has its name");
+        self.first = self.spans.len();
+        range
+    }
+
+    /// The words of all requests since the last [`Self::forget`], and the large words to which they refer.
+    #[must_use]
+    #[inline]
+    pub fn words(&self) -> (&[Span], &[Bytes]) {
+        (&self.spans, &self.large)
+    }
+
+    /// The memory that the parser uses, in bytes.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        let places = self.large.capacity() * size_of::<Bytes>();
+        self.spans.capacity() * size_of::<Span>() + places + self.large_bytes
+    }
+
+    /// Whether there are large words.
+    #[must_use]
+    #[inline]
+    pub fn has_large(&self) -> bool {
+        !self.large.is_empty()
+    }
+
+    /// Forgets all complete requests. The incomplete one stays.
+    #[inline]
+    pub fn forget(&mut self) {
+        debug_assert!(
+            self.first <= self.spans.len(),
+            "the words of complete requests are known"
+        );
+        if self.first == self.spans.len() {
+            self.spans.clear();
+            self.large.clear();
+            self.large_bytes = 0;
+            if self.spans.capacity() > SPANS_KEPT {
+                self.spans = Vec::new();
+            }
+        } else {
+            debug_assert!(
+                self.first == 0 || self.large.is_empty(),
+                "large words end a batch"
+            );
+            self.spans.drain(..self.first);
+        }
+        self.first = 0;
+    }
+
+    /// Forgets everything. Must be called when the buffer was emptied.
+    pub fn reset(&mut self) {
+        (self.missing, self.awaiting, self.pos) = (0, None, 0);
+        self.first = self.spans.len();
+        self.forget();
+    }
+
+    /// Keeps only one complete request, which must wait. Its words are `words()[words]`, and it is from
+    /// `start` to `end` in the buffer. The caller then removes everything before `start` from the buffer.
+    pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
+        debug_assert!(
+            words.start < words.end && words.end <= self.first,
+            "the request is complete"
+        );
+        debug_assert!(start < end && end <= self.pos, "the request was parsed");
+        self.spans.truncate(words.end);
+        self.spans.drain(..words.start);
+        for span in &mut self.spans {
+            *span = span.shifted_back(start);
+        }
+        (self.missing, self.awaiting, self.first, self.pos) = (0, None, 0, end - start);
+    }
+
+    /// Adds the large word that was received into its own buffer.
+    pub fn supply(&mut self, word: Bytes) {
+        debug_assert_eq!(
+            self.awaiting,
+            Some(word.len()),
+            "the word has the length that was announced"
+        );
+        self.awaiting = None;
+        self.spans.push(Span::large(self.large.len()));
+        self.large_bytes += word.len();
+        self.large.push(word);
+        self.missing -= 1;
+    }
+
+    /// Whether a request is complete and was not taken yet.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.missing == 0 && self.spans.len() > self.first
+    }
+
+    /// Parses up to the end of one request.
+    #[inline]
+    pub fn advance(&mut self, bytes: &mut [u8], limits: &Limits) -> Stop {
+        debug_assert!(self.pos <= bytes.len(), "no parsed bytes were removed");
+        while self.missing == 0 {
+            match bytes.get(self.pos) {
+                None => return Stop::NeedMore,
+                Some(b'*') => match self.count_line(bytes, limits) {
+                    Ok(Some(count)) => self.missing = count,
+                    Ok(None) => return Stop::NeedMore,
+                    Err(error) => return Stop::Bad(error),
+                },
+                Some(_) if self.first > 0 => return Stop::Inline,
+                Some(_) => match self.inline_line(bytes) {
+                    Ok(Some(())) if self.spans.len() == self.first => {}
+                    Ok(Some(())) => return Stop::Request,
+                    Ok(None) => return Stop::NeedMore,
+                    Err(error) => return Stop::Bad(error),
+                },
+            }
+        }
+        self.rest_of_words(bytes, limits)
+    }
+
+    #[inline]
+    fn rest_of_words(&mut self, bytes: &[u8], limits: &Limits) -> Stop {
+        while self.missing > 0 {
+            let len = match self.awaiting {
+                Some(len) => len,
+                None => match self.length_line(bytes, limits) {
+                    Ok(Some(len)) => len,
+                    Ok(None) => return Stop::NeedMore,
+                    Err(error) => return Stop::Bad(error),
+                },
+            };
+            if bytes.len() - self.pos < len + 2 {
+                self.awaiting = Some(len);
+                if len >= LARGE_WORD_BYTES {
+                    return Stop::Large {
+                        start: self.pos,
+                        len,
+                    };
+                }
+                return Stop::NeedMore;
+            }
+            self.awaiting = None;
+            self.spans.push(Span::inline(self.pos, len));
+            self.pos += len + 2;
+            self.missing -= 1;
+        }
+        Stop::Request
+    }
+
+    /// Parses `*N\r\n`. Returns `Some(0)` for empty requests, which the server ignores.
+    #[inline]
+    fn count_line(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<u64>, ProtocolError> {
+        if let Some((count, after)) = short_line(bytes, self.pos)
+            && (limits.authenticated || count <= 10)
+        {
+            self.pos = after;
+            return Ok(Some(count as u64));
+        }
+        let Some((number, after)) = number_line(&bytes[self.pos + 1..]) else {
+            if bytes.len() - self.pos > LINE_BYTES_MAX {
+                return Err(ProtocolError::CountLineTooBig);
+            }
+            return Ok(None);
+        };
+        let count = number.filter(|n| *n <= i64::from(i32::MAX));
+        let count = count.ok_or(ProtocolError::InvalidCount)?;
+        if count > UNAUTHENTICATED_WORDS_MAX && !limits.authenticated {
+            return Err(ProtocolError::UnauthenticatedCount);
+        }
+        self.pos += 1 + after;
+        Ok(Some(u64::try_from(count).unwrap_or(0)))
+    }
+
+    /// Parses `$N\r\n`.
+    #[inline]
+    fn length_line(
+        &mut self,
+        bytes: &[u8],
+        limits: &Limits,
+    ) -> Result<Option<usize>, ProtocolError> {
+        if bytes.get(self.pos) == Some(&b'$')
+            && let Some((len, after)) = short_line(bytes, self.pos)
+        {
+            self.pos = after;
+            return Ok(Some(len));
+        }
+        self.length_line_slow(bytes, limits)
+    }
+
+    fn length_line_slow(
+        &mut self,
+        bytes: &[u8],
+        limits: &Limits,
+    ) -> Result<Option<usize>, ProtocolError> {
+        let Some(first) = bytes.get(self.pos) else {
+            return Ok(None);
+        };
+        if *first != b'$' {
+            // As Redis does, report the wrong byte only when its line is complete.
+            let line_end = memchr(b'\r', &bytes[self.pos..]);
+            if line_end.is_none_or(|end| self.pos + end + 1 >= bytes.len()) {
+                let too_big = bytes.len() - self.pos > LINE_BYTES_MAX;
+                return if too_big {
+                    Err(ProtocolError::LengthLineTooBig)
+                } else {
+                    Ok(None)
+                };
+            }
+            return Err(ProtocolError::ExpectedDollar(*first));
+        }
+        let Some((number, after)) = number_line(&bytes[self.pos + 1..]) else {
+            if bytes.len() - self.pos > LINE_BYTES_MAX {
+                return Err(ProtocolError::LengthLineTooBig);
+            }
+            return Ok(None);
+        };
+        let len = number.and_then(|n| u64::try_from(n).ok());
+        let len = len.filter(|len| *len <= limits.word_bytes_max);
+        let len = len.ok_or(ProtocolError::InvalidLength)?;
+        if !limits.authenticated && len > UNAUTHENTICATED_WORD_BYTES_MAX as u64 {
+            return Err(ProtocolError::UnauthenticatedLength);
+        }
+        self.pos += 1 + after;
+        usize::try_from(len)
+            .map(Some)
+            .map_err(|_| ProtocolError::InvalidLength)
+    }
+
+    /// Parses an inline request, and removes its quotes in place. An empty line gives no words.
+    fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<()>, ProtocolError> {
+        let rest = &mut bytes[self.pos..];
+        if rest.starts_with(TLS_HANDSHAKE) {
+            // Both sides would wait for each other.
+            return Err(ProtocolError::Encrypted);
+        }
+        let Some(end) = memchr(b'\n', rest) else {
+            if rest.len() > LINE_BYTES_MAX {
+                return Err(ProtocolError::InlineTooBig);
+            }
+            return Ok(None);
+        };
+        if end > LINE_BYTES_MAX {
+            return Err(ProtocolError::InlineTooBig);
+        }
+        let line = if end > 0 && rest[end - 1] == b'\r' {
+            end - 1
+        } else {
+            end
+        };
+        let pos = self.pos;
+        super::words::split_in_place(&mut rest[..line], &mut |start, len| {
+            self.spans.push(Span::inline(pos + start, len));
+        })
+        .map_err(|_| ProtocolError::UnbalancedQuotes)?;
+        self.pos = pos + end + 1;
+        Ok(Some(()))
+    }
+}
+
+/// Parses the most common lines quickly: a number with one or two digits after the byte at `pos`. Returns it
+/// with the offset after the line. `None` for all other lines, and for incomplete ones.
+#[inline]
+fn short_line(bytes: &[u8], pos: usize) -> Option<(usize, usize)> {
+    let line: &[u8; 5] = bytes.get(pos..pos + 5)?.try_into().ok()?;
+    let (ones, tens) = (line[1].wrapping_sub(b'0'), line[2].wrapping_sub(b'0'));
+    if line[2] == b'\r' && ones <= 9 {
+        return Some((usize::from(ones), pos + 4));
+    }
+    if line[3] == b'\r' && ones <= 9 && ones > 0 && tens <= 9 {
+        return Some((usize::from(ones) * 10 + usize::from(tens), pos + 5));
+    }
+    None
+}
+
+/// Parses the number before the next `\r`; it is `None` if it is invalid. Returns it with the offset after
+/// the line end, or `None` if the line is incomplete.
+fn number_line(bytes: &[u8]) -> Option<(Option<i64>, usize)> {
+    let end = memchr(b'\r', bytes)?;
+    (bytes.len() > end + 1).then(|| (dovetail_base::number::parse_i64(&bytes[..end]), end + 2))
+}
+
+#[cfg(test)]
+mod tests;
