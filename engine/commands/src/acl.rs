@@ -102,12 +102,10 @@ pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
             .doc("", "Returns the connection's user."),
     ])];
 
-/// ACL without a subcommand
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("acl".into()))
 }
 
-/// ACL CAT [category]
 fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.usage_error(args));
@@ -128,8 +126,6 @@ fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL DELUSER username [username ...]
-///
 /// Replies: how many users were there.
 fn deluser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
@@ -142,8 +138,6 @@ fn deluser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL DRYRUN username command [arg [arg ...]]
-///
 /// Replies: OK, or the reason why the user may not run the command.
 fn dryrun(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(2);
@@ -171,8 +165,6 @@ fn dryrun(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL GENPASS [bits]
-///
 /// Replies: the password in hexadecimal digits. The process draws it: the engine's own random numbers decide replies,
 /// from which others could be computed.
 fn genpass(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -188,8 +180,6 @@ fn genpass(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL GETUSER username
-///
 /// Replies: a map; null if there is no such user.
 fn getuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match ctx.acl.find(args.get(2)) {
@@ -199,18 +189,15 @@ fn getuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "acl");
     Ok(())
 }
 
-/// ACL LIST
 fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     show_users(ctx, |user| [b"user ".as_slice(), &user.line()].concat())
 }
 
-/// ACL LOAD
 fn load(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let security = &ctx.config.security;
     if security.aclfile.is_empty() {
@@ -226,8 +213,6 @@ fn load(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL LOG [count | RESET]
-///
 /// Replies: an array of maps, the newest entry first.
 fn log(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = match (args.len(), args.try_get(2)) {
@@ -244,7 +229,6 @@ fn log(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL SAVE
 fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let path = &ctx.config.security.aclfile;
     if path.is_empty() {
@@ -260,7 +244,6 @@ fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL SETUSER username [rule [rule ...]]
 fn setuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
     let channels = ctx.config.security.acl_pubsub_default;
@@ -271,7 +254,6 @@ fn setuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ACL USERS
 fn users(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     show_users(ctx, |user| user.name().to_vec())
 }
@@ -285,7 +267,6 @@ fn show_users(ctx: &mut Ctx<'_>, show: impl Fn(&User) -> Vec<u8>) -> Outcome {
     Ok(())
 }
 
-/// ACL WHOAMI
 fn whoami(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let user = ctx.user().cloned();
     ctx.reply

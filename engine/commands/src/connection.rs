@@ -71,7 +71,6 @@ pub const SPECS: &[Spec] = &[
         .doc("index", "Selects another database."),
 ];
 
-/// AUTH [username] password
 fn auth(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (user, password) = match args.len() {
         2 => (DEFAULT_USER, args.get(1)),
@@ -116,14 +115,11 @@ fn authenticate(ctx: &mut Ctx<'_>, user: &[u8], password: &[u8], args: &Args<'_>
     ))
 }
 
-/// ECHO message
 fn echo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.bulk(args.get(1));
     Ok(())
 }
 
-/// HELLO [2|3 [AUTH user password] [SETNAME name]]
-///
 /// Nothing changes if one of the options is invalid.
 fn hello(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let protocol = match args.try_get(1) {
@@ -228,7 +224,6 @@ fn checked_name(name: &[u8]) -> Result<Bytes, CmdError> {
     ))
 }
 
-/// PING [message]
 fn ping(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 2 {
         return Err(CmdError::Arity("ping".into()));
@@ -248,7 +243,6 @@ fn ping(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// QUIT
 fn quit(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.ok();
     ctx.clients.close_after_reply(ctx.conn);
@@ -256,7 +250,6 @@ fn quit(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// RESET
 fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
@@ -293,7 +286,6 @@ fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SELECT index
 fn select(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = db_index(ctx, args.get(1)).map_err(|error| match error {
         CmdError::DbOutOfRange if ctx.has_single_database() => {

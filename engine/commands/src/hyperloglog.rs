@@ -79,8 +79,6 @@ pub const SPECS: &[Spec] = &[
     },
 ];
 
-/// PFADD key [element ...]
-///
 /// Replies: 1 if the key is new or a register has changed, else 0.
 fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let elements = args.iter_from(2).map(Element::of);
@@ -108,8 +106,6 @@ fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// PFCOUNT key [key ...]
-///
 /// Effects: with one key, the estimate is stored in the header of the value, and the command is propagated.
 fn pfcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 2 {
@@ -137,7 +133,6 @@ fn pfcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// PFMERGE destkey [sourcekey ...]
 fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let union = union_of(ctx, args)?;
     let bytes_max = sparse_bytes_max(ctx);
@@ -152,8 +147,6 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// PFDEBUG GETREG|DECODE|ENCODING|TODENSE key
-///
 /// Effects: GETREG and TODENSE make the value dense.
 fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
@@ -198,7 +191,6 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// PFSELFTEST
 fn pfselftest(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
     self_test().map_err(|fault| CmdError::text(format!("TESTFAILED {fault}")))?;
     ctx.reply.ok();

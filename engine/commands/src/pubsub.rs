@@ -126,13 +126,10 @@ pub const SPECS: &[Spec] = &[
     ),
 ];
 
-/// PSUBSCRIBE pattern [pattern ...]
 fn psubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_all(ctx, Topic::Pattern, args)
 }
 
-/// PUBLISH channel message
-///
 /// Replies: how many clients received it.
 fn publish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Channel, args)
@@ -143,64 +140,52 @@ fn unknown_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("pubsub".into()))
 }
 
-/// PUBSUB CHANNELS [pattern]
 fn channels(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     list(ctx, Topic::Channel, args)
 }
 
-/// PUBSUB HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "pubsub");
     Ok(())
 }
 
-/// PUBSUB NUMPAT
 fn numpat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.count(ctx.pubsub.count(Topic::Pattern));
     Ok(())
 }
 
-/// PUBSUB NUMSUB [channel [channel ...]]
 fn numsub(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_subscribers(ctx, Topic::Channel, args)
 }
 
-/// PUBSUB SHARDCHANNELS [pattern]
 fn shard_channels(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     list(ctx, Topic::Shard, args)
 }
 
-/// PUBSUB SHARDNUMSUB [shardchannel [shardchannel ...]]
 fn shard_numsub(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_subscribers(ctx, Topic::Shard, args)
 }
 
-/// PUNSUBSCRIBE [pattern [pattern ...]]
 fn punsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_named(ctx, Topic::Pattern, args)
 }
 
-/// SPUBLISH shardchannel message
 fn spublish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Shard, args)
 }
 
-/// SSUBSCRIBE shardchannel [shardchannel ...]
 fn ssubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_all(ctx, Topic::Shard, args)
 }
 
-/// SUBSCRIBE channel [channel ...]
 fn subscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_all(ctx, Topic::Channel, args)
 }
 
-/// SUNSUBSCRIBE [shardchannel [shardchannel ...]]
 fn sunsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_named(ctx, Topic::Shard, args)
 }
 
-/// UNSUBSCRIBE [channel [channel ...]]
 fn unsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_named(ctx, Topic::Channel, args)
 }

@@ -78,7 +78,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// DISCARD
 fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
     if session.multi.take().is_none() {
@@ -95,8 +94,6 @@ fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// EXEC [<IFEQ key value|IFNE key value|NX key|XX key> ...]
-///
 /// Replies: an array with the reply of each command; null when a watched key has changed, or a condition does not
 /// hold.
 fn exec(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -202,7 +199,6 @@ fn conditions_hold(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     Ok(true)
 }
 
-/// MULTI
 fn multi(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
     if session.multi.is_some() {
@@ -219,14 +215,12 @@ fn multi(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// UNWATCH
 fn unwatch(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     unwatch_all(ctx);
     ctx.reply.ok();
     Ok(())
 }
 
-/// WATCH key [key ...]
 fn watch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.session().multi.is_some() {
         return Err(CmdError::fixed("ERR WATCH inside MULTI is not allowed"));

@@ -42,9 +42,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// BITFIELD key [GET encoding offset | [OVERFLOW WRAP | SAT | FAIL] SET encoding offset value |
-/// [OVERFLOW WRAP | SAT | FAIL] INCRBY encoding offset increment ...]
-///
 /// Replies: for each operation the value, for SET the old one; null if the new value does not fit and OVERFLOW is
 /// FAIL. Effects: the string first grows up to the last field that is written, even if a value then does not fit.
 /// Notifies `setbit` if a field was changed.
@@ -57,7 +54,6 @@ fn bitfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// BITFIELD_RO key [GET encoding offset ...]
 fn bitfield_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operations = Operations::of(ctx, args);
     let extent = operations.extent()?;

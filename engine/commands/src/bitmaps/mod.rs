@@ -41,8 +41,6 @@ pub const SPECS: &[Spec] = &[
         .doc("key offset", "Returns one bit of the string at a key."),
 ];
 
-/// SETBIT key offset value
-///
 /// Replies: the old bit. Effects: the string grows up to this bit; notifies `setbit` if it has changed.
 fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limit = LengthLimit::of(ctx);
@@ -92,8 +90,6 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// GETBIT key offset
-///
 /// Replies: the bit; 0 after the end of the string.
 fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let offset = bit_offset(LengthLimit::of(ctx), args.get(2), 1)?;

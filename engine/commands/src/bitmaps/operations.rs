@@ -115,8 +115,6 @@ enum Combined {
     Long(Vec<u8>),
 }
 
-/// BITOP operator destkey key [key ...]
-///
 /// Replies: the length of the result, which is that of the longest source. Shorter sources continue with zeros.
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -36,8 +36,6 @@ pub const SPECS: &[Spec] = &[
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
 ];
 
-/// BITCOUNT key [start end [BYTE | BIT]]
-///
 /// Replies: 0 for a missing key, whatever the other arguments are.
 fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut long = None;
@@ -89,8 +87,6 @@ impl Steps for Count {
     }
 }
 
-/// BITPOS key bit [start [end [BYTE | BIT]]]
-///
 /// Replies: the position of the bit, or -1. Without `end`, zeros follow the string, so that a 0 is always found,
 /// unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the other
 /// arguments are.

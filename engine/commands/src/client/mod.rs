@@ -160,7 +160,6 @@ fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("client".into()))
 }
 
-/// CLIENT GETNAME
 fn getname(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let name = ctx.session().name.clone();
     if name.is_empty() {
@@ -171,20 +170,17 @@ fn getname(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "client");
     Ok(())
 }
 
-/// CLIENT ID
 fn id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let id = ctx.session().client_id;
     ctx.reply.integer(i64::try_from(id).unwrap_or(i64::MAX));
     Ok(())
 }
 
-/// CLIENT INFO
 fn info(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let mut text = String::new();
     if let Some(conn) = ctx.clients.get(ctx.conn) {
@@ -195,8 +191,6 @@ fn info(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT KILL ip:port | filter value [filter value ...]
-///
 /// Replies: OK for the old form with an address; the number of closed connections for filters.
 fn kill(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() == 3 {
@@ -228,7 +222,6 @@ fn matching(ctx: &Ctx<'_>, filter: &Filter<'_>) -> Vec<ConnId> {
     chosen.map(|conn| conn.id).collect()
 }
 
-/// CLIENT LIST [filter value ...]
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let filter = Filter::parse(ctx, args, 2, filter::SkipMe::No)?;
     let mut text = String::new();
@@ -242,7 +235,6 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT PAUSE timeout [WRITE | ALL]
 fn pause(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let scope = match args.try_get(3) {
         None => PauseScope::All,
@@ -279,7 +271,6 @@ fn pause(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT UNBLOCK id [TIMEOUT | ERROR]
 fn unblock(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let how = match args.try_get(3) {
         None => UnblockReason::Timeout,
@@ -313,7 +304,6 @@ fn unblock(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT UNPAUSE
 fn unpause(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.effects().pause = Some(None);
     ctx.reply.ok();

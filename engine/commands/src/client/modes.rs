@@ -15,7 +15,6 @@ fn switch(word: &[u8]) -> Result<bool, CmdError> {
     }
 }
 
-/// CLIENT CAPA capability [capability ...]
 pub(super) fn capa(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(2).any(|word| is(word, "redirect")) {
         ctx.session().flags.set(SessionFlags::CAPA_REDIRECT);
@@ -24,7 +23,6 @@ pub(super) fn capa(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT IMPORT-SOURCE ON|OFF
 pub(super) fn import_source(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
     if !ctx.config.replication.import_mode {
@@ -35,7 +33,6 @@ pub(super) fn import_source(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT NO-EVICT ON|OFF
 pub(super) fn no_evict(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
     ctx.session().flags.put(SessionFlags::NO_EVICT, on);
@@ -44,7 +41,6 @@ pub(super) fn no_evict(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT NO-TOUCH ON|OFF
 pub(super) fn no_touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
     ctx.session().flags.put(SessionFlags::NO_TOUCH, on);
@@ -53,8 +49,6 @@ pub(super) fn no_touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT REPLY ON|OFF|SKIP
-///
 /// Replies: OK for ON, nothing otherwise.
 pub(super) fn reply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = match args.get(2) {
@@ -74,7 +68,6 @@ pub(super) fn reply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT SETINFO LIB-NAME|LIB-VER value
 pub(super) fn setinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (attribute, value) = (args.get(2), args.get(3));
     let is_name = is(attribute, "lib-name");

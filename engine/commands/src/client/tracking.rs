@@ -111,7 +111,6 @@ impl<'a> Request<'a> {
     }
 }
 
-/// CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]
 pub(super) fn tracking(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Request::parse(ctx, args)?;
     let conn = ctx.conn;
@@ -152,7 +151,6 @@ fn start(ctx: &mut Ctx<'_>, mode: Mode, request: &Request<'_>) {
     update_tracking(ctx);
 }
 
-/// CLIENT CACHING YES|NO
 pub(super) fn caching(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (conn, flags) = (ctx.conn, ctx.session().flags);
     let Some(client) = ctx.tracking.get_mut(conn) else {
@@ -185,14 +183,12 @@ pub(super) fn caching(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT GETREDIR
 pub(super) fn getredir(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let redirect = ctx.tracking.redirect(ctx.conn);
     ctx.reply.integer(redirect);
     Ok(())
 }
 
-/// CLIENT TRACKINGINFO
 pub(super) fn trackinginfo(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session_flags = ctx.session().flags;
     let client = ctx.tracking.get(ctx.conn);

@@ -12,7 +12,6 @@ use std::net::IpAddr;
 /// How much higher the port of the cluster bus of a node is than its port for clients, if CLUSTER MEET does not name it.
 const BUS_PORT_DISTANCE: u16 = 10_000;
 
-/// CLUSTER BUMPEPOCH
 pub(super) fn bump_epoch(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let (epoch, is_new) = bus(ctx)?.bump_epoch();
     let word = if is_new { "BUMPED" } else { "STILL" };
@@ -20,7 +19,6 @@ pub(super) fn bump_epoch(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER COUNT-FAILURE-REPORTS node-id
 pub(super) fn count_failure_reports(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let word = args.get(2);
     let reports = bus(ctx)?.count_failure_reports(node_id(word)?);
@@ -29,8 +27,6 @@ pub(super) fn count_failure_reports(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outco
     Ok(())
 }
 
-/// CLUSTER FAILOVER [FORCE | TAKEOVER]
-///
 /// Replies: OK when the failover has begun.
 pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
@@ -45,14 +41,11 @@ pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     finish(ctx, result)
 }
 
-/// CLUSTER FORGET node-id
 pub(super) fn forget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let result = bus(ctx)?.forget(node_id(args.get(2))?);
     finish(ctx, result)
 }
 
-/// CLUSTER MEET ip port [cluster-bus-port]
-///
 /// Replies: OK at once. CLUSTER NODES shows whether the other node has answered.
 pub(super) fn meet(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
@@ -87,7 +80,6 @@ pub(super) fn meet(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER REPLICATE node-id | NO ONE
 pub(super) fn replicate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
@@ -107,7 +99,6 @@ pub(super) fn replicate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// CLUSTER RESET [HARD | SOFT]
 pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let has_keys = has_keys(ctx);
     bus(ctx)?;
@@ -138,13 +129,11 @@ fn discard_copy(ctx: &mut Ctx<'_>) {
     ctx.propagation.force();
 }
 
-/// CLUSTER SAVECONFIG
 pub(super) fn save_config(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let result = bus(ctx)?.save_now();
     finish(ctx, result)
 }
 
-/// CLUSTER SET-CONFIG-EPOCH config-epoch
 pub(super) fn set_config_epoch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let epoch = integer(args.get(2))?;

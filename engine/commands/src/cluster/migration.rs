@@ -70,7 +70,6 @@ pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
     word.is_some_and(|word| is(word.strip_suffix(b"\0").unwrap_or(word), wanted))
 }
 
-/// CLUSTER MIGRATESLOTS SLOTSRANGE first last [first last ...] NODE id [SLOTSRANGE ... NODE id ...]
 pub(super) fn migrate_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = view(ctx)?;
     let mut moves: Vec<(SlotSet, NodeId)> = Vec::new();
@@ -128,7 +127,6 @@ fn known_primary(view: &ClusterView, name: &[u8]) -> Result<NodeId, CmdError> {
     }
 }
 
-/// CLUSTER GETSLOTMIGRATIONS
 pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     view(ctx)?;
     let reply = &mut ctx.reply;
@@ -180,7 +178,6 @@ fn ranges_text(slots: &SlotSet, between: &str) -> String {
     ranges.join(between)
 }
 
-/// CLUSTER CANCELSLOTMIGRATIONS
 pub(super) fn cancel_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     view(ctx)?;
     match cancel(ctx, None) {
@@ -210,8 +207,6 @@ fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
     names.len()
 }
 
-/// CLUSTER SYNCSLOTS ESTABLISH SOURCE id NAME name SLOTSRANGE first last [first last ...]
-///
 /// The other words are for the connection on which that was sent; the executor reads them.
 pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.conn == PRIMARY {
@@ -318,7 +313,6 @@ pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet)
     }
 }
 
-/// CLUSTER MIGRATION IMPORT first last [first last ...] | STATUS [ID id | ALL] | CANCEL ID id | ALL
 pub(super) fn migration(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = view(ctx)?;
     if is_option(args, 2, "import") {

@@ -257,7 +257,6 @@ fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("cluster".into()))
 }
 
-/// CLUSTER HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     dovetail_context::command::docs::help(ctx, "cluster");

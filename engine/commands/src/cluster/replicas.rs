@@ -70,8 +70,6 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER SYNCSLOTS MOVES [MIGRATING slot id | IMPORTING slot id | DELETED first last | COPIED first last] ...
-///
 /// All that a new replica must know of former moves. It replaces what this one has heard before.
 fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());

@@ -51,8 +51,6 @@ fn next_slot(view: &ClusterView, from: u16) -> Option<u16> {
     (from..SLOTS).find(|slot| view.owner(*slot).is_some())
 }
 
-/// CLUSTERSCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]
-///
 /// Replies: the next cursor, "0" at the end, and an array of keys.
 pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();

@@ -5,17 +5,14 @@ use dovetail_context::command::{Ctx, Outcome};
 use dovetail_context::conn::SessionFlags;
 use dovetail_resp::Args;
 
-/// ASKING
 pub(super) fn asking(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     set(ctx, SessionFlags::ASKING, true)
 }
 
-/// READONLY
 pub(super) fn readonly(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     set(ctx, SessionFlags::READS_REPLICA, true)
 }
 
-/// READWRITE
 pub(super) fn readwrite(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     set(ctx, SessionFlags::READS_REPLICA, false)
 }

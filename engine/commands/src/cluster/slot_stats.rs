@@ -28,8 +28,6 @@ fn row(ctx: &Ctx<'_>, slot: u16) -> Row {
     (slot, figures)
 }
 
-/// CLUSTER SLOT-STATS <SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>
-///
 /// Replies: the slots of this node, or of its primary, each with its figures.
 pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();

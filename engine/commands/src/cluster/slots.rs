@@ -10,13 +10,11 @@ use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Db;
 use dovetail_resp::Args;
 
-/// CLUSTER ADDSLOTS slot [slot ...]
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let result = bus(ctx)?.add_slots(&listed(args)?);
     finish(ctx, result)
 }
 
-/// CLUSTER ADDSLOTSRANGE start-slot end-slot [start-slot end-slot ...]
 pub(super) fn add_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let slots = ranges(ctx, args)?;
@@ -24,13 +22,11 @@ pub(super) fn add_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     finish(ctx, result)
 }
 
-/// CLUSTER DELSLOTS slot [slot ...]
 pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let result = bus(ctx)?.remove_slots(&listed(args)?);
     finish(ctx, result)
 }
 
-/// CLUSTER DELSLOTSRANGE start-slot end-slot [start-slot end-slot ...]
 pub(super) fn remove_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let slots = ranges(ctx, args)?;
@@ -67,7 +63,6 @@ fn ranges(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
     Ok(slots)
 }
 
-/// CLUSTER COUNTKEYSINSLOT slot
 pub(super) fn count_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     let slot = u16::try_from(integer(args.get(2))?).ok();
@@ -81,8 +76,6 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// FLUSHSLOT removes so many keys at once. If there are more, the executor does it in slices.
 const REMOVED_AT_ONCE: usize = 1000;
 
-/// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]
-///
 /// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
 pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
@@ -110,7 +103,6 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER FLUSHSLOTS
 pub(super) fn flush(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
@@ -123,7 +115,6 @@ pub(super) fn flush(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER GETKEYSINSLOT slot count
 pub(super) fn get_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     let (slot, most) = (integer(args.get(2))?, integer(args.get(3))?);
@@ -139,7 +130,6 @@ pub(super) fn get_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER KEYSLOT key
 pub(super) fn of_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     ctx.reply.integer(slot_of(args.get(2)).into());
@@ -149,7 +139,6 @@ pub(super) fn of_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 const WRONG_ACTION: CmdError =
     CmdError::fixed("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP");
 
-/// CLUSTER SETSLOT slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]
 pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let slot = slot(args.get(2))?;

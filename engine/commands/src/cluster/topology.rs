@@ -9,7 +9,6 @@ use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-/// CLUSTER INFO
 pub(super) fn info(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let mut text = String::new();
     for (name, value) in bus(ctx)?.info_fields() {
@@ -20,7 +19,6 @@ pub(super) fn info(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER LINKS
 pub(super) fn links(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let links = bus(ctx)?.links();
     let reply = &mut ctx.reply;
@@ -38,21 +36,18 @@ pub(super) fn links(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER MYID
 pub(super) fn my_id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let id = bus(ctx)?.my_id();
     ctx.reply.bulk(&id.digits());
     Ok(())
 }
 
-/// CLUSTER MYSHARDID
 pub(super) fn my_shard_id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let id = bus(ctx)?.my_shard();
     ctx.reply.bulk(&id.digits());
     Ok(())
 }
 
-/// CLUSTER NODES
 pub(super) fn nodes(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();
     let text = bus(ctx)?.describe_nodes(client);
@@ -60,7 +55,6 @@ pub(super) fn nodes(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER REPLICAS node-id
 pub(super) fn replicas(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();
     let lines = bus(ctx)?.describe_replicas(node_id(args.get(2))?, client);
@@ -72,8 +66,6 @@ pub(super) fn replicas(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER SHARDS
-///
 /// Replies: for each shard its slots, and all its nodes, also those that have failed.
 pub(super) fn shards(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();
@@ -136,8 +128,6 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     text_field(reply, "health", health);
 }
 
-/// CLUSTER SLOTS
-///
 /// Replies: for each range its first and last slot, the primary, and the replicas that can answer reads.
 pub(super) fn slots(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();

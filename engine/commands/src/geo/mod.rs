@@ -61,8 +61,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// GEOADD key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]
-///
 /// Replies: how many members are new; with CH how many are new or were moved.
 /// Effects: propagated as ZADD, so that rounding on other machines does not matter.
 fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -117,13 +115,11 @@ fn propagate(ctx: &mut Ctx<'_>, key: &[u8], places: &[(&[u8], f64)], add_options
     ctx.propagate_as(&words);
 }
 
-/// GEOPOS key [member ...]
 fn geopos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let position = |reply: &mut Reply<'_>, point: Point| reply_point(reply, point);
     reply_each(ctx, args, NullReply::NullArray, position)
 }
 
-/// GEOHASH key [member ...]
 fn geohash(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let hash = |reply: &mut Reply<'_>, point: Point| reply.bulk(&point.geohash());
     reply_each(ctx, args, NullReply::Null, hash)
@@ -154,7 +150,6 @@ fn reply_each(
     })
 }
 
-/// GEODIST key member1 member2 [unit]
 fn geodist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let unit = match args.len() {
         4 => Unit::METERS,

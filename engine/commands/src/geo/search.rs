@@ -107,17 +107,14 @@ pub const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS` and `FROMMEMBER`"),
 ];
 
-/// GEOSEARCH key from by [options]
 fn geosearch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::Search)
 }
 
-/// GEOSEARCHSTORE destination source from by [options]
 fn geosearchstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::SearchStore)
 }
 
-/// GEORADIUS key longitude latitude radius unit [options]
 fn georadius(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::Radius)
 }
@@ -127,7 +124,6 @@ fn georadius_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusReadOnly)
 }
 
-/// GEORADIUSBYMEMBER key member radius unit [options]
 fn georadiusbymember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusByMember)
 }

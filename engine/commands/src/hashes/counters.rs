@@ -80,8 +80,6 @@ fn has_value(ctx: &Ctx<'_>, key: &Key<'_>, field: &[u8], text: &[u8]) -> bool {
     value.is_some_and(|value| with_text(value, |value| value == text))
 }
 
-/// HINCRBY key field increment
-///
 /// Replies: the sum.
 fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(3))?;
@@ -104,8 +102,6 @@ fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HINCRBYFLOAT key field increment
-///
 /// Replies: the sum, as it is stored.
 fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = LongDouble::parse(args.get(3)).ok_or(CmdError::NotFloat)?;

@@ -107,54 +107,44 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// HEXPIRE key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]
 fn hexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, FIELDS, Unit::EX)
 }
 
-/// HPEXPIRE key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]
 fn hpexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, FIELDS, Unit::PX)
 }
 
-/// HEXPIREAT key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]
 fn hexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, FIELDS, Unit::EXAT)
 }
 
-/// HPEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]
 fn hpexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, FIELDS, Unit::PXAT)
 }
 
-/// HTTL key FIELDS numfields field [field ...]
 fn httl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, FIELDS, |at, now| {
         at.saturating_sub(now).div_ceil(1000)
     })
 }
 
-/// HPTTL key FIELDS numfields field [field ...]
 fn hpttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, FIELDS, u64::saturating_sub)
 }
 
-/// HEXPIRETIME key FIELDS numfields field [field ...]
 fn hexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, FIELDS, |at, _| at.div_ceil(1000))
 }
 
-/// HPEXPIRETIME key FIELDS numfields field [field ...]
 fn hpexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, FIELDS, |at, _| at)
 }
 
-/// HPERSIST key FIELDS numfields field [field ...]
 fn hpersist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::persist(ctx, args, FIELDS)
 }
 
-/// HSETEX key [NX | XX] [FNX | FXX] [EX seconds | ... | KEEPTTL] FIELDS numfields field value [field value ...]
 fn hsetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_with_deadline(ctx, args, FIELDS)
 }
@@ -168,8 +158,6 @@ enum AfterRead {
     Remove,
 }
 
-/// HGETEX key [EX seconds | ... | PERSIST] FIELDS numfields field [field ...]
-///
 /// Replies: the values, null for a missing field.
 fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -190,8 +178,6 @@ fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_values(ctx, args, at, after)
 }
 
-/// HGETDEL key FIELDS numfields field [field ...]
-///
 /// Replies: the values, null for a missing field.
 fn hgetdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     has_collection(ctx, &ctx.key(args.get(1)), FIELDS)?;

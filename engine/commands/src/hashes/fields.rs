@@ -95,8 +95,6 @@ pub const SPECS: &[Spec] = &[
         .tips(&["nondeterministic_output_order"]),
 ];
 
-/// HSET key field value [field value ...]
-///
 /// Replies: how many fields were added, not counting those that were overwritten.
 fn hset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let added = set_pairs(ctx, args)?;
@@ -104,7 +102,6 @@ fn hset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HMSET key field value [field value ...]
 fn hmset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_pairs(ctx, args)?;
     ctx.reply.ok();
@@ -120,8 +117,6 @@ fn set_pairs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<usize, CmdError> {
     set_fields(ctx, &key, args.iter_from(2), "hset")
 }
 
-/// HSETNX key field value
-///
 /// Replies: 1 when the field was set, 0 when it existed.
 fn hsetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -137,7 +132,6 @@ fn hsetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HGET key field
 fn hget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null, |entry, reply| {
         reply_value(reply, hash_of(entry)?.get(args.get(2)));
@@ -145,7 +139,6 @@ fn hget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// HMGET key field [field ...]
 fn hmget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let fields = args.iter_from(2);
     let missing = |reply: &mut Reply<'_>| {
@@ -171,8 +164,6 @@ fn reply_value(reply: &mut Reply<'_>, value: Option<Item<'_>>) {
     }
 }
 
-/// HDEL key field [field ...]
-///
 /// Replies: how many fields were removed.
 fn hdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let event = (EventClasses::HASH, "hdel");
@@ -180,19 +171,16 @@ fn hdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_elements(ctx, args, event, len_of, hash::remove)
 }
 
-/// HLEN key
 fn hlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(hash_of(entry)?.len()))
 }
 
-/// HEXISTS key field
 fn hexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| {
         Ok(hash_of(entry)?.get(args.get(2)).is_some().into())
     })
 }
 
-/// HSTRLEN key field
 fn hstrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| {
         let value = hash_of(entry)?.get(args.get(2));
@@ -208,17 +196,14 @@ enum Halves {
     Both,
 }
 
-/// HKEYS key
 fn hkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_all(ctx, args, Halves::Fields)
 }
 
-/// HVALS key
 fn hvals(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_all(ctx, args, Halves::Values)
 }
 
-/// HGETALL key
 fn hgetall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_all(ctx, args, Halves::Both)
 }

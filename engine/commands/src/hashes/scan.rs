@@ -42,8 +42,6 @@ pub const SPECS: &[Spec] = &[
         .tips(&["nondeterministic_output"]),
 ];
 
-/// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]
-///
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -86,8 +84,6 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// HRANDFIELD key [count [WITHVALUES]]
-///
 /// Replies: a field or null; with a count an array, where a negative count allows repetitions.
 fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withvalues")?;

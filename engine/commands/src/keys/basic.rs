@@ -65,8 +65,6 @@ pub const SPECS: &[Spec] = &[
         .doc("key", "Returns the type of a key's value."),
 ];
 
-/// DEL key [key ...], UNLINK key [key ...]
-///
 /// Replies: how many keys were removed. Effects: notifies `del` for each.
 fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut removed, changes) = (0, ctx.keyspace.change_count());
@@ -82,8 +80,6 @@ fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// EXISTS key [key ...]
-///
 /// Replies: how many of the keys exist; a key that is given twice counts twice.
 fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut found = 0;
@@ -101,7 +97,6 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// TOUCH key [key ...]
 fn touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut found = 0;
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
@@ -119,8 +114,6 @@ fn touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// TYPE key
-///
 /// Replies: a simple string; `none` for a key that does not exist.
 fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));

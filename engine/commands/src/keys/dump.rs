@@ -74,8 +74,6 @@ pub const SPECS: &[Spec] = &[
 /// Longer payloads are not checked in tests, which would take longer.
 const CHECKED_BYTES: usize = 1024;
 
-/// DUMP key
-///
 /// Replies: the payload, or null when the key does not exist.
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -174,8 +172,6 @@ fn decode(
     value.transpose().map_err(unreadable)
 }
 
-/// RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]
-///
 /// Errors: the key exists and REPLACE is not given; the payload is damaged. Effects: notifies
 /// `restore`. If the expire time has already passed, nothing is stored, and an existing key is removed
 /// with the notification `del`.

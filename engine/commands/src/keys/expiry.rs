@@ -77,48 +77,38 @@ pub const SPECS: &[Spec] = &[
         .doc("key", "Removes the expire time of a key."),
 ];
 
-/// EXPIRE key seconds [NX | XX | GT | LT]
 fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_deadline(ctx, args, Unit::EX)
 }
 
-/// PEXPIRE key milliseconds [NX | XX | GT | LT]
 fn pexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_deadline(ctx, args, Unit::PX)
 }
 
-/// EXPIREAT key unix-time-seconds [NX | XX | GT | LT]
 fn expireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_deadline(ctx, args, Unit::EXAT)
 }
 
-/// PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]
 fn pexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_deadline(ctx, args, Unit::PXAT)
 }
 
-/// TTL key
 fn ttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadline(ctx, args, |at, now| in_seconds(at.saturating_sub(now)))
 }
 
-/// PTTL key
 fn pttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadline(ctx, args, u64::saturating_sub)
 }
 
-/// EXPIRETIME key
 fn expiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadline(ctx, args, |at, _| in_seconds(at))
 }
 
-/// PEXPIRETIME key
 fn pexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadline(ctx, args, |at, _| at)
 }
 
-/// PERSIST key
-///
 /// Replies: 1 when the key had an expire time. Effects: notifies `persist`.
 fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));

@@ -101,9 +101,6 @@ impl MigrateOptions {
     }
 }
 
-/// MIGRATE host port <key | ""> destination-db timeout [COPY] [REPLACE]
-/// [AUTH password | AUTH2 username password] [KEYS key [key ...]]
-///
 /// Replies: OK, or NOKEY when none of the keys exists. Errors: the first error of the other server, or
 /// IOERR when no data could be sent or received within the timeout.
 ///

@@ -43,12 +43,10 @@ const SHARED_INTEGERS: i64 = 10_000;
 /// The reference count that OBJECT REFCOUNT reports for shared integers.
 const SHARED_REFERENCES: i64 = i32::MAX as i64;
 
-/// OBJECT
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("object".into()))
 }
 
-/// OBJECT ENCODING key
 fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(name) = look_up(ctx, args, |_, entry| encoding_of(entry)) {
         ctx.reply.bulk(name.as_bytes());
@@ -56,8 +54,6 @@ fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// OBJECT FREQ key
-///
 /// Errors: frequency is tracked under an LFU policy only.
 fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(frequency) = look_up(ctx, args, Db::frequency) else {
@@ -74,14 +70,11 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// OBJECT HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     docs::help(ctx, "object");
     Ok(())
 }
 
-/// OBJECT IDLETIME key
-///
 /// Errors: idle time is not tracked under an LFU or a hyperbolic policy.
 fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(idle) = look_up(ctx, args, Db::idle_secs) else {
@@ -105,7 +98,6 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// OBJECT REFCOUNT key
 fn refcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let references = look_up(ctx, args, |_, entry| match entry.body() {
         Body::Int(0..SHARED_INTEGERS) => SHARED_REFERENCES,

@@ -55,7 +55,6 @@ const STEPS_MIN: u64 = 128;
 /// How many random keys may be expired before RANDOMKEY scans the database instead.
 const DRAWS: usize = 100;
 
-/// KEYS pattern
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pattern = args.get(1);
     let db = ctx.keyspace.peek_db(ctx.db);
@@ -90,8 +89,6 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// RANDOMKEY
-///
 /// Replies: a key; null in an empty database.
 fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
@@ -124,8 +121,6 @@ fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
-///
 /// Replies: the next cursor, "0" at the end, and an array of keys. A key that exists during the whole
 /// scan is returned at least once.
 fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -174,14 +174,11 @@ impl<'a> Request<'a> {
     }
 }
 
-/// SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE dest]
-///
 /// Replies: the elements, or the values of the GET patterns; with STORE how many there are.
 fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     run(ctx, args, &Request::read(args, true)?)
 }
 
-/// SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA]
 fn sort_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     run(ctx, args, &Request::read(args, false)?)
 }

@@ -63,8 +63,6 @@ pub const SPECS: &[Spec] = &[
         .history(&[("3.2.0", "No error when both names are the same.")]),
 ];
 
-/// COPY source destination [DB destination-db] [REPLACE]
-///
 /// Replies: 1 when it was copied. Effects: notifies `copy_to` for the destination.
 fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut to_db = ctx.db;
@@ -130,8 +128,6 @@ fn expire_destination(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
     }
 }
 
-/// MOVE key db [REPLACE]
-///
 /// Replies: 1 when it was moved; 0 when the key does not exist, or exists in the other database and may not be
 /// replaced. Effects: notifies `move_from` in this database and `move_to` in the other one.
 fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -194,8 +190,6 @@ fn propagate_move(ctx: &mut Ctx<'_>, args: &Args<'_>, is_there: bool) {
     ctx.propagate_as(&[b"MOVE", key, to_db]);
 }
 
-/// RENAME key newkey
-///
 /// Effects: notifies `rename_from` and `rename_to`, except when both names are the same.
 fn rename(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = source_and_target(ctx, args)?;
@@ -206,8 +200,6 @@ fn rename(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// RENAMENX key newkey
-///
 /// Replies: 1 when it was renamed, 0 when the new name exists.
 fn renamenx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = source_and_target(ctx, args)?;

@@ -28,8 +28,6 @@ pub const SPECS: &[Spec] = &[
     ),
 ];
 
-/// WAIT numreplicas timeout
-///
 /// Replies: how many replicas have acknowledged the last write; after the timeout this may be fewer
 /// than requested.
 fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -64,8 +62,6 @@ fn refuse_on_replica(ctx: &Ctx<'_>, name: &str) -> Outcome {
     )))
 }
 
-/// WAITAOF numlocal numreplicas timeout
-///
 /// Replies: whether the last write is on the local disk (0 or 1), and how many replicas have it on
 /// disk.
 fn waitaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -105,13 +105,10 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// LLEN key
 fn llen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(list_of(entry)?.len()))
 }
 
-/// LINDEX key index
-///
 /// Replies: the element, or null. Errors: an invalid index is only an error if the key exists.
 fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null, |entry, reply| {
@@ -131,7 +128,6 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// LRANGE key start stop
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
     let key = ctx.key(args.get(1));
@@ -152,8 +148,6 @@ fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LSET key index element
-///
 /// Errors: checked in this order: no such key, wrong type, invalid index.
 fn lset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limits = limits(ctx);
@@ -170,7 +164,6 @@ fn lset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LTRIM key start stop
 fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
     let limits = limits(ctx);
@@ -207,8 +200,6 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LREM key count element
-///
 /// Replies: how many elements were removed. A negative count searches from the tail, 0 removes all
 /// matches.
 fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -247,8 +238,6 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LINSERT key BEFORE|AFTER pivot element
-///
 /// Replies: the length of the list; 0 if the key does not exist, -1 if the pivot is not found.
 fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let behind = if is(args.get(2), "after") {
@@ -364,8 +353,6 @@ impl Search {
     }
 }
 
-/// LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]
-///
 /// Replies: an index or null; with COUNT an array of indexes.
 fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let search = Search::read(args)?;

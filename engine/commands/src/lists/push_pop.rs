@@ -185,22 +185,18 @@ pub const SPECS: &[Spec] = &[
         .history(&[("6.0.0", "The timeout may be a fraction.")]),
 ];
 
-/// LPUSH key element [element ...]
 fn lpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     push_words(ctx, args, End::Head, Missing::Create)
 }
 
-/// RPUSH key element [element ...]
 fn rpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     push_words(ctx, args, End::Tail, Missing::Create)
 }
 
-/// LPUSHX key element [element ...]
 fn lpushx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     push_words(ctx, args, End::Head, Missing::Ignore)
 }
 
-/// RPUSHX key element [element ...]
 fn rpushx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     push_words(ctx, args, End::Tail, Missing::Ignore)
 }
@@ -264,12 +260,10 @@ pub(super) fn push_to<'w>(
     Ok(len)
 }
 
-/// LPOP key [count]
 fn lpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop(ctx, args, End::Head)
 }
 
-/// RPOP key [count]
 fn rpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop(ctx, args, End::Tail)
 }
@@ -338,7 +332,6 @@ fn pop_elements(ctx: &mut Ctx<'_>, key: &Key<'_>, end: End, count: usize) {
     );
 }
 
-/// LMOVE source destination LEFT|RIGHT LEFT|RIGHT
 fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = (end_of(args.get(3))?, end_of(args.get(4))?);
     move_element_or(ctx, args, (from, to), |ctx| {
@@ -347,7 +340,6 @@ fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// RPOPLPUSH source destination
 fn rpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     move_element_or(ctx, args, (End::Tail, End::Head), |ctx| {
         ctx.reply.null();
@@ -355,7 +347,6 @@ fn rpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout
 fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = (end_of(args.get(3))?, end_of(args.get(4))?);
     let deadline = wait_deadline(ctx, args.get(5))?;
@@ -367,7 +358,6 @@ fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// BRPOPLPUSH source destination timeout
 fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(3))?;
     ctx.propagate_as(&[b"RPOPLPUSH", args.get(1), args.get(2)]);
@@ -452,7 +442,6 @@ fn move_element(
     Ok(())
 }
 
-/// LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]
 fn lmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = MultiPop::read(args, 1, end_of)?;
     if !pop_first_existing(ctx, args, &request)? {
@@ -461,7 +450,6 @@ fn lmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]
 fn blmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = MultiPop::read(args, 2, end_of)?;
     let deadline = wait_deadline(ctx, args.get(1))?;
@@ -502,12 +490,10 @@ fn pop_first_existing(
     Ok(true)
 }
 
-/// BLPOP key [key ...] timeout
 fn blpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop_or_wait(ctx, args, End::Head)
 }
 
-/// BRPOP key [key ...] timeout
 fn brpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop_or_wait(ctx, args, End::Tail)
 }

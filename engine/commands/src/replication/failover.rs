@@ -45,8 +45,6 @@ impl FailoverRequest {
     }
 }
 
-/// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [FENCE epoch]
-///
 /// Replies: OK when the failover has begun or was cancelled; for FENCE this server's replication
 /// offset.
 pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

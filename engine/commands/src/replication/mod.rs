@@ -84,7 +84,6 @@ pub const SPECS: &[Spec] = &[
         .doc("", "Starts replication with a full resync."),
 ];
 
-/// REPLICAOF host port | NO ONE
 fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.cluster.is_some() {
         let text = "ERR REPLICAOF not allowed in cluster mode.";
@@ -146,7 +145,6 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// ROLE
 fn role(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let offset = ctx.replication.backlog.end();
     if let Some(primary) = &ctx.replication.primary {
@@ -184,8 +182,6 @@ fn role(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// REPLCONF option value [option value ...]
-///
 /// Replies: OK, but nothing to REPLCONF ACK.
 fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
@@ -308,8 +304,6 @@ fn acknowledge(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
     }
 }
 
-/// PSYNC replicationid offset [FAILOVER]
-///
 /// Replies: CONTINUE or FULLRESYNC, followed by the data; the executor sends this at the end of the
 /// turn.
 fn psync(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -371,7 +365,6 @@ const PRIMARY_IS_CALLER: &str = "NOMASTERLINK Can't SYNC because I am your repli
 /// The error for a replica that connects while this server is fenced.
 const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another server";
 
-/// SYNC
 fn sync(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     start_sync(ctx, Stage::SyncRequested)
 }

@@ -124,12 +124,10 @@ pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("function", -2, missing_subcomm
             .doc("", "Returns the running function, and how many there are."),
     ])];
 
-/// FCALL function numkeys [key [key ...]] [arg [arg ...]]
 fn fcall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     call(ctx, args, Access::ReadWrite)
 }
 
-/// FCALL_RO function numkeys [key [key ...]] [arg [arg ...]]
 fn fcall_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     call(ctx, args, Access::ReadOnly)
 }
@@ -143,7 +141,6 @@ fn call(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     super::prepare_run(ctx, args, Callee::Function(function), keys, access)
 }
 
-/// FUNCTION without a subcommand
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("function".into()))
 }
@@ -153,7 +150,6 @@ fn note_change(ctx: &mut Ctx<'_>) {
     ctx.keyspace.count_change();
 }
 
-/// FUNCTION DELETE library-name
 fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !ctx.scripts.functions.delete(args.get(2)) {
         return Err(CmdError::fixed("ERR Library not found"));
@@ -163,7 +159,6 @@ fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION DUMP
 fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let compression = match ctx.config.persistence.rdbcompression {
         true => Compression::On,
@@ -179,8 +174,6 @@ fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION FLUSH [ASYNC | SYNC]
-///
 /// The memory is always freed at once: it is one VM, and not many values.
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match (args.len(), args.try_get(2)) {
@@ -198,18 +191,15 @@ fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "function");
     Ok(())
 }
 
-/// FUNCTION KILL
 fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     kill_running(ctx, Kind::Function)
 }
 
-/// FUNCTION LIST [LIBRARYNAME library-name-pattern] [WITHCODE]
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut pattern, mut has_code) = (None, false);
     let mut words = args.iter_from(2);
@@ -280,7 +270,6 @@ fn change<T>(
     Ok(done)
 }
 
-/// FUNCTION LOAD [REPLACE] function-code
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let code = args.len() - 1;
     let mut options = (2..code).map(|index| args.get(index));
@@ -294,7 +283,6 @@ fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION RESTORE serialized-value [FLUSH | APPEND | REPLACE]
 fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let policy = match (args.len(), args.try_get(3)) {
         (3, _) => RestorePolicy::Append,
@@ -326,7 +314,6 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION STATS
 fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let busy = ctx.scripts.busy.as_ref();
     if let Some(script) = busy.filter(|busy| busy.function.is_none()) {

@@ -118,22 +118,18 @@ enum Access {
     ReadOnly,
 }
 
-/// EVAL script numkeys [key [key ...]] [arg [arg ...]]
 fn eval(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     evaluate(ctx, args, Access::ReadWrite)
 }
 
-/// EVAL_RO script numkeys [key [key ...]] [arg [arg ...]]
 fn eval_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     evaluate(ctx, args, Access::ReadOnly)
 }
 
-/// EVALSHA sha1 numkeys [key [key ...]] [arg [arg ...]]
 fn evalsha(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     evaluate_cached(ctx, args, Access::ReadWrite)
 }
 
-/// EVALSHA_RO sha1 numkeys [key [key ...]] [arg [arg ...]]
 fn evalsha_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     evaluate_cached(ctx, args, Access::ReadOnly)
 }
@@ -244,12 +240,10 @@ fn error_line(line: Vec<u8>) -> CmdError {
     CmdError::Bytes(line.into())
 }
 
-/// SCRIPT without a subcommand
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("script".into()))
 }
 
-/// SCRIPT DEBUG <YES | SYNC | NO>
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let has_unsent = ctx
         .clients
@@ -276,7 +270,6 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SCRIPT EXISTS sha1 [sha1 ...]
 fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.array(args.len() - 2);
     for name in args.iter_from(2) {
@@ -286,7 +279,6 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SCRIPT FLUSH [ASYNC | SYNC]
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match (args.len(), args.try_get(2)) {
         (2, _) => {}
@@ -305,13 +297,11 @@ fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SCRIPT HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "script");
     Ok(())
 }
 
-/// SCRIPT KILL
 fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     kill_running(ctx, Kind::Script)
 }
@@ -345,7 +335,6 @@ fn kill_running(ctx: &mut Ctx<'_>, kind: Kind) -> Outcome {
     Ok(())
 }
 
-/// SCRIPT LOAD script
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let script = ctx.scripts.load(args.get(2)).map_err(error_line)?;
     let name = ctx.scripts.sha(script);

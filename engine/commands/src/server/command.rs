@@ -90,20 +90,16 @@ pub const SPECS: &[Spec] = &[Spec::new("command", -1, command)
             ),
     ])];
 
-/// COMMAND
 fn command(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     describe_all(ctx);
     Ok(())
 }
 
-/// COMMAND COUNT
 fn count(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.count(ctx.commands.top_level().count());
     Ok(())
 }
 
-/// COMMAND DOCS [command-name [command-name ...]]
-///
 /// Replies: a map from names to documentation; unknown names are left out.
 fn command_docs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let commands = ctx.commands;
@@ -118,7 +114,6 @@ fn command_docs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// COMMAND GETKEYS command [arg [arg ...]]
 fn getkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = request(args);
     let (_, keys) = keys(ctx.commands, &request.args())?;
@@ -129,7 +124,6 @@ fn getkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// COMMAND GETKEYSANDFLAGS command [arg [arg ...]]
 fn getkeysandflags(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = request(args);
     let request = request.args();
@@ -143,14 +137,11 @@ fn getkeysandflags(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// COMMAND HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     docs::help(ctx, "command");
     Ok(())
 }
 
-/// COMMAND INFO [command-name [command-name ...]]
-///
 /// Replies: an array of descriptions, with null for unknown names.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() == 2 {
@@ -167,7 +158,6 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// COMMAND LIST [FILTERBY MODULE module-name | ACLCAT category | PATTERN pattern]
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let commands = ctx.commands;
     let wanted: Filter<'_> = match args.len() {

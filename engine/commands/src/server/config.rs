@@ -71,8 +71,6 @@ pub const SPECS: &[Spec] = &[Spec::new("config", -2, super::missing_subcommand)
             ),
     ])];
 
-/// CONFIG GET parameter [parameter ...]
-///
 /// Replies: a map of names to values.
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.iter_from(2).collect();
@@ -90,14 +88,11 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CONFIG HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "config");
     Ok(())
 }
 
-/// CONFIG INFO parameter [parameter ...]
-///
 /// Replies: an array with a map of texts for each directive. Valkey has no `syntax`, `default` and `summary`.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.iter_from(2).collect();
@@ -167,7 +162,6 @@ fn flags_of(row: &Directive) -> String {
     set.map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
 }
 
-/// CONFIG RESETSTAT
 fn resetstat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     super::info::collect_lookup_counts(ctx);
     ctx.observed.reset();
@@ -179,7 +173,6 @@ fn resetstat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CONFIG REWRITE
 fn rewrite(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     rewrite_file(ctx, Config::rewrite)
 }
@@ -210,8 +203,6 @@ pub(super) fn rewrite_quietly(ctx: &mut Ctx<'_>, rewrite: Rewrite) -> Result<(),
 /// or while another one is about to take its place.
 const REFUSED_WHILE_LOADING: &[&str] = &["appendonly", "dir"];
 
-/// CONFIG SET parameter value [parameter value ...]
-///
 /// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {

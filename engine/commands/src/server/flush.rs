@@ -48,7 +48,6 @@ pub const SPECS: &[Spec] = &[
         .doc("index1 index2", "Swaps the contents of two databases."),
 ];
 
-/// DBSIZE
 fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let all = ctx.keyspace.peek_db(ctx.db).len();
     ctx.reply
@@ -56,7 +55,6 @@ fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FLUSHALL [ASYNC | SYNC]
 fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
     for db in 0..ctx.keyspace.count() {
@@ -78,7 +76,6 @@ fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FLUSHDB [ASYNC | SYNC]
 fn flushdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
     ctx.keyspace.flush(ctx.db);
@@ -90,7 +87,6 @@ fn flushdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SWAPDB index1 index2
 fn swapdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.cluster.is_some() {
         let text = "ERR SWAPDB is not allowed in cluster mode";

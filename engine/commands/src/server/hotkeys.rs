@@ -69,7 +69,6 @@ pub const SPECS: &[Spec] = &[Spec::new("hotkeys", -2, super::missing_subcommand)
         sub("stop", 2, stop).doc("", "Ends the session, and keeps its results."),
     ])];
 
-/// HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]
 fn start(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let session = ctx.observed.hot_keys.session.as_ref();
     if session.is_some_and(|session| session.is_active()) {
@@ -149,8 +148,6 @@ fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
     })
 }
 
-/// HOTKEYS STOP
-///
 /// Replies: OK, or null if no session is running.
 fn stop(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let cpu = ctx.host.process_stats().cpu;
@@ -161,7 +158,6 @@ fn stop(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HOTKEYS RESET
 fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = &mut ctx.observed.hot_keys.session;
     if session.as_ref().is_some_and(|session| session.is_active()) {
@@ -173,14 +169,11 @@ fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HOTKEYS HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "hotkeys");
     Ok(())
 }
 
-/// HOTKEYS LIST
-///
 /// Replies: an array with a map for each key, the hottest one first.
 fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let keys = ctx.observed.hot_keys.hottest(ctx.now.monotonic);
@@ -195,8 +188,6 @@ fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// HOTKEYS GET
-///
 /// Replies: an array with one map, or null if there was no session.
 fn get(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let cpu = ctx.host.process_stats().cpu;

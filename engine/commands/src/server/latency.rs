@@ -53,7 +53,6 @@ pub const SPECS: &[Spec] = &[Spec::new("latency", -2, super::missing_subcommand)
             ),
     ])];
 
-/// LATENCY DOCTOR
 fn doctor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let text = report(ctx);
     ctx.reply.verbatim("txt", text.as_bytes());
@@ -120,7 +119,6 @@ fn advice(event: &str) -> &'static str {
     }
 }
 
-/// LATENCY GRAPH event
 fn graph(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(2);
     let Some(times) = ctx.observed.latency.event(name) else {
@@ -190,14 +188,11 @@ fn age(secs: u64) -> String {
     }
 }
 
-/// LATENCY HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "latency");
     Ok(())
 }
 
-/// LATENCY HISTOGRAM [command [command ...]]
-///
 /// Replies: a map from commands to their number of calls and cumulative counts by microseconds. A
 /// container includes its subcommands. Unknown commands and those never called are left out.
 fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -244,8 +239,6 @@ fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LATENCY HISTORY event
-///
 /// Replies: an array of pairs: unix seconds and duration in milliseconds.
 fn history(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let samples = ctx
@@ -263,8 +256,6 @@ fn history(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LATENCY LATEST
-///
 /// Replies: for each event its name, time and duration of the last sample, and the longest duration.
 fn latest(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let events = ctx.observed.latency.events();
@@ -285,8 +276,6 @@ fn latest(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LATENCY RESET [event [event ...]]
-///
 /// Replies: how many events were reset.
 fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let names: Vec<&[u8]> = args.iter_from(2).collect();

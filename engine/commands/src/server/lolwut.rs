@@ -22,8 +22,6 @@ const HEIGHT: usize = 5;
 /// Joints drawn, one below the other.
 const JOINTS: usize = 3;
 
-/// LOLWUT [VERSION version]
-///
 /// Other arguments are for the drawings of Redis; they are ignored.
 fn lolwut(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let (Some(word), Some(version)) = (args.try_get(1), args.try_get(2))

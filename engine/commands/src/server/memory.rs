@@ -177,7 +177,6 @@ impl Usage {
     }
 }
 
-/// MEMORY DOCTOR
 fn doctor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = ctx.facts();
     let usage = Usage::of(ctx, &facts);
@@ -258,20 +257,17 @@ fn diagnosis(usage: &Usage, rss: u64, (clients, scripts): (u64, usize)) -> Strin
     }
 }
 
-/// MEMORY HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "memory");
     Ok(())
 }
 
-/// MEMORY MALLOC-STATS
 fn malloc_stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let report = ctx.host.allocator_report();
     ctx.reply.verbatim("txt", report.as_bytes());
     Ok(())
 }
 
-/// MEMORY PURGE
 fn purge(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.keyspace.return_pages(usize::MAX);
     ctx.host.purge_memory();
@@ -289,8 +285,6 @@ enum Figure {
     Tables([u64; 3]),
 }
 
-/// MEMORY STATS
-///
 /// Replies: a map from names to values.
 fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = ctx.facts();
@@ -413,8 +407,6 @@ fn allocator_figures(usage: &Usage, rss: u64, put: &mut dyn FnMut(&str, Figure))
     );
 }
 
-/// MEMORY USAGE key [SAMPLES count]
-///
 /// Replies: bytes, or null when the key does not exist. The size is exact, so SAMPLES has no effect.
 fn usage(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut index = 3;

@@ -34,19 +34,16 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// MODULE HELP
 fn module_help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "module");
     Ok(())
 }
 
-/// MODULE LIST
 fn module_list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.array(0);
     Ok(())
 }
 
-/// MONITOR
 fn monitor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
@@ -63,7 +60,6 @@ fn monitor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// TIME
 fn time(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let busy = ctx.scripts.busy.as_ref();
     let now = busy.map_or(ctx.now, |script| script.now);

@@ -37,16 +37,12 @@ pub const SPECS: &[Spec] = &[
         .doc("", "Saves the dataset and blocks the server meanwhile."),
 ];
 
-/// BGREWRITEAOF
-///
 /// Replies: that the rewrite was started, or will start after the current save.
 fn bgrewriteaof(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.effects().background_save = Some(BackgroundSave::LogRewrite);
     Ok(())
 }
 
-/// BGSAVE [SCHEDULE]
-///
 /// Replies: that the save was started, or will start after the current one.
 fn bgsave(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let what = match (args.len(), args.try_get(1)) {
@@ -58,8 +54,6 @@ fn bgsave(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// LASTSAVE
-///
 /// Replies: unix seconds of the last successful save; before the first one, the start of the server.
 fn lastsave(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let secs = ctx.persist.snapshots.last_good_unix_secs;
@@ -67,8 +61,6 @@ fn lastsave(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SAVE
-///
 /// Errors: a snapshot is already being written; the disk reports an error.
 fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     // The snapshot contains its replication offset, so the backlog must have all changes up to here.

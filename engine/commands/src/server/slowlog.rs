@@ -86,7 +86,6 @@ pub const SPECS: &[Spec] = &[
         ]),
 ];
 
-/// COMMANDLOG GET count type
 fn log_get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = count(args.get(2))?;
     let entries = newest(log(ctx, args.get(3))?, count);
@@ -94,27 +93,23 @@ fn log_get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// COMMANDLOG HELP
 fn log_help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "commandlog");
     Ok(())
 }
 
-/// COMMANDLOG LEN type
 fn log_len(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let len = log(ctx, args.get(2))?.len();
     ctx.reply.count(len);
     Ok(())
 }
 
-/// COMMANDLOG RESET type
 fn log_reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     log(ctx, args.get(2))?.clear();
     ctx.reply.ok();
     Ok(())
 }
 
-/// SLOWLOG GET [count]
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
     let entries = newest(&ctx.observed.slowlog, count);
@@ -122,8 +117,6 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SLOWLOG TIMES [count]
-///
 /// This is not in the entries of SLOWLOG GET, because some clients accept exactly six fields there.
 fn times(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
@@ -163,19 +156,16 @@ fn times(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SLOWLOG HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     dovetail_context::command::docs::help(ctx, "slowlog");
     Ok(())
 }
 
-/// SLOWLOG LEN
 fn len(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.count(ctx.observed.slowlog.len());
     Ok(())
 }
 
-/// SLOWLOG RESET
 fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.observed.slowlog.clear();
     ctx.observed.late.log.clear();

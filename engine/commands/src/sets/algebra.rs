@@ -73,7 +73,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// SINTER key [key ...]
 fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
@@ -92,12 +91,10 @@ fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SUNION key [key ...]
 fn sunion(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_combined(ctx, args, unite)
 }
 
-/// SDIFF key [key ...]
 fn sdiff(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_combined(ctx, args, subtract)
 }
@@ -121,17 +118,14 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outco
     Ok(())
 }
 
-/// SINTERSTORE destination key [key ...]
 fn sinterstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, common, "sinterstore")
 }
 
-/// SUNIONSTORE destination key [key ...]
 fn sunionstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, unite, "sunionstore")
 }
 
-/// SDIFFSTORE destination key [key ...]
 fn sdiffstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, subtract, "sdiffstore")
 }

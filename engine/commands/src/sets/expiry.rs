@@ -78,55 +78,44 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// SEXPIRE key seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]
 fn sexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, MEMBERS, Unit::EX)
 }
 
-/// SPEXPIRE key milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]
 fn spexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, MEMBERS, Unit::PX)
 }
 
-/// SEXPIREAT key unix-time-seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]
 fn sexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, MEMBERS, Unit::EXAT)
 }
 
-/// SPEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]
 fn spexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::expire(ctx, args, MEMBERS, Unit::PXAT)
 }
 
-/// STTL key MEMBERS nummembers member [member ...]
 fn sttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, MEMBERS, |at, now| {
         at.saturating_sub(now).div_ceil(1000)
     })
 }
 
-/// SPTTL key MEMBERS nummembers member [member ...]
 fn spttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, MEMBERS, u64::saturating_sub)
 }
 
-/// SEXPIRETIME key MEMBERS nummembers member [member ...]
 fn sexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, MEMBERS, |at, _| at.div_ceil(1000))
 }
 
-/// SPEXPIRETIME key MEMBERS nummembers member [member ...]
 fn spexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_deadlines(ctx, args, MEMBERS, |at, _| at)
 }
 
-/// SPERSIST key MEMBERS nummembers member [member ...]
 fn spersist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     elements::persist(ctx, args, MEMBERS)
 }
 
-/// SADDEX key [MNX | MXX] [EX seconds | ... | KEEPTTL] MEMBERS nummembers member [member ...]
-///
 /// Replies: 1 when the set was changed.
 fn saddex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_with_deadline(ctx, args, MEMBERS)

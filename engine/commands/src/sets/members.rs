@@ -66,8 +66,6 @@ pub const SPECS: &[Spec] = &[
         .tips(&["nondeterministic_output_order"]),
 ];
 
-/// SADD key member [member ...]
-///
 /// Replies: how many members are new.
 fn sadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -108,8 +106,6 @@ fn add_to<'w>(
     Ok(added)
 }
 
-/// SREM key member [member ...]
-///
 /// Replies: how many members were removed.
 fn srem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let event = (EventClasses::SET, "srem");
@@ -117,8 +113,6 @@ fn srem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_elements(ctx, args, event, len_of, set::remove)
 }
 
-/// SMOVE source destination member
-///
 /// Replies: 1 when the source had the member. Errors: the types of both keys are checked before
 /// anything changes.
 fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -161,8 +155,6 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SISMEMBER key member [XX]
-///
 /// Replies: 1 or 0; with XX, -1 when the key does not exist.
 fn sismember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let tells_missing = args.len() > 3;
@@ -173,7 +165,6 @@ fn sismember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// SMISMEMBER key member [member ...]
 fn smismember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let members = args.iter_from(2);
     let missing = |reply: &mut Reply<'_>| {
@@ -190,12 +181,10 @@ fn smismember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// SCARD key
 fn scard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(set_of(entry)?.len()))
 }
 
-/// SMEMBERS key
 fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(
         ctx,

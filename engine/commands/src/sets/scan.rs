@@ -59,8 +59,6 @@ pub const SPECS: &[Spec] = &[
         .history(&[("3.2.0", "`count`.")]),
 ];
 
-/// SSCAN key cursor [MATCH pattern] [COUNT count]
-///
 /// Replies: the next cursor, "0" at the end, and an array of members. A set in a compact form is
 /// returned in one call.
 fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -98,8 +96,6 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// SRANDMEMBER key [count]
-///
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
@@ -135,8 +131,6 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// SPOP key [count]
-///
 /// Replies: a member or null; with a count a set of at most that many.
 fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {

@@ -129,8 +129,6 @@ fn reply_count(
     Ok(())
 }
 
-/// SINTERCARD numkeys key [key ...] [LIMIT limit]
-///
 /// Replies: how many members are in all sets, at most the limit.
 fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Request::read(args, Estimates::Refused)?;
@@ -139,8 +137,6 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]
-///
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -189,8 +185,6 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
     usize::try_from(union.estimate()).unwrap_or(usize::MAX)
 }
 
-/// SDIFFCARD numkeys key [key ...] [LIMIT limit]
-///
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Request::read(args, Estimates::Refused)?;

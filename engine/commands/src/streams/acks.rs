@@ -45,8 +45,6 @@ const XNACK_ERRORS: CountErrors = CountErrors {
     too_high: "ERR number of IDs doesn't match numids",
 };
 
-/// XACK key group id [id ...]
-///
 /// Replies: how many entries were pending.
 fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, group) = (ctx.key(args.get(1)), args.get(2));
@@ -69,8 +67,6 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XACKDEL key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...]
-///
 /// Replies for each id: 1 if it was acknowledged and is deleted, -1 if it was not pending, 2 if it was
 /// acknowledged, but another group still needs it.
 fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -107,8 +103,6 @@ fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XNACK key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]
-///
 /// Replies: how many entries were pending. They are released; those that were deleted are no longer pending.
 fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::releasing(ctx, args);

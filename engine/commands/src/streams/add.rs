@@ -161,9 +161,6 @@ fn record(
     }
 }
 
-/// XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO producer|IDMP producer idempotent-id]
-/// [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]
-///
 /// Replies: the id; null if NOMKSTREAM keeps it from creating a stream.
 fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = TrimOptions::parse(args)?;
@@ -233,8 +230,6 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]
-///
 /// Replies: how many entries were removed.
 fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = TrimOptions::parse(args)?;
@@ -265,8 +260,6 @@ fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XDEL key id [id ...]
-///
 /// Replies: how many entries were deleted.
 fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -344,8 +337,6 @@ pub(super) fn ids_at(args: &Args<'_>, words: Range<usize>) -> Result<Vec<StreamI
     words.map(|word| id(args.get(word))).collect()
 }
 
-/// XDELEX key [KEEPREF|DELREF|ACKED] IDS numids id [id ...]
-///
 /// Replies for each id: 1 if it was deleted, -1 if there is no such entry, 2 if a group still needs it.
 fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (references, words) = references_and_ids(args, 2)?;
@@ -373,7 +364,6 @@ fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]
 fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last_id = id(args.get(2))?;
     let mut options = Options::from(args, 3);

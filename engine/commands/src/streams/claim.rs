@@ -233,9 +233,6 @@ impl<'a> Claimer<'a> {
     }
 }
 
-/// XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count]
-/// [FORCE] [JUSTID] [LASTID lastid]
-///
 /// Replies: the entries that were taken over, or their ids.
 ///
 /// The log and replicas also get a release as this command.
@@ -352,8 +349,6 @@ const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
 const DEFAULT_COUNT: usize = 100;
 
-/// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]
-///
 /// Replies: where to go on, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);

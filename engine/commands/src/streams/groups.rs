@@ -67,12 +67,10 @@ pub const SPECS: &[Spec] = &[Spec::new("xgroup", -2, missing_subcommand)
             .history(&[("7.0.0", "`ENTRIESREAD`.")]),
     ])];
 
-/// XGROUP
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("xgroup".into()))
 }
 
-/// XGROUP HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     docs::help(ctx, "xgroup");
     Ok(())
@@ -158,7 +156,6 @@ fn group_id(word: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> 
     }
 }
 
-/// XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, true)?;
     let (key, name) = (ctx.key(args.get(2)), args.get(3));
@@ -187,7 +184,6 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XGROUP SETID key group id|$ [ENTRIESREAD entries-read]
 fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, false)?;
     let (key, name) = (ctx.key(args.get(2)), args.get(3));
@@ -211,8 +207,6 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XGROUP DESTROY key group
-///
 /// Replies: 1 if there was such a group, else 0. Effects: clients that are blocked on the group get an error.
 fn destroy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, name) = (ctx.key(args.get(2)), args.get(3));
@@ -236,8 +230,6 @@ fn check_group(ctx: &Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Outcome {
     }
 }
 
-/// XGROUP CREATECONSUMER key group consumer
-///
 /// Replies: 1 if the consumer is new, else 0.
 fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, name) = (ctx.key(args.get(2)), args.get(3));
@@ -255,8 +247,6 @@ fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XGROUP DELCONSUMER key group consumer
-///
 /// Replies: how many entries were pending for the consumer.
 fn delete_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, name) = (ctx.key(args.get(2)), args.get(3));

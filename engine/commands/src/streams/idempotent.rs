@@ -187,8 +187,6 @@ impl Setting {
     }
 }
 
-/// XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]
-///
 /// A change forgets the idempotent ids that the stream remembers.
 fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -237,7 +235,6 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XIDMPRECORD key producer idempotent-id id
 fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, producer, name) = (ctx.key(args.get(1)), args.get(2), args.get(3));
     let entry = id(args.get(4))?;

@@ -54,12 +54,10 @@ pub const SPECS: &[Spec] = &[Spec::new("xinfo", -2, missing_subcommand)
             ]),
     ])];
 
-/// XINFO
 fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("xinfo".into()))
 }
 
-/// XINFO HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     docs::help(ctx, "xinfo");
     Ok(())
@@ -110,7 +108,6 @@ fn existing<'k>(
     stream_of(entry.ok_or(CmdError::NoSuchKey)?)
 }
 
-/// XINFO STREAM key [FULL [COUNT count]]
 fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, retention) = (ctx.key(args.get(2)), retention(ctx));
     let stream = existing(ctx.keyspace, ctx.db, &key)?;
@@ -247,7 +244,6 @@ fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
     }
 }
 
-/// XINFO GROUPS key
 fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let stream = existing(ctx.keyspace, ctx.db, &key)?;
@@ -266,7 +262,6 @@ fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// XINFO CONSUMERS key group
 fn consumers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let now_ms = ctx.now.unix_ms();

@@ -24,7 +24,6 @@ pub const SPECS: &[Spec] = &[Spec::new("xpending", -3, xpending)
     )
     .history(&[("6.2.0", "`IDLE` and exclusive ranges.")])];
 
-/// XPENDING key group [[IDLE min-idle-time] start end count [consumer]]
 fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = match args.len() {
         3 => None,

@@ -60,7 +60,6 @@ pub const SPECS: &[Spec] = &[
         ]),
 ];
 
-/// XLEN key
 fn xlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| {
         let len = stream_of(entry)?.len();
@@ -68,7 +67,6 @@ fn xlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// XRANGE key start end [COUNT count]
 fn xrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = (range_start(args.get(2))?, range_end(args.get(3))?);
     reply_range(ctx, args, |stream, reply, most| {
@@ -76,7 +74,6 @@ fn xrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// XREVRANGE key end start [COUNT count]
 fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = (range_start(args.get(3))?, range_end(args.get(2))?);
     reply_range(ctx, args, |stream, reply, most| {
@@ -149,8 +146,6 @@ impl Start {
     }
 }
 
-/// XREAD [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]
-///
 /// Replies: the entries of each stream that has some; null if there are none.
 fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = ReadRequest::parse(ctx, args, false)?;

@@ -91,9 +91,6 @@ struct Reading {
     progress: Option<(StreamId, Option<u64>)>,
 }
 
-/// XREADGROUP GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds]
-/// [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]
-///
 /// Replies: the entries of each stream that has some; null if there are none. A stream whose pending entries were
 /// requested is always in the reply, even without entries.
 fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

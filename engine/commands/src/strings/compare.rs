@@ -52,7 +52,6 @@ pub const SPECS: &[Spec] = &[
         .doc("key value", "Removes a key if it holds this string."),
 ];
 
-/// DIGEST key
 fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
@@ -71,8 +70,6 @@ fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]
-///
 /// Replies: 1 when it was removed, 0 when the key does not exist or the condition does not hold.
 fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
@@ -86,8 +83,6 @@ fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     delete_if(ctx, args, comparison)
 }
 
-/// DELIFEQ key value
-///
 /// Replies: 1 when it was removed, 0 when the key does not exist or holds another string.
 fn delifeq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let comparison = Comparison {

@@ -55,23 +55,19 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// INCR key
 fn incr(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add(ctx, args, 1)
 }
 
-/// DECR key
 fn decr(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add(ctx, args, -1)
 }
 
-/// INCRBY key increment
 fn incrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(2))?;
     add(ctx, args, by)
 }
 
-/// DECRBY key decrement
 fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(2))?;
     let by = by
@@ -80,8 +76,6 @@ fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add(ctx, args, by)
 }
 
-/// INCRBYFLOAT key increment
-///
 /// Replies: the sum, with at most 17 digits after the decimal point.
 fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));

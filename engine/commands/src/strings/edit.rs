@@ -71,8 +71,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// APPEND key value
-///
 /// Replies: the new length.
 fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -101,8 +99,6 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SETRANGE key offset value
-///
 /// Replies: the new length. An empty value changes nothing.
 fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let offset = usize::try_from(integer(args.get(2))?);
@@ -143,7 +139,6 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// GETRANGE key start end
 fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, end) = (integer(args.get(2))?, integer(args.get(3))?);
     let key = ctx.key(args.get(1));
@@ -164,7 +159,6 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// STRLEN key
 fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let len = match ctx.keyspace.peek_db(ctx.db).read(&key) {

@@ -25,9 +25,6 @@ pub const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
         "Adds to the number at a key, within bounds, and sets or removes its expire time.",
     )];
 
-/// INCREX key [BYINT n | BYFLOAT f] [LBOUND l] [UBOUND u] [SATURATE] [NX | XX]
-/// [EX s | PX ms | EXAT s | PXAT ms | PERSIST] [ENX]
-///
 /// Replies: an array of the number now and what was added. If the sum is out of bounds, or the condition does not
 /// hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire`, `persist`, or `del` if the
 /// expire time is in the past.

@@ -46,8 +46,6 @@ struct Run {
     len: usize,
 }
 
-/// LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]
-///
 /// Replies: the subsequence; with LEN its length; with IDX the length and the positions of the runs,
 /// last run first.
 fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

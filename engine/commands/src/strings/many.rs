@@ -58,8 +58,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// MGET key [key ...]
-///
 /// Replies: an array of strings, with null for keys that do not exist or hold another type.
 fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut shown = 0;
@@ -81,7 +79,6 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// MSET key value [key value ...]
 fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words = pairs(ctx, args)?;
     store_all(ctx, args, words, Deadline::Clear);
@@ -89,8 +86,6 @@ fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// MSETNX key value [key value ...]
-///
 /// Replies: 1 when all were stored, 0 when none was.
 fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words = pairs(ctx, args)?;
@@ -102,8 +97,6 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]
-///
 /// Replies: 1 when all were stored, 0 when the condition did not hold for all.
 fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = parse_i64(args.get(1)).filter(|count| (1..=i32::MAX.into()).contains(count));

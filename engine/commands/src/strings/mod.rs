@@ -65,15 +65,12 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// GET key
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     reply_read(ctx, &key)?;
     Ok(())
 }
 
-/// GETDEL key
-///
 /// Effects: the key is removed; notifies `del`.
 fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -85,8 +82,6 @@ fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// GETEX key [EX seconds | PX ms | EXAT unix-s | PXAT unix-ms | PERSIST]
-///
 /// Effects: the expire time changes; one in the past removes the key. Notifies `expire`, `persist` or
 /// `del`. Errors: an invalid expire time is only an error if the key exists.
 fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

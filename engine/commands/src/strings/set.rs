@@ -69,9 +69,6 @@ pub const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`SET` with `GET`"),
 ];
 
-/// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
-/// [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]
-///
 /// Replies: OK; null when the condition did not hold; with GET the old value or null.
 /// Effects: notifies `set`, and `expire` if it sets a deadline.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -124,8 +121,6 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SETNX key value
-///
 /// Replies: 1 when it was stored, 0 when the key exists.
 fn setnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -138,12 +133,10 @@ fn setnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// SETEX key seconds value
 fn setex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_with_deadline(ctx, args, Unit::EX)
 }
 
-/// PSETEX key milliseconds value
 fn psetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_with_deadline(ctx, args, Unit::PX)
 }
@@ -158,7 +151,6 @@ fn set_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome 
     Ok(())
 }
 
-/// GETSET key value
 fn getset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     reply_read(ctx, &key)?;

@@ -92,17 +92,14 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]
 fn zunion(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_combined(ctx, args, Op::Union)
 }
 
-/// ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]
 fn zinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_combined(ctx, args, Op::Inter)
 }
 
-/// ZDIFF numkeys key [key ...] [WITHSCORES]
 fn zdiff(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_combined(ctx, args, Op::Diff)
 }
@@ -122,19 +119,14 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     Ok(())
 }
 
-/// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]]
-/// [AGGREGATE SUM|MIN|MAX|COUNT]
 fn zunionstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, Op::Union, "zunionstore")
 }
 
-/// ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]]
-/// [AGGREGATE SUM|MIN|MAX|COUNT]
 fn zinterstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, Op::Inter, "zinterstore")
 }
 
-/// ZDIFFSTORE destination numkeys key [key ...]
 fn zdiffstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_combined(ctx, args, Op::Diff, "zdiffstore")
 }
@@ -160,8 +152,6 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
     Ok(())
 }
 
-/// ZINTERCARD numkeys key [key ...] [LIMIT limit]
-///
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Request::read(ctx, args, Op::Inter, Form::Count)?;

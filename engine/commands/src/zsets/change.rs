@@ -88,8 +88,6 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]
-///
 /// Replies: how many members are new; with CH how many are new or changed; with INCR the new score, or
 /// null if a condition prevented the change.
 fn zadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -97,8 +95,6 @@ fn zadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add(ctx, args, request)
 }
 
-/// ZINCRBY key increment member
-///
 /// Replies: the new score.
 fn zincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = AddOptions {
@@ -210,8 +206,6 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
     Ok(())
 }
 
-/// ZREM key member [member ...]
-///
 /// Replies: how many members were removed.
 fn zrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let event = (EventClasses::ZSET, "zrem");
@@ -221,7 +215,6 @@ fn zrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// ZREMRANGEBYRANK key start stop
 fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
     remove_range(ctx, args, "zremrangebyrank", |zset| {
@@ -229,13 +222,11 @@ fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// ZREMRANGEBYSCORE key min max
 fn zremrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = ScoreRange::read(args.get(2), args.get(3))?;
     remove_range(ctx, args, "zremrangebyscore", |zset| range.ranks(zset))
 }
 
-/// ZREMRANGEBYLEX key min max
 fn zremrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = LexRange::read(args.get(2), args.get(3))?;
     remove_range(ctx, args, "zremrangebylex", |zset| range.ranks(zset))

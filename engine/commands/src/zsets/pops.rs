@@ -90,12 +90,10 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// ZPOPMIN key [count]
 fn zpopmin(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop(ctx, args, Direction::Ascending)
 }
 
-/// ZPOPMAX key [count]
 fn zpopmax(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop(ctx, args, Direction::Descending)
 }
@@ -197,12 +195,10 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, end: Direction, count: usize, s
     );
 }
 
-/// BZPOPMIN key [key ...] timeout
 fn bzpopmin(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop_or_wait(ctx, args, Direction::Ascending)
 }
 
-/// BZPOPMAX key [key ...] timeout
 fn bzpopmax(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     pop_or_wait(ctx, args, Direction::Descending)
 }
@@ -229,7 +225,6 @@ fn pop_or_wait(ctx: &mut Ctx<'_>, args: &Args<'_>, end: Direction) -> Outcome {
     Ok(())
 }
 
-/// ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]
 fn zmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = MultiPop::read(args, 1, end_of)?;
     if !pop_first_existing(ctx, args, &request)? {
@@ -238,7 +233,6 @@ fn zmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count]
 fn bzmpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = MultiPop::read(args, 2, end_of)?;
     let deadline = wait_deadline(ctx, args.get(1))?;

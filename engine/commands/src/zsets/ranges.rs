@@ -93,7 +93,6 @@ pub const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYLEX`"),
 ];
 
-/// ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]
 fn zrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let form = CommandForm {
         key: 1,
@@ -104,7 +103,6 @@ fn zrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(ctx, args, form)
 }
 
-/// ZREVRANGE key start stop [WITHSCORES] [XX]
 fn zrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(
         ctx,
@@ -113,7 +111,6 @@ fn zrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )
 }
 
-/// ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count] [XX]
 fn zrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(
         ctx,
@@ -122,7 +119,6 @@ fn zrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )
 }
 
-/// ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count] [XX]
 fn zrevrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(
         ctx,
@@ -131,12 +127,10 @@ fn zrevrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )
 }
 
-/// ZRANGEBYLEX key min max [LIMIT offset count] [XX]
 fn zrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(ctx, args, CommandForm::fixed(By::Lex, Direction::Ascending))
 }
 
-/// ZREVRANGEBYLEX key max min [LIMIT offset count] [XX]
 fn zrevrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_range(
         ctx,
@@ -145,7 +139,6 @@ fn zrevrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )
 }
 
-/// ZRANGESTORE dst src min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let form = CommandForm {
         key: 2,

@@ -73,8 +73,6 @@ pub const SPECS: &[Spec] = &[
         .history(&[("7.2.0", "`WITHSCORE`.")]),
 ];
 
-/// ZSCORE key member
-///
 /// Replies: the score; null when the key or the member does not exist.
 fn zscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null, |entry, reply| {
@@ -83,8 +81,6 @@ fn zscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// ZMSCORE key member [member ...]
-///
 /// Replies: an array of scores, with null for members that do not exist.
 fn zmscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let members = args.iter_from(2);
@@ -111,29 +107,24 @@ fn reply_score(reply: &mut Reply<'_>, score: Option<f64>) {
     }
 }
 
-/// ZCARD key
 fn zcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(zset_of(entry)?.len()))
 }
 
-/// ZCOUNT key min max
 fn zcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = ScoreRange::read(args.get(2), args.get(3))?;
     read_number(ctx, args, |entry| Ok(range.ranks(zset_of(entry)?).len()))
 }
 
-/// ZLEXCOUNT key min max
 fn zlexcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = LexRange::read(args.get(2), args.get(3))?;
     read_number(ctx, args, |entry| Ok(range.ranks(zset_of(entry)?).len()))
 }
 
-/// ZRANK key member [WITHSCORE]
 fn zrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     rank(ctx, args, |rank, _| rank)
 }
 
-/// ZREVRANK key member [WITHSCORE]
 fn zrevrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     rank(ctx, args, |rank, len| len - 1 - rank)
 }

@@ -46,8 +46,6 @@ pub const SPECS: &[Spec] = &[
         .tips(&["nondeterministic_output"]),
 ];
 
-/// ZRANDMEMBER key [count [WITHSCORES]]
-///
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
@@ -116,8 +114,6 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
     }
 }
 
-/// ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]
-///
 /// Replies: the next cursor, "0" at the end, and an array of members, each followed by its score unless
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -62,7 +62,6 @@ enum Selection {
     Scores(ScoreRange),
 }
 
-/// ZMOVE src dst MIN | MAX | BYSCORE min max [COUNT count]
 fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
     let (selection, usual_count) = if options.take("byscore") {
@@ -78,7 +77,6 @@ fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// BZMOVE src dst MIN | MAX timeout [COUNT count]
 fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let selection = Selection::End(end_of(args.get(3))?);
     let count = read_count(&mut Options::from(args, 5))?.unwrap_or(1);
@@ -171,8 +169,6 @@ fn source_and_target<'c>(
     Ok(Some((source, db.find(to).map(zset_of).transpose()?)))
 }
 
-/// ZMOVEMEMBER src dst [NX | XX] MEMBERS nummembers member [member ...]
-///
 /// Replies: an array of member-score pairs; null when nothing has moved.
 fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);

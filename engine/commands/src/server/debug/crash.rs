@@ -9,12 +9,10 @@ use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
-/// DEBUG ASSERT
 pub(super) fn assert(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     crash(ctx, "assert")
 }
 
-/// DEBUG CRASH-AND-RECOVER [milliseconds]
 pub(super) fn crash_and_recover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let HostError(why) = ctx.host.restart(pause(args)?);
     let line = format!("Can't restart: {why}");
@@ -22,7 +20,6 @@ pub(super) fn crash_and_recover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Err(CmdError::fixed(RESTART_FAILED))
 }
 
-/// DEBUG RESTART [milliseconds]
 pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pause = pause(args)?;
     if !ctx.identity.config_file.is_empty() {
@@ -43,24 +40,20 @@ fn pause(args: &Args<'_>) -> Result<Micros, CmdError> {
     Ok(Micros::from_millis(u64::try_from(millis).unwrap_or(0)))
 }
 
-/// DEBUG LEAK text
 pub(super) fn leak(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     std::mem::forget(args.get(2).to_vec());
     ctx.reply.ok();
     Ok(())
 }
 
-/// DEBUG OOM
 pub(super) fn oom(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     crash(ctx, "oom")
 }
 
-/// DEBUG PANIC
 pub(super) fn panic(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     crash(ctx, "panic")
 }
 
-/// DEBUG SEGFAULT
 pub(super) fn segfault(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     crash(ctx, "segfault")
 }

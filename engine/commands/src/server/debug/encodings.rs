@@ -15,7 +15,6 @@ use dovetail_resp::Args;
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// DEBUG LISTPACK key
 pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let entry = stored_entry(ctx, args.get(2))?;
     let pack = match entry.body() {
@@ -28,8 +27,6 @@ pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG QUICKLIST key [0|1]
-///
 /// Replies: a line for each node; with `1` also one for each element.
 pub(super) fn quicklist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_detailed = args.try_get(3).is_some_and(is_on);
@@ -85,8 +82,6 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
     debug_assert_eq!(index, pack.len(), "the number of elements in the header");
 }
 
-/// DEBUG SDSLEN key
-///
 /// Replies: the lengths of the key and of the string, with the names of Redis, and the size of the record that
 /// has both. A long string has an allocation of its own, of which `val_sds_avail` bytes are free.
 pub(super) fn sdslen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -12,8 +12,6 @@ use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_resp::Args;
 use std::fmt::Write;
 
-/// DEBUG OBJECT key [fast]
-///
 /// Replies: one line; `fast` leaves out the length of the serialized value. Also describes a key that has
 /// expired and is not removed yet.
 pub(super) fn object(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -76,7 +74,6 @@ fn describe_nodes(ctx: &Ctx<'_>, list: &List) -> String {
     )
 }
 
-/// DEBUG HTSTATS db [full]
 pub(super) fn htstats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = integer(args.get(2))?;
     let index = u32::try_from(index).ok().map(DbIndex);
@@ -100,8 +97,6 @@ pub(super) fn htstats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG HTSTATS-KEY key [full]
-///
 /// Errors: the value has no hash table.
 pub(super) fn htstats_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));

@@ -18,8 +18,6 @@ const FIRST_CLASS_BYTES: usize = 1 << 15;
 /// The number of classes. The last one has no end.
 const CLASSES: usize = 19;
 
-/// DEBUG CLIENT-EVICTION
-///
 /// Replies: how many clients `maxmemory-clients` may close, and their memory, in the classes of Redis. This
 /// server needs no classes: it always closes the client that uses the most memory.
 pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -57,8 +55,6 @@ fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
     text
 }
 
-/// DEBUG MALLCTL key [value]
-///
 /// Replies: the figure, or the setting before it was changed.
 pub(super) fn mallctl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
@@ -68,8 +64,6 @@ pub(super) fn mallctl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ask_allocator(ctx, args, request)
 }
 
-/// DEBUG MALLCTL-STR key [VOID]
-///
 /// Replies: the text; with `VOID` OK, after the allocator has done what the key stands for.
 pub(super) fn mallctl_str(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
@@ -91,8 +85,6 @@ fn ask_allocator(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AllocatorRequest) 
     Ok(())
 }
 
-/// DEBUG STRUCTSIZE
-///
 /// Replies: the sizes of the main types of this server, in bytes, without the memory that they point to.
 pub(super) fn structsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.simple(&format!(

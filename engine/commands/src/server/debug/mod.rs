@@ -320,7 +320,6 @@ const SUBS: &[Sub] = &[
     ),
 ];
 
-/// DEBUG LOADAOF
 fn loadaof(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.effects().reload = Some(Reload {
         save_first: false,
@@ -329,7 +328,6 @@ fn loadaof(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG RELOAD [NOSAVE]
 fn reload(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let saves = match args.try_get(2) {
         None => true,
@@ -343,7 +341,6 @@ fn reload(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG subcommand [argument [argument ...]]
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let permission = ctx.config.security.enable_debug_command;
     super::check_permission(ctx, permission, "DEBUG", "enable-debug-command")?;
@@ -354,7 +351,6 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// DEBUG CHANGE-REPL-ID
 fn change_repl_id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     // A new history without the previous id: replicas need a full resync.
     ctx.replication.history = History::new(ReplicationId::draw(ctx.rng));
@@ -362,19 +358,16 @@ fn change_repl_id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG CONFIG-REWRITE-FORCE-ALL
 fn config_rewrite_force_all(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     super::config::rewrite_file(ctx, Config::rewrite_all)
 }
 
-/// DEBUG DIGEST
 fn digest_all(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let digest = digest::of_all(ctx.keyspace);
     ctx.reply.simple(&digest::hex(digest));
     Ok(())
 }
 
-/// DEBUG DIGEST-VALUE [key ...]
 fn digest_value(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.array(args.len() - 2);
     for word in args.iter_from(2) {
@@ -386,15 +379,12 @@ fn digest_value(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG ERROR text
-///
 /// The error is written directly, so error statistics do not count it.
 fn error(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.error(args.get(2));
     Ok(())
 }
 
-/// DEBUG HELP
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.array(1 + 2 * SUBS.len());
     ctx.reply
@@ -407,7 +397,6 @@ fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG LOG text
 fn log(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let line = format!("DEBUG LOG: {}", String::from_utf8_lossy(args.get(2)));
     ctx.host.log(log_event::DEBUG_LOG, &line);
@@ -415,15 +404,12 @@ fn log(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG PAUSE-CRON 0|1
 fn pause_cron(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.effects().pause_cron = Some(is_on(args.get(2)));
     ctx.reply.ok();
     Ok(())
 }
 
-/// DEBUG POPULATE count [prefix] [size]
-///
 /// Existing keys stay as they are. If a size is given, values are cut or filled with zero bytes.
 fn populate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let positive = |word| {
@@ -455,7 +441,6 @@ fn populate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG REPLICATE command [argument ...]
 fn replicate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(2).collect();
     ctx.propagation.force_for_replicas(&words);
@@ -463,7 +448,6 @@ fn replicate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG SLEEP seconds
 fn sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let seconds = parse_double(args.get(2)).filter(|seconds| seconds.is_finite());
     let micros = sleep_micros(seconds.unwrap_or(0.0));
@@ -495,8 +479,6 @@ fn sleep_micros(seconds: f64) -> u64 {
     micros.clamp(0.0, MICROS_MAX).ceil() as u64
 }
 
-/// DEBUG STRINGMATCH-TEST
-///
 /// Nothing is compared: the test is that each match ends, and the server is still there.
 fn stringmatch_test(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let (mut pattern, mut text) = ([0; PATTERN_BYTES], [0; PATTERN_BYTES]);

@@ -43,7 +43,6 @@ const TYPES: &[(&str, Writer)] = &[
     ("false", |reply| reply.boolean(false)),
 ];
 
-/// DEBUG PROTOCOL type
 pub(super) fn protocol(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let word = args.get(2);
     let Some((name, write)) = TYPES.iter().find(|(name, _)| is(word, name)) else {

@@ -10,15 +10,12 @@ use dovetail_resp::Args;
 /// Redis refuses a threshold for elements of lists from this size on.
 const PACKED_THRESHOLD_END: u64 = u32::MAX as u64;
 
-/// DEBUG AOF-FLUSH-SLEEP microseconds
 pub(super) fn aof_flush_sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.persist.flush_delay_us = u64::try_from(integer(args.get(2))?).unwrap_or(0);
     ctx.reply.ok();
     Ok(())
 }
 
-/// DEBUG DICT-RESIZING 0|1
-///
 /// There is nothing to set: each insertion or removal does its own small part of resizing a table.
 pub(super) fn dict_resizing(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     integer(args.get(2))?;
@@ -26,8 +23,6 @@ pub(super) fn dict_resizing(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG QUICKLIST-PACKED-THRESHOLD size
-///
 /// There is nothing to set: long elements of lists are stored like all others, whatever their size.
 pub(super) fn quicklist_packed_threshold(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let size = parse_memory(args.get(2)).filter(|size| *size < PACKED_THRESHOLD_END);
@@ -38,8 +33,6 @@ pub(super) fn quicklist_packed_threshold(ctx: &mut Ctx<'_>, args: &Args<'_>) -> 
     Ok(())
 }
 
-/// DEBUG REPLYBUFFER PEAK-RESET-TIME ms|NEVER|RESET, DEBUG REPLYBUFFER RESIZING 0|1
-///
 /// There is nothing to set: no timer resizes the reply buffers of clients.
 pub(super) fn reply_buffer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = args.get(3);
@@ -54,15 +47,12 @@ pub(super) fn reply_buffer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG SET-ACTIVE-EXPIRE 0|1
 pub(super) fn set_active_expire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.keyspace.active_expire = is_on(args.get(2));
     ctx.reply.ok();
     Ok(())
 }
 
-/// DEBUG SET-DISABLE-DENY-SCRIPTS 0|1
-///
 /// Scripts may then call DEBUG. All other commands that are forbidden in scripts stay so: they would change the
 /// connection or the Lua VM while the script uses them.
 pub(super) fn set_disable_deny_scripts(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -71,7 +61,6 @@ pub(super) fn set_disable_deny_scripts(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Ou
     Ok(())
 }
 
-/// DEBUG SET-SKIP-CHECKSUM-VALIDATION 0|1
 pub(super) fn set_skip_checksum_validation(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.persist.verify_checksums = match is_on(args.get(2)) {
         true => VerifyChecksum::No,

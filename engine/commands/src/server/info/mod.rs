@@ -160,8 +160,6 @@ const SECTIONS: &[Section] = &[
     section("debug", "Debug", Shown::ByName, stats::debug),
 ];
 
-/// INFO [section [section ...]]
-///
 /// Replies: verbatim text; empty when none of the given sections exists.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let wanted: Vec<&Section> = SECTIONS
