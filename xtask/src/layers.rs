@@ -18,6 +18,11 @@ pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
 /// Imports that are refused although they lead down: the files whose paths begin like this, and the beginning of the import.
 pub(crate) const NEVER: &[(&str, &[&str])] = &[
     ("engine/dataset/src/keyspace", OUTSIDE),
+    // A part knows neither the engine nor other parts.
+    (
+        "engine/executor/src/memory_keeping",
+        &["crate::Engine", "crate::CommandRunner"],
+    ),
     // A command requests effects; the executor carries them out.
     ("engine/commands/src", OUTSIDE),
     ("engine/commands/src", &["dovetail_context::conn::table"]),
@@ -45,7 +50,7 @@ pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
     ("engine/commands", "Request", 7),
     ("engine/dataset", "Keyspace", 12),
     ("engine/executor", "CommandRunner", 27),
-    ("engine/executor", "Engine", 48),
+    ("engine/executor", "Engine", 44),
     ("engine/memory", "Store", 10),
     ("server/sentinel", "Sentinel", 24),
 ];

@@ -255,6 +255,20 @@ impl Engine {
         level.is_logged_at(self.config.logging.loglevel)
     }
 
+    /// Closes a connection whose replies were cut, because they had more bytes than there is room for.
+    #[cold]
+    pub(super) fn close_after_cut(&mut self, id: ConnId, output: ReplyBuf) {
+        drop(output);
+        // The allocator would keep the pages of the buffer, and take others for the next one.
+        self.host.purge_memory();
+        self.observed.stats.output_limit_closes += 1;
+        let (room, directive) = self
+            .client_limit
+            .output_room(id, &self.clients, &self.config);
+        let reason = format!("output of more than {room} bytes is over {directive}");
+        self.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+    }
+
     /// Logs why and closes a connection at the end of the turn, without sending its replies.
     pub(super) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
         if let Some(conn) = self.clients.get(id) {

@@ -2,6 +2,8 @@
 //! event loop waits for more events before it handles the first ones.
 
 use super::Engine;
+use super::hot_keys;
+use super::world::world;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_context::command::conditions;
@@ -123,7 +125,7 @@ impl Engine {
         if self.cron.paused {
             return;
         }
-        let used = self.used_memory();
+        let used = world!(self, now).used_memory();
         self.observed.stats.peak_memory = self.observed.stats.peak_memory.max(used);
         if self.observed.conditions.is_due(now.monotonic) {
             self.as_internal(now, |runner| conditions::look(&mut runner.ctx, used));
@@ -131,12 +133,11 @@ impl Engine {
         }
         self.sample_rates(now);
         self.check_some_clients(now.monotonic);
-        self.report_slow_removals(now);
         self.limit_read_keys(now);
+        self.expiry.on_cron(world!(self, now));
         if !self.is_loading() {
-            self.expire_cycle(now);
             self.check_memory_limit(now);
-            self.check_fragmentation(now.monotonic);
+            self.defrag.on_cron(world!(self, now));
             self.maintain_saves(now);
         }
     }
@@ -145,7 +146,7 @@ impl Engine {
         if now.monotonic < self.cron.next_sample {
             return;
         }
-        self.update_hot_keys(now);
+        hot_keys::on_cron(world!(self, now));
         let now = now.monotonic;
         self.cron.next_sample = now.plus(SAMPLE_PERIOD);
         let stats = &mut self.observed.stats;

@@ -5,8 +5,11 @@
 //! sleeps until the earliest of these times, or until there is an event.
 
 use super::persist::INTERNAL;
+use super::world::world;
 use super::{Engine, NEVER, cron};
 use dovetail_base::{Micros, Now};
+use dovetail_context::command::client_info::describe;
+use dovetail_context::conn::Conn;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::Host;
@@ -107,7 +110,7 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         during_script: false,
-        run: |engine, now, _| engine.expire_slice(now),
+        run: |engine, now, _| engine.expiry.turn(world!(engine, now)),
         due: |engine, _| at_once_if(engine.expiry.has_work()),
     },
     Duty {
@@ -117,7 +120,7 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         during_script: false,
-        run: |engine, now, _| engine.defragment(now),
+        run: |engine, now, _| engine.defrag.turn(world!(engine, now)),
         due: |engine, _| engine.defrag.deadline(),
     },
     Duty {
@@ -220,8 +223,17 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         during_script: true,
-        run: |engine, _, _| engine.evict_heavy_clients(),
-        due: |engine, _| at_once_if(engine.is_over_client_limit()),
+        run: |engine, now, _| {
+            let describe = |conn: &Conn| describe(conn, &engine.tracking, &engine.commands, now);
+            engine.client_limit.turn(world!(engine, now), &describe);
+        },
+        due: |engine, _| {
+            at_once_if(
+                engine
+                    .client_limit
+                    .has_work(&engine.clients, &engine.config),
+            )
+        },
     },
     Duty {
         during_script: true,

@@ -1,7 +1,7 @@
 //! Counts the keys of commands, to know which ones are used most.
 
-use super::{CommandRunner, Engine};
-use dovetail_base::Now;
+use super::CommandRunner;
+use super::world::World;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_context::command::CommandId;
 use dovetail_context::command::keys::find_key;
@@ -65,14 +65,11 @@ impl CommandRunner<'_> {
     }
 }
 
-impl Engine {
-    /// Lets old requests fade, and ends a session of HOTKEYS whose time has come.
-    pub(super) fn update_hot_keys(&mut self, now: Now) {
-        let hot_keys = &mut self.observed.hot_keys;
-        hot_keys.tick(self.observed.stats.commands, now.monotonic);
-        if hot_keys.is_session_over(now.monotonic) {
-            let cpu = self.host.process_stats().cpu;
-            hot_keys.stop_session(now.monotonic, cpu);
-        }
+/// Lets old requests fade, and ends a session of HOTKEYS whose time has come.
+pub(super) fn on_cron(world: &mut World<'_>) {
+    let (hot_keys, now) = (&mut world.observed.hot_keys, world.now.monotonic);
+    hot_keys.tick(world.observed.stats.commands, now);
+    if hot_keys.is_session_over(now) {
+        hot_keys.stop_session(now, world.host.process_stats().cpu);
     }
 }

@@ -17,7 +17,6 @@ mod coalesce;
 mod computation;
 mod cron;
 mod debugger;
-mod defrag;
 mod deliver;
 mod documents;
 mod duties;
@@ -25,7 +24,6 @@ mod effects;
 pub mod embed;
 mod evict;
 mod expired_elements;
-mod expiry;
 mod hot_keys;
 mod http;
 mod idle_links;
@@ -33,7 +31,7 @@ mod late;
 mod links;
 mod load;
 mod lost_slots;
-mod memory;
+mod memory_keeping;
 mod migrate;
 mod multi;
 mod outbound;
@@ -51,6 +49,7 @@ mod tests;
 mod tracking;
 mod turn;
 mod wait_end;
+mod world;
 
 use block::Blocked;
 use cron::Cron;
@@ -80,6 +79,7 @@ use dovetail_seam::outbound::OutboundConnections;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
+use memory_keeping::{ClientLimit, Defrag, Expiry};
 use requests::Frame;
 use std::rc::Rc;
 
@@ -160,9 +160,9 @@ pub struct Engine {
     /// The hash slots that move between this node and others, and the executor's part of that.
     migrations: SlotMigrations,
     slot_moves: slot_migration::SlotMoves,
-    expiry: expiry::ExpiryState,
+    expiry: Expiry,
     eviction: evict::EvictionState,
-    defrag: defrag::Defrag,
+    defrag: Defrag,
     /// The dataset that is being loaded.
     loading: Option<Box<load::Loading>>,
     /// The reload that DEBUG RELOAD or LOADAOF asked for, and the client that waits for it.
@@ -195,10 +195,7 @@ pub struct Engine {
     shutdown: turn::Shutdown,
     /// The shutdown that a signal asked for, delayed until the running script has ended.
     shutdown_after_script: Option<ShutdownOptions>,
-    /// How many bytes all clients together may use in this turn, by `maxmemory-clients`.
-    client_memory_limit: usize,
-    /// Whether this warning was logged already: clients use too much memory, and none can be evicted.
-    has_logged_client_limit: bool,
+    client_limit: ClientLimit,
     next_warnings: accept::NextWarnings,
 }
 
@@ -317,9 +314,9 @@ impl Engine {
             cluster_tasks: cluster::ClusterTasks::default(),
             migrations: SlotMigrations::default(),
             slot_moves: slot_migration::SlotMoves::default(),
-            expiry: expiry::ExpiryState::default(),
+            expiry: Expiry::default(),
             eviction: evict::EvictionState::default(),
-            defrag: defrag::Defrag::default(),
+            defrag: Defrag::default(),
             loading: None,
             reload: None,
             delayed_conns: Vec::new(),
@@ -337,8 +334,7 @@ impl Engine {
             activity: cron::Activity::default(),
             shutdown: turn::Shutdown::Running,
             shutdown_after_script: None,
-            client_memory_limit: usize::MAX,
-            has_logged_client_limit: false,
+            client_limit: ClientLimit::NONE,
             next_warnings: accept::NextWarnings::default(),
         })
     }

@@ -571,7 +571,10 @@ impl Engine {
     /// Takes the connection's output buffer, or a spare one if that is empty, to write replies to.
     pub(super) fn take_output(&mut self, id: ConnId) -> ReplyBuf {
         let mut output = self.take_unlimited_output(id);
-        output.limit(self.output_room(id).0);
+        let (room, _) = self
+            .client_limit
+            .output_room(id, &self.clients, &self.config);
+        output.limit(room);
         output
     }
 

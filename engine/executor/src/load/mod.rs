@@ -104,6 +104,11 @@ impl Loading {
         }
     }
 
+    /// Whether there is no other dataset meanwhile.
+    pub(super) fn replaces_dataset(&self) -> bool {
+        self.reason != LoadReason::PrimaryStream
+    }
+
     /// Adds bytes that the primary has sent; an empty piece means that the snapshot is complete.
     pub(super) fn add_bytes(&mut self, piece: &[u8]) {
         if let Some(OpenPart::Snapshot(part)) = &mut self.reading {
@@ -262,8 +267,9 @@ impl Engine {
 
     /// Whether there is no dataset to serve because it is being loaded.
     pub(super) fn is_loading(&self) -> bool {
-        let loading = self.loading.as_deref();
-        loading.is_some_and(|loading| loading.reason != LoadReason::PrimaryStream)
+        self.loading
+            .as_deref()
+            .is_some_and(Loading::replaces_dataset)
     }
 
     /// Whether loading can continue at once, without more bytes from the primary.

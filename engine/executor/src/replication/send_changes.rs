@@ -1,6 +1,7 @@
 //! Sending changes to replicas, and checking every second whether they are alive.
 
 use super::super::Engine;
+use crate::world::world;
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_context::replication::{Replica, Replication, ResyncCounts, Stage};
@@ -132,7 +133,7 @@ impl Engine {
     /// output, and decides whether enough replicas are connected to accept writes.
     pub(super) fn check_replicas(&mut self, now: Now) {
         let timeout = Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs));
-        let used = self.used_memory();
+        let used = world!(self, now).used_memory();
         let Replication {
             backlog_sizer,
             backlog,

@@ -5,8 +5,9 @@
 //! slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are the pauses between slices.
 //! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
 
-use super::{Engine, NEVER};
-use dovetail_base::{DbIndex, Micros, Now};
+use crate::NEVER;
+use crate::world::World;
+use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
 
 /// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
@@ -36,7 +37,7 @@ struct Pass {
 
 /// The state of active defragmentation.
 #[derive(Debug, Default)]
-pub(super) struct Defrag {
+pub(crate) struct Defrag {
     pass: Option<Pass>,
     /// The last pass has returned little memory.
     failure: Option<Failure>,
@@ -54,13 +55,6 @@ impl Failure {
     /// Whether another pass would end in the same way.
     fn is_current(&self, now: Micros, idle: u64) -> bool {
         now < self.ended.plus(PAUSE_AFTER_FAILURE) && idle < self.idle * GROWN_PERCENT / 100
-    }
-}
-
-impl Defrag {
-    /// When the next slice is due.
-    pub(super) fn deadline(&self) -> Micros {
-        self.pass.map_or(NEVER, |pass| pass.next_slice)
     }
 }
 
@@ -86,28 +80,34 @@ fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
     percent
 }
 
-impl Engine {
+impl Defrag {
+    /// When the next slice is due.
+    pub(crate) fn deadline(&self) -> Micros {
+        self.pass.map_or(NEVER, |pass| pass.next_slice)
+    }
+
     /// Begins a pass if enough memory is idle.
-    pub(super) fn check_fragmentation(&mut self, now: Micros) {
-        let config = &self.config.memory;
-        if !config.activedefrag || self.defrag.pass.is_some() {
+    pub(crate) fn on_cron(&mut self, world: &mut World<'_>) {
+        let now = world.now.monotonic;
+        let config = &world.config.memory;
+        if !config.activedefrag || self.pass.is_some() {
             return;
         }
-        let idle = self.keyspace.idle_memory();
-        let failure = self.defrag.failure;
+        let idle = world.keyspace.idle_memory();
+        let failure = self.failure;
         if idle < config.active_defrag_ignore_bytes
             || failure.is_some_and(|failure| failure.is_current(now, idle))
         {
             return;
         }
-        let percent = idle * 100 / self.used_memory().max(1);
-        let config = &self.config.memory;
+        let percent = idle * 100 / world.used_memory().max(1);
+        let config = &world.config.memory;
         if percent < u64::from(config.active_defrag_threshold_lower) {
             return;
         }
         let cpu_percent = cpu_percent(config, percent);
-        self.observed.stats.defrag_running = cpu_percent;
-        self.defrag.pass = Some(Pass {
+        world.observed.stats.defrag_running = cpu_percent;
+        self.pass = Some(Pass {
             next_slice: now,
             db: DbIndex(0),
             cpu_percent,
@@ -116,62 +116,62 @@ impl Engine {
     }
 
     /// Runs a slice of the current pass if it is due.
-    pub(super) fn defragment(&mut self, now: Now) {
-        let Some(mut pass) = self.defrag.pass else {
+    pub(crate) fn turn(&mut self, world: &mut World<'_>) {
+        let Some(mut pass) = self.pass else {
             return;
         };
-        if now.monotonic < pass.next_slice {
+        if world.now.monotonic < pass.next_slice {
             return;
         }
-        if self.persist.running_save().is_some() || self.is_loading() {
+        if world.is_saving || world.is_loading {
             // Each page that is changed while a child saves must be copied.
-            pass.next_slice = now.monotonic.plus(Micros::from_secs(1));
-            self.defrag.pass = Some(pass);
+            pass.next_slice = world.now.monotonic.plus(Micros::from_secs(1));
+            self.pass = Some(pass);
             return;
         }
-        if !self.config.memory.activedefrag {
-            self.observed.stats.defrag_running = 0;
-            self.defrag = Defrag::default();
+        if !world.config.memory.activedefrag {
+            world.observed.stats.defrag_running = 0;
+            *self = Self::default();
             return;
         }
-        let is_over = self.run_slice(now.monotonic, &mut pass);
-        self.defrag.pass = (!is_over).then_some(pass);
+        let is_over = run_slice(world, &mut pass);
+        self.pass = (!is_over).then_some(pass);
         if is_over {
-            self.observed.stats.defrag_running = 0;
-            let idle = self.keyspace.idle_memory();
+            world.observed.stats.defrag_running = 0;
+            let idle = world.keyspace.idle_memory();
             let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
-            self.defrag.failure = has_failed.then_some(Failure {
-                ended: now.monotonic,
+            self.failure = has_failed.then_some(Failure {
+                ended: world.now.monotonic,
                 idle,
             });
         }
     }
+}
 
-    /// Compacts the databases for a limited time. Returns whether the last one is finished.
-    fn run_slice(&mut self, now: Micros, pass: &mut Pass) -> bool {
-        debug_assert!(
-            pass.db.index() < self.keyspace.count(),
-            "the pass has ended already"
-        );
-        let slice = Micros(u64::from(self.config.memory.active_defrag_cycle_us.max(1)));
-        let begun = (self.stopwatch)();
-        let (mut taken, mut batches) = (0, 0);
-        while taken < slice.0 * 1000 && batches < BATCHES_MAX {
-            if pass.db.index() == self.keyspace.count() {
-                break;
-            }
-            let mut steps = STEPS_PER_BATCH;
-            let (moved, is_done) = self.keyspace.compact(pass.db, &mut steps);
-            self.observed.stats.defrag_moved += moved as u64;
-            pass.db.0 += u32::from(is_done);
-            batches += 1;
-            taken = (self.stopwatch)().saturating_sub(begun);
+/// Compacts the databases for a limited time. Returns whether the last one is finished.
+fn run_slice(world: &mut World<'_>, pass: &mut Pass) -> bool {
+    debug_assert!(
+        pass.db.index() < world.keyspace.count(),
+        "the pass has ended already"
+    );
+    let slice = Micros(u64::from(world.config.memory.active_defrag_cycle_us.max(1)));
+    let begun = (world.stopwatch)();
+    let (mut taken, mut batches) = (0, 0);
+    while taken < slice.0 * 1000 && batches < BATCHES_MAX {
+        if pass.db.index() == world.keyspace.count() {
+            break;
         }
-        self.observed.stats.defrag_nanos += taken;
-        let pause = slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1));
-        pass.next_slice = now.plus(Micros(pause));
-        pass.db.index() == self.keyspace.count()
+        let mut steps = STEPS_PER_BATCH;
+        let (moved, is_done) = world.keyspace.compact(pass.db, &mut steps);
+        world.observed.stats.defrag_moved += moved as u64;
+        pass.db.0 += u32::from(is_done);
+        batches += 1;
+        taken = (world.stopwatch)().saturating_sub(begun);
     }
+    world.observed.stats.defrag_nanos += taken;
+    let pause = slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1));
+    pass.next_slice = world.now.monotonic.plus(Micros(pause));
+    pass.db.index() == world.keyspace.count()
 }
 
 #[cfg(test)]

@@ -1,0 +1,133 @@
+//! The limit on the memory of all clients together (`maxmemory-clients`), and that on the replies of a turn.
+
+use crate::world::World;
+use dovetail_base::ConnId;
+use dovetail_config::{ClientClass, Config, MemoryOrPercent};
+use dovetail_context::conn::{Clients, Conn};
+use dovetail_seam::log_event::{self, LogLevel};
+
+/// The smallest effective limit: a smaller one would also close the client that comes to raise it.
+const LIMIT_MIN: u64 = 128 << 10;
+/// So many bytes of replies are always written before they are compared with a limit.
+const REPLIES_MIN: usize = 1 << 20;
+
+/// Keeps the memory of clients below its limit.
+#[derive(Debug)]
+pub(crate) struct ClientLimit {
+    /// How many bytes all clients together may use in this turn.
+    bytes: usize,
+    /// Whether this warning was logged already: clients use too much memory, and none can be evicted.
+    has_warned: bool,
+}
+
+impl ClientLimit {
+    /// No limit, until the first turn has ended.
+    pub(crate) const NONE: Self = Self {
+        bytes: usize::MAX,
+        has_warned: false,
+    };
+
+    /// How many bytes the replies of this turn to a connection may have, and the directive that says so. What other clients
+    /// get in this turn counts, too.
+    pub(crate) fn output_room(
+        &self,
+        id: ConnId,
+        clients: &Clients,
+        config: &Config,
+    ) -> (usize, &'static str) {
+        let conn = clients.get(id);
+        let class = conn.map_or(ClientClass::Normal, |conn| conn.session.class());
+        let own = match config.limits.output_limit(class).hard_bytes {
+            0 => usize::MAX,
+            bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+        };
+        let used = limited_memory(clients, config) + clients.replies();
+        let of_all = self.bytes.saturating_sub(used);
+        let of_all = match is_chosen(config) {
+            // While a buffer grows, its contents are in memory twice.
+            true => of_all / 2,
+            false => of_all,
+        };
+        match own <= of_all {
+            true => (own.max(REPLIES_MIN), "client-output-buffer-limit"),
+            false => (of_all.max(REPLIES_MIN), "maxmemory-clients"),
+        }
+    }
+
+    /// Whether the next turn closes a client because of the limit.
+    pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
+        limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
+    }
+
+    /// Closes the clients that use the most memory until all together are below the limit. `describe` makes the line of
+    /// CLIENT LIST, for the log.
+    #[inline]
+    pub(crate) fn turn(&mut self, world: &mut World<'_>, describe: &dyn Fn(&Conn) -> String) {
+        self.bytes = present_limit(world);
+        match self.is_exceeded(world) {
+            true => self.evict_clients(world, describe),
+            false => self.has_warned = false,
+        }
+    }
+
+    #[inline]
+    fn is_exceeded(&self, world: &World<'_>) -> bool {
+        limited_memory(world.clients, world.config) > self.bytes
+    }
+
+    #[cold]
+    fn evict_clients(&mut self, world: &mut World<'_>, describe: &dyn Fn(&Conn) -> String) {
+        for id in world.clients.heaviest(is_chosen(world.config)) {
+            if let Some(conn) = world.clients.get(id)
+                && LogLevel::Notice.is_logged_at(world.config.logging.loglevel)
+            {
+                let text = format!("Evicting client: {}", describe(conn));
+                world.host.log(log_event::CLIENT_EVICTED, &text);
+            }
+            world.observed.stats.evicted_clients += 1;
+            world.clients.close_now(id);
+            if !self.is_exceeded(world) {
+                return;
+            }
+        }
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let line = "Over client maxmemory after evicting all evictable clients";
+            world.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
+        }
+    }
+}
+
+/// How much memory all clients together may use now.
+fn present_limit(world: &mut World<'_>) -> usize {
+    let maxmemory = world.config.memory.maxmemory.bytes;
+    let bytes = world.config.limits.maxmemory_clients.bytes(maxmemory);
+    if bytes == 0 {
+        return usize::MAX;
+    }
+    let mut limit = bytes.max(LIMIT_MIN);
+    if is_chosen(world.config) {
+        // While the dataset is small, clients may use its part, too.
+        let most = match maxmemory {
+            0 => bytes.saturating_mul(3),
+            _ => maxmemory.saturating_add(bytes),
+        };
+        let clients = world.clients.memory_beyond_data() as u64;
+        let others = world.host.used_memory().saturating_sub(clients);
+        limit = limit.max(most.saturating_sub(others));
+    }
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// Whether the server has chosen `maxmemory-clients`.
+fn is_chosen(config: &Config) -> bool {
+    matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
+}
+
+/// What counts towards `maxmemory-clients`, in bytes.
+#[inline]
+fn limited_memory(clients: &Clients, config: &Config) -> usize {
+    match is_chosen(config) {
+        true => clients.memory_beyond_data(),
+        false => clients.limited_memory(),
+    }
+}

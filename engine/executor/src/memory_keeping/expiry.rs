@@ -1,0 +1,268 @@
+//! Active expiry: removes expired keys that no command accesses, and expired elements of values.
+//!
+//! With `expiry-cycle ordered`, an index by deadline knows which keys are due. Every turn removes some of
+//! them, for a limited time: short if turns are short, longer after a long turn or if many keys are due.
+//! While any key is due, the event loop does not sleep. With `sampled`, `hz` times a second, 20 random keys
+//! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
+//! the time.
+
+use crate::cron;
+use crate::world::World;
+use dovetail_base::DbIndex;
+use dovetail_config::ExpiryCycle;
+use dovetail_dataset::keyspace::expire::Sampled;
+
+/// The steps of the index that removing a key counts for.
+const STEPS_PER_KEY: u32 = 16;
+/// Keys that are removed between two readings of the stopwatch.
+const BATCH_KEYS: u32 = 16;
+/// The maximum number of batches per turn, for each point of effort. This bounds a turn in simulations, where the
+/// stopwatch does not move.
+const BATCHES_MAX: u32 = 16;
+/// The least time for a slice of expiry, in nanoseconds, for each point of effort.
+const SLICE_NS_MIN: u64 = 50_000;
+/// The maximum time for a slice, in nanoseconds, for each point of effort.
+const SLICE_NS_MAX: u64 = 200_000;
+/// A slice may take this many percent of the time since the last one.
+const SHARE_PERCENT: u64 = 10;
+/// For each this many keys that are due, it may take one percent more.
+const SHARE_KEYS: usize = 16_384;
+/// The maximum share of the time that a slice may take, in percent.
+const SHARE_PERCENT_MAX: u64 = 35;
+/// Random keys that are checked in one round of sampling.
+const DRAWN_KEYS: u32 = 20;
+/// There is another round if more than one in this many keys was due.
+const STALE_SHARE: u32 = 4;
+/// Percent of the time that sampling may take at effort 1.
+const SAMPLING_PERCENT: u64 = 25;
+/// Percent that each further point of effort adds.
+const EFFORT_PERCENT: u64 = 2;
+/// Random keys that are checked in a cycle to estimate the average time to live.
+const TTL_SAMPLES: u32 = 4;
+
+/// Active expiry, and what it remembers between turns.
+#[derive(Debug, Default)]
+pub(crate) struct Expiry {
+    /// The unix time in milliseconds when keys were last checked.
+    checked_ms: u64,
+    /// More keys are due than the last slice could remove.
+    has_more_due: bool,
+    /// The database that is checked first next time.
+    from: usize,
+    /// The stopwatch when a full batch was last removed. The next slice may take a share of the time since
+    /// then, so the first slice after a quiet time is a long one.
+    ended: u64,
+}
+
+impl Expiry {
+    /// Whether there are keys to remove at once.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_more_due
+    }
+
+    /// Removes some expired keys at the end of a turn, if the cycle is `ordered`. A writable replica removes
+    /// only those that its own clients have written.
+    #[inline]
+    pub(crate) fn turn(&mut self, world: &mut World<'_>) {
+        let now_ms = world.now.unix_ms();
+        if now_ms == self.checked_ms && !self.has_more_due {
+            return;
+        }
+        self.checked_ms = now_ms;
+        self.has_more_due = false;
+        if is_active_expiry_on(world) && world.config.memory.expiry_cycle == ExpiryCycle::Ordered {
+            self.run_expiry(world);
+        } else if world.keyspace.active_expire
+            && world.is_replica
+            && !world.is_loading
+            && !world.clients.is_paused()
+        {
+            world.keyspace.expire_own_keys();
+        }
+    }
+
+    /// Removes some expired keys `hz` times a second, whatever the cycle.
+    pub(crate) fn on_cron(&mut self, world: &mut World<'_>) {
+        report_slow_removals(world);
+        if world.is_loading {
+            return;
+        }
+        for index in databases(world) {
+            for _ in 0..TTL_SAMPLES {
+                let random = world.rng.bits();
+                world.keyspace.sample_ttl(index, random);
+            }
+        }
+        if !is_active_expiry_on(world) {
+            return;
+        }
+        // With `ordered` this also removes index entries of deleted keys, even if no key is due.
+        self.run_expiry(world);
+    }
+
+    /// Runs a slice of the configured cycle and measures its time for the statistics and the latency monitor.
+    fn run_expiry(&mut self, world: &mut World<'_>) {
+        debug_assert!(
+            !world.clients.is_paused(),
+            "a key expires that a paused client must still find"
+        );
+        let begun = (world.stopwatch)();
+        match world.config.memory.expiry_cycle {
+            ExpiryCycle::Ordered => self.expire_ordered(world, begun),
+            ExpiryCycle::Sampled => self.expire_sampled(world, begun),
+        }
+        let taken = (world.stopwatch)().saturating_sub(begun);
+        world.observed.stats.expire_nanos += taken;
+        world
+            .observed
+            .latency
+            .note("expire-cycle", taken / 1000, world.now.unix_secs());
+    }
+
+    fn expire_ordered(&mut self, world: &mut World<'_>, begun: u64) {
+        let ends = begun + self.slice_budget_ns(world, begun);
+        let mut batches = BATCHES_MAX * effort(world);
+        let count = world.keyspace.count();
+        let first = self.from % count.max(1);
+        'slice: for index in databases(world).cycle().skip(first).take(count) {
+            loop {
+                let mut steps = STEPS_PER_KEY * BATCH_KEYS;
+                world.keyspace.expire_due(index, &mut steps);
+                world.keyspace.expire_elements(index, &mut steps);
+                if steps > 0 {
+                    break;
+                }
+                batches -= 1;
+                self.ended = (world.stopwatch)();
+                if batches == 0 || self.ended >= ends {
+                    // Begin with the next database next time, so that this one does not starve the others.
+                    self.from = index.index() + 1;
+                    self.has_more_due = is_any_due(world);
+                    break 'slice;
+                }
+            }
+        }
+        world.observed.stats.expire_cut_short += u64::from(self.has_more_due);
+    }
+
+    /// How long a slice may take that begins at `begun`, in nanoseconds.
+    fn slice_budget_ns(&self, world: &World<'_>, begun: u64) -> u64 {
+        if !is_any_due(world) {
+            return 0;
+        }
+        let effort = u64::from(effort(world));
+        let more = u64::try_from(world.keyspace.overdue().keys / SHARE_KEYS).unwrap_or(u64::MAX);
+        let percent = SHARE_PERCENT.saturating_add(more).min(SHARE_PERCENT_MAX);
+        let since_ns = begun.saturating_sub(self.ended);
+        let share_ns = since_ns.saturating_mul(percent) / 100;
+        debug_assert!(effort > 0, "no key would ever expire");
+        share_ns.clamp(SLICE_NS_MIN, SLICE_NS_MAX) * effort
+    }
+
+    fn expire_sampled(&mut self, world: &mut World<'_>, begun: u64) {
+        let effort = u64::from(effort(world)) - 1;
+        let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
+        let period_ns = cron::period(world.config).0 * 1000;
+        let budget_ns = period_ns * percent / 100;
+        // The keys get the other half of the time.
+        self.expire_elements_in_order(world, begun + budget_ns / 2);
+        let ends = begun + budget_ns;
+        let count = world.keyspace.count();
+        let first = self.from % count.max(1);
+        let (mut looked, mut stale) = (0, 0);
+        for index in databases(world).cycle().skip(first).take(count) {
+            loop {
+                let drawn = draw_keys(world, index);
+                (looked, stale) = (looked + drawn.0, stale + drawn.1);
+                if (world.stopwatch)() >= ends && drawn.1 > 0 {
+                    world.observed.stats.expire_cut_short += 1;
+                    self.from = index.index() + 1;
+                    end_sampling(world, looked, stale);
+                    return;
+                }
+                if drawn.1 * STALE_SHARE <= drawn.0 {
+                    break;
+                }
+            }
+        }
+        end_sampling(world, looked, stale);
+    }
+
+    /// Removes expired elements of values until none is left, or the stopwatch shows `ends`. They have an order even
+    /// if the keys are sampled.
+    fn expire_elements_in_order(&mut self, world: &mut World<'_>, ends: u64) {
+        let count = world.keyspace.count();
+        let first = self.from % count.max(1);
+        for index in databases(world).cycle().skip(first).take(count) {
+            loop {
+                let mut steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
+                world.keyspace.expire_elements(index, &mut steps);
+                if steps > 0 {
+                    break;
+                }
+                if (world.stopwatch)() >= ends {
+                    // Begin with the next database next time, so that this one does not starve the others.
+                    self.from = index.index() + 1;
+                    world.observed.stats.expire_cut_short += 1;
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Tells the latency monitor how long it took to destroy the largest value of an expired or evicted key since
+/// the last cycle. While the monitor is off, nothing is measured.
+fn report_slow_removals(world: &mut World<'_>) {
+    let latency = &mut world.observed.latency;
+    let stopwatch = (latency.threshold_ms() > 0).then_some(world.stopwatch);
+    let slowest = world.keyspace.time_removals(stopwatch);
+    let seconds = world.now.unix_secs();
+    latency.note("expire-del", slowest.expired_ns / 1000, seconds);
+    latency.note("eviction-del", slowest.evicted_ns / 1000, seconds);
+}
+
+/// Whether expired keys are removed actively. Not on a replica: its primary sends a DEL for each.
+fn is_active_expiry_on(world: &World<'_>) -> bool {
+    world.keyspace.active_expire && !world.is_loading && !world.keyspace.keeps_expired
+}
+
+fn databases(world: &World<'_>) -> impl Iterator<Item = DbIndex> + Clone + use<> {
+    let count = u32::try_from(world.keyspace.count()).unwrap_or(u32::MAX);
+    (0..count).map(DbIndex)
+}
+
+fn effort(world: &World<'_>) -> u32 {
+    world.config.memory.active_expire_effort.clamp(1, 10)
+}
+
+fn is_any_due(world: &World<'_>) -> bool {
+    let mut databases = databases(world);
+    databases.any(|index| world.keyspace.may_be_due(index))
+}
+
+/// Checks some random keys of a database. Returns how many there were, and how many of them were due.
+fn draw_keys(world: &mut World<'_>, index: DbIndex) -> (u32, u32) {
+    let (mut looked, mut stale) = (0, 0);
+    while looked < DRAWN_KEYS {
+        let random = world.rng.bits();
+        match world.keyspace.expire_sampled(index, random) {
+            Sampled::Nothing => break,
+            Sampled::Alive => {}
+            Sampled::Expired => stale += 1,
+        }
+        looked += 1;
+    }
+    debug_assert!(stale <= looked, "{stale} of {looked} keys were due");
+    (looked, stale)
+}
+
+fn end_sampling(world: &mut World<'_>, looked: u32, stale: u32) {
+    let share = if looked == 0 {
+        0.0
+    } else {
+        f64::from(stale) / f64::from(looked)
+    };
+    let known = &mut world.observed.stats.expire_stale_share;
+    *known = *known * 0.95 + share * 0.05;
+}
