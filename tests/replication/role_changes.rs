@@ -13,7 +13,7 @@ use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, Server, one_poller};
+use dovetail_tests::{Launch, Server, one_poller, until};
 
 one_poller! {
     after_a_promotion_all_other_replicas_continue_with_a_partial_resync,
@@ -23,6 +23,7 @@ one_poller! {
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
+    a_paused_replica_says_what_it_drops_when_it_is_promoted,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
 }
@@ -276,6 +277,23 @@ fn the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill(setup: &Setup
         ensure_same(&contents(&mut client)?, &contents(&mut again.client()?)?)?;
     }
     Ok(())
+}
+
+fn a_paused_replica_says_what_it_drops_when_it_is_promoted(setup: &Setup) -> Result<()> {
+    let launch = without_pings(setup.launch());
+    let (primary, mut replica) = (launch.start()?, launch.start()?);
+    replicate_from(&replica, primary.port())?;
+    await_same_offset(&[&primary, &replica])?;
+    let mut client = replica.client()?;
+    client.expect("CLIENT PAUSE 600000 WRITE", "+OK\r\n")?;
+    let received: u64 = field(&mut client, "total_net_repl_input_bytes")?.parse()?;
+    primary.client()?.call(&["SET", "k", &"v".repeat(1000)])?;
+    until("the replica has received the change", || {
+        let now: u64 = field(&mut client, "total_net_repl_input_bytes")?.parse()?;
+        Ok((now > received + 1000).then_some(()))
+    })?;
+    client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    replica.wait_log("CLIENT PAUSE has held back")
 }
 
 /// Containers are killed ten seconds after SIGTERM, and a replica that stands still can take all of that time.

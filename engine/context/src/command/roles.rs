@@ -8,7 +8,7 @@
 use super::{CmdError, Ctx};
 use crate::conn::{Clients, SessionFlags};
 use crate::replication::{
-    Fence, History, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
+    Fence, History, Link, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
 };
 use dovetail_base::Micros;
 use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
@@ -26,6 +26,17 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     let Some(primary) = ctx.replication.primary.take() else {
         return (ctx.replication).update_restriction(ctx.now.monotonic, ctx.config);
     };
+    if let Link::Online(_, stream) = &primary.link
+        && ctx.clients.pause.is_some()
+        && stream.pending_bytes() > 0
+    {
+        // That may be what the operator wants: to keep a mistake from the last good copy.
+        let line = format!(
+            "CLIENT PAUSE has held back {} bytes of the former master. Their changes are not executed",
+            stream.pending_bytes()
+        );
+        ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
+    }
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
         // The log may have more than this server has read.
         let (now, changes) = (ctx.now.monotonic, ctx.keyspace.change_count());
