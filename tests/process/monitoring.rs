@@ -56,14 +56,11 @@ impl Visitor {
 
     /// Waits until the server has closed the connection.
     fn await_end(mut self) -> Result<()> {
-        let mut rest = [0; 4096];
-        loop {
-            match self.0.read(&mut rest) {
-                Ok(0) => return Ok(()),
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::ConnectionReset => return Ok(()),
-                Err(error) => return Err(error).context("the connection stays open"),
-            }
+        // `copy` reads again when a signal interrupts it; a plain `read` would fail the test.
+        match std::io::copy(&mut self.0, &mut std::io::sink()) {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
+            Err(error) => Err(error).context("the connection stays open"),
         }
     }
 }
