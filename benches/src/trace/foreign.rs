@@ -17,7 +17,7 @@ use super::format::{field, fill};
 const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "id", "lbn"];
 /// The same for sizes.
 const SIZE_NAMES: &[&str] = &["size", "obj_size", "object_size"];
-/// What may separate columns. The first of these that the first line contains does.
+/// The possible separators of columns. The reader takes the first of them that it finds in the first line.
 const SEPARATORS: &[u8] = b",\t; ";
 /// The bytes of a request in oracleGeneral.
 const RECORD: usize = 24;

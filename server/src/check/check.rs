@@ -304,10 +304,12 @@ fn check_log(
         until: options.until,
     };
     let outcome = log::read(source, start.next, how).map_err(reading)?;
-    let mut names = outcome.log.names.rows().map(|(name, _)| name);
-    let of_module = names.find(|name| dovetail_aof::is_of_module(name));
-    let of_module = of_module.map(|name| name.escape_ascii().to_string());
-    drop(names);
+    let of_module = outcome
+        .log
+        .names
+        .rows()
+        .find(|(name, _)| dovetail_aof::is_of_module(name))
+        .map(|(name, _)| name.escape_ascii().to_string());
     report.log = Some(outcome.log);
     let tail = match outcome.end {
         Ok(tail) => tail,

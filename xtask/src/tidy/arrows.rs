@@ -80,7 +80,8 @@ fn leads(path: &PathUse, place: &str) -> bool {
 mod tests {
     use super::super::tests::{broken, package, tree};
 
-    /// What is wrong if the module `one` of a package has this text. `other` stands beside it.
+    /// Runs tidy on a package whose module `one` contains `text`, and returns its complaints. The package also gets an
+    /// empty module `other`, so that `text` has something to import.
     fn refused(folder: &str, [one, other]: [&str; 2], text: &str) -> Vec<String> {
         let path = |module: &str| format!("{folder}/src/{module}.rs");
         let mut tree = tree(&[

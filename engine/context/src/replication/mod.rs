@@ -262,12 +262,6 @@ impl Replication {
         }
     }
 
-    /// Whether `replication-mode` may be set to `name`.
-    #[must_use]
-    pub fn has_mode(&self, name: &str) -> bool {
-        name == ASYNCHRONOUS.name || self.ack_policies.iter().any(|row| row.name == name)
-    }
-
     /// Whether this server is a replica.
     #[must_use]
     #[inline]
