@@ -49,8 +49,6 @@ pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
     // These are seven types of one name.
     ("engine/commands", "Request", 7),
     ("engine/dataset", "Keyspace", 12),
-    ("engine/executor", "CommandRunner", 27),
-    ("engine/executor", "Engine", 44),
     ("engine/memory", "Store", 10),
     ("server/sentinel", "Sentinel", 24),
 ];

@@ -1,323 +1,342 @@
-//! The duties of the engine: periodic and background work, the log, the replicas, and closing connections.
+//! The end of a turn: the order in which the parts do their work, and when each is due next.
 //!
 //! Shape: a row for each duty. All of them run at the end of every turn, in the order of the rows, and each
 //! returns at once if it has nothing to do. The same row says when its duty is due next: the event loop
-//! sleeps until the earliest of these times, or until there is an event.
+//! sleeps until the earliest of these times, or until there is an event. Long work runs in slices, which share one budget
+//! (`world::slice`).
 
-use super::persist::INTERNAL;
-use super::world::world;
-use super::{Engine, NEVER, cron};
-use dovetail_base::{Micros, Now};
-use dovetail_context::command::client_info::describe;
-use dovetail_context::conn::Conn;
-use dovetail_dataset::keyspace::Keyspace;
-use dovetail_resp::ReplyBuf;
-use dovetail_seam::host::Host;
+use crate::connections::close_marked_connections;
+use crate::durability::{
+    begin_due_save, check_save, run_scheduled_log_switch, write_log, write_snapshot_slice,
+};
+use crate::memory_keeping::{
+    check_memory_limit, evict_in_background, free_memory, has_eviction_work, has_memory_to_free,
+    limit_clients,
+};
+use crate::run::{
+    ScriptClient, announce_own_changes, next_end_of_wait, next_relay, relay_to_children,
+    retry_due_clients, run_script_slice,
+};
+use crate::shutdown::{begin_last_save, continue_shutdown, next_shutdown_step};
+use crate::waiting::{answer_unblocked_clients, continue_computation, unblock_satisfied_waits};
+use crate::world::Shutdown;
+use crate::{AT_ONCE, Engine, NEVER};
+use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
-/// Values of more pieces than this are freed by a thread, not by the event loop.
-const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
-/// Pieces of deleted values that are freed in a turn.
-const FREE_PER_TURN: u32 = 512;
-/// Bytes of empty pages that are returned to the system in a turn.
-const RETURNED_BYTES_PER_TURN: usize = 128 << 10;
+/// The duty has no condition.
+const ALWAYS: u8 = 0;
+/// The duty waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
+const BETWEEN_SCRIPTS: u8 = 1;
+/// Only a node of a cluster has the duty.
+const IN_CLUSTER: u8 = 2;
 
 /// Work at the end of a turn.
 struct Duty {
-    /// Whether the duty runs while a script is suspended. All other work would change or show a dataset that the
-    /// script has changed only in part.
-    during_script: bool,
+    /// The conditions that must hold.
+    when: u8,
     /// Does the work that can be done now.
-    run: fn(&mut Engine, Now, &mut Outbox),
-    /// When the duty must run again if there is no event before. [`AT_ONCE`]: the event loop does not sleep.
-    /// [`NEVER`]: only an event or another duty makes new work.
-    due: fn(&Engine, Now) -> Micros,
-}
-
-/// A time that has passed.
-const AT_ONCE: Micros = Micros(0);
-
-fn at_once_if(has_work: bool) -> Micros {
-    if has_work { AT_ONCE } else { NEVER }
+    run: fn(&mut Engine),
+    /// When the duty must run again if there is no event before. [`NEVER`]: only an event or another duty makes new work.
+    due: fn(&Engine) -> Micros,
 }
 
 const DUTIES: &[Duty] = &[
     Duty {
-        during_script: false,
-        run: |engine, now, _| engine.begin_delayed_shutdown(now),
-        due: |engine, _| at_once_if(engine.shutdown_after_script.is_some()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.begin_shutdown_after_rewrite(now),
-        due: |engine, _| at_once_if(engine.may_begin_shutdown_after_rewrite()),
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.signals.turn(&mut engine.world),
+        due: |engine| engine.signals.due(&engine.world),
     },
     // Links are served before the duties, because their requests belong to the turn.
     Duty {
-        during_script: true,
-        run: |_, _, _| {},
-        due: |engine, _| engine.link_connections.due(),
+        when: ALWAYS,
+        run: |_| {},
+        due: |engine| engine.links.due(),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.report_failed_connects(now, out),
-        due: |engine, _| at_once_if(engine.outbound.has_work()),
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.report_failed_connects(),
+        due: |engine| at_once_if(engine.world.outbound.has_work()),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.continue_migration(now, out),
-        due: |engine, _| engine.next_migration_wakeup(),
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.migrator.turn(&mut engine.world),
+        due: |engine| engine.migrator.due(&engine.world),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.prepare_slot_moves(now, out),
-        due: |engine, _| engine.next_slot_move(),
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.prepare_moves(&mut engine.world),
+        due: |engine| engine.node.next_move(&engine.world),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.look_again(now, out),
-        due: |engine, _| match engine.may_look_again() {
-            true => engine.blocked.next_look(),
-            false => NEVER,
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.end_waits(),
+        due: |engine| next_end_of_wait(&engine.world),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.run_cron(),
+        due: |engine| engine.cron.due(),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.expiry.turn(&mut engine.world),
+        due: |engine| at_once_if(engine.expiry.has_work()),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| evict_in_background(&mut engine.world),
+        due: |engine| at_once_if(has_eviction_work(&engine.world)),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.defrag.turn(&mut engine.world),
+        due: |engine| engine.defrag.due(),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| {
+            if let Some(ended) = write_snapshot_slice(&mut engine.world) {
+                engine.replicator.on_save_ended(&mut engine.world, &ended);
+            }
         },
+        due: |engine| engine.world.persist.next_slice().unwrap_or(NEVER),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.answer_unblocked_clients(now, out),
-        due: |engine, now| match engine.blocked.has_work(now) {
-            true => AT_ONCE,
-            false => engine.blocked.deadline(),
-        },
-    },
-    // The client that gets a result is resumed in the same turn.
-    Duty {
-        during_script: false,
-        run: |engine, _, _| engine.continue_computation(),
-        due: |engine, _| at_once_if(engine.clients.computation().is_some()),
+        when: BETWEEN_SCRIPTS,
+        run: |engine| free_memory(&mut engine.world),
+        due: |engine| at_once_if(has_memory_to_free(&engine.world)),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.resume_paused_clients(now, out),
-        due: |engine, _| match engine.blocked.pause_ended {
-            true => AT_ONCE,
-            false => engine.clients.pause.map_or(NEVER, |pause| pause.until),
-        },
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.load(),
+        due: |engine| engine.loader.due(&engine.world),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, _| engine.run_cron(now),
-        due: |engine, _| engine.cron.deadline(),
+        when: BETWEEN_SCRIPTS,
+        run: |engine| run_scheduled_log_switch(&mut engine.world),
+        due: |engine| at_once_if(engine.world.persist.switch_scheduled),
     },
     Duty {
-        during_script: false,
-        run: |engine, now, _| engine.expiry.turn(world!(engine, now)),
-        due: |engine, _| at_once_if(engine.expiry.has_work()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.maintain_memory(now),
-        due: |engine, _| at_once_if(engine.has_memory_work()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.defrag.turn(world!(engine, now)),
-        due: |engine, _| engine.defrag.deadline(),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.write_snapshot_slice(now),
-        due: |engine, _| engine.persist.next_slice().unwrap_or(NEVER),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, _, _| engine.free_memory(),
-        due: |engine, _| {
-            let keyspace = &engine.keyspace;
-            at_once_if(keyspace.pending_free() > 0 || keyspace.has_pages_to_return())
-        },
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, out| engine.continue_loading(now, out),
-        due: |engine, _| at_once_if(engine.has_data_to_load()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, out| engine.run_requested_reload(now, out),
-        due: |engine, _| at_once_if(engine.may_reload()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.run_scheduled_log_switch(now),
-        due: |engine, _| at_once_if(engine.persist.switch_scheduled),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, _, _| engine.send_some_deadlines(),
-        due: |engine, _| at_once_if(engine.is_sending_deadlines()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.delete_lost_keys(now),
-        due: |engine, _| engine.next_deletion(),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, _| engine.continue_slot_flush(now),
-        due: |engine, _| engine.next_slot_flush(),
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.delete_keys(&mut engine.world),
+        due: |engine| engine.node.next_deletion(&engine.world),
     },
     // The primary's changes must be in the log of this turn, and every change must be in the stream before
     // replicas are served and before clients get their replies.
     Duty {
-        during_script: false,
-        run: |engine, now, out| engine.apply_stream(now, out),
-        due: |_, _| NEVER,
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.replicator.make_changes(&mut engine.world),
+        due: |_| NEVER,
     },
     Duty {
-        during_script: true,
-        run: |engine, now, out| engine.propagate_changes(now, out),
-        due: |engine, _| engine.persist.progress().next_deadline.unwrap_or(NEVER),
+        when: ALWAYS,
+        run: |engine| {
+            announce_own_changes(&mut engine.world);
+            write_log(&mut engine.world);
+        },
+        due: |engine| {
+            engine
+                .world
+                .persist
+                .progress()
+                .next_deadline
+                .unwrap_or(NEVER)
+        },
     },
-    // What a node gets that takes slots over must be the dataset after all changes of this turn.
+    // A node that takes slots over must get the dataset as it is after all changes of this turn.
     Duty {
-        during_script: false,
-        run: |engine, now, _| engine.continue_slot_moves(now),
-        due: |_, _| NEVER,
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.continue_moves(&mut engine.world),
+        due: |_| NEVER,
     },
     Duty {
-        during_script: true,
-        run: |engine, now, _| engine.replicate_during_script(now),
-        due: |_, _| NEVER,
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, out| engine.run_replication_tasks(now, out),
-        due: |engine, _| engine.next_replication_wakeup(),
+        when: ALWAYS,
+        run: |engine| engine.replicate(),
+        due: |engine| match engine.world.scripts.busy {
+            Some(_) => NEVER,
+            None => engine
+                .replicator
+                .due(&engine.world)
+                .min(next_shutdown_step(&engine.world)),
+        },
     },
     // The other nodes must learn the offset that this turn has reached.
     Duty {
-        during_script: true,
-        run: |engine, now, out| engine.run_bus(now, out),
-        due: |engine, _| engine.cluster.as_ref().map_or(NEVER, |bus| bus.next_turn()),
-    },
-    Duty {
-        during_script: false,
-        run: |engine, now, out| engine.follow_cluster(now, out),
-        due: |engine, _| engine.next_view(),
-    },
-    // Only now it is known what has reached the disk and the replicas.
-    Duty {
-        during_script: false,
-        run: |engine, _, _| engine.unblock_satisfied_waits(),
-        due: |_, _| NEVER,
-    },
-    Duty {
-        during_script: true,
-        run: |engine, now, out| engine.serve_visitors(now, out),
-        due: |engine, _| engine.visitors.due(),
-    },
-    Duty {
-        during_script: true,
-        run: |engine, now, _| engine.relay_to_copies(now),
-        due: |engine, now| engine.next_relay(now),
-    },
-    Duty {
-        during_script: true,
-        run: |engine, now, _| {
-            let describe = |conn: &Conn| describe(conn, &engine.tracking, &engine.commands, now);
-            engine.client_limit.turn(world!(engine, now), &describe);
+        when: IN_CLUSTER,
+        run: |engine| engine.node.run_bus(&mut engine.world),
+        due: |engine| {
+            engine
+                .world
+                .cluster
+                .as_ref()
+                .map_or(NEVER, |bus| bus.next_turn())
         },
-        due: |engine, _| {
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.follow_cluster(&mut engine.world),
+        due: |engine| engine.node.next_view(&engine.world),
+    },
+    // Only now it is known which changes have reached the disk and the replicas.
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| unblock_satisfied_waits(&mut engine.world),
+        due: |_| NEVER,
+    },
+    Duty {
+        when: ALWAYS,
+        run: |engine| engine.visitors.turn(&mut engine.world),
+        due: |engine| engine.visitors.due(),
+    },
+    Duty {
+        when: ALWAYS,
+        run: |engine| relay_to_children(&mut engine.world),
+        due: |engine| next_relay(&engine.world),
+    },
+    Duty {
+        when: ALWAYS,
+        run: |engine| {
+            limit_clients(&mut engine.world);
+            close_marked_connections(&mut engine.world);
+        },
+        due: |engine| {
+            let world = &engine.world;
             at_once_if(
-                engine
-                    .client_limit
-                    .has_work(&engine.clients, &engine.config),
+                !world.clients.to_close.is_empty()
+                    || world.outputs.limit.has_work(&world.clients, &world.config),
             )
         },
-    },
-    Duty {
-        during_script: true,
-        run: |engine, _, out| engine.close_marked_connections(out),
-        due: |engine, _| at_once_if(!engine.clients.to_close.is_empty()),
     },
 ];
 
 impl Engine {
-    /// Runs all duties. One of them may begin a script that is suspended: the others wait for its end.
-    pub(super) fn run_duties(&mut self, now: Now, out: &mut Outbox) {
-        debug_assert!(
-            self.coalesced.is_empty(),
-            "requests of this turn have not run yet"
-        );
+    /// Ends a turn after all its events were handled.
+    pub(crate) fn finish_turn(&mut self, out: &Outbox) {
+        if !self.world.replication.added_links.is_empty() {
+            self.serve_links();
+        }
+        let world = &mut self.world;
+        self.replicator.detect_stall(world);
+        self.requests.run_coalesced(world);
+        if world.is_shutting_down() {
+            world.orders.shutdown = Shutdown::Done;
+            if let Some(bus) = &mut world.cluster {
+                bus.finish(world.now);
+            }
+            return;
+        }
+        if world.scripts.busy.is_some() {
+            self.continue_slow_script();
+        }
+        let world = &mut self.world;
+        if world.scripts.busy.is_none() {
+            world.keyspace.set_now(world.now);
+            let stats = &mut world.observed.stats;
+            stats.turns += 1;
+            stats.counters = out.counters;
+            if out.wants_threads {
+                stats.thread_loads.clone_from(&out.thread_loads);
+            }
+            self.requests.count_turn(world.now.monotonic);
+        }
+        world.budget.renew();
         for duty in DUTIES {
-            if self.may_run(duty) {
-                (duty.run)(self, now, out);
+            // A duty may begin a script that is suspended: the later ones wait for its end.
+            if duty.when & self.unmet_conditions() == 0 {
+                (duty.run)(self);
             }
         }
     }
 
     /// When the first duty is due, if there is no event before.
-    pub(super) fn next_duty(&self, now: Now) -> Micros {
-        let duties = DUTIES.iter().filter(|duty| self.may_run(duty));
-        let due = duties.map(|duty| (duty.due)(self, now));
-        due.min().unwrap_or(NEVER)
+    pub(crate) fn next_duty(&self) -> Micros {
+        let unmet = self.unmet_conditions();
+        let duties = DUTIES.iter().filter(|duty| duty.when & unmet == 0);
+        duties.map(|duty| (duty.due)(self)).min().unwrap_or(NEVER)
     }
 
-    const fn may_run(&self, duty: &Duty) -> bool {
-        duty.during_script || self.suspended_script.is_none()
+    fn unmet_conditions(&self) -> u8 {
+        let world = &self.world;
+        (u8::from(world.scripts.busy.is_some()) * BETWEEN_SCRIPTS)
+            | (u8::from(world.cluster.is_none()) * IN_CLUSTER)
     }
 
-    /// Begins the shutdown that a signal has asked for while a script was suspended.
-    fn begin_delayed_shutdown(&mut self, now: Now) {
-        if let Some(request) = self.shutdown_after_script.take() {
-            self.shut_down_by_signal(now, request);
+    /// Runs a slice of the suspended script. If the script ends, its client goes on.
+    #[cold]
+    fn continue_slow_script(&mut self) {
+        match run_script_slice(&mut self.world) {
+            Some(ScriptClient::Gone(conn)) => self.on_closed(conn),
+            Some(ScriptClient::Waiting(conn)) => self.requests.resume_client(&mut self.world, conn),
+            None => {}
         }
     }
 
-    fn may_begin_shutdown_after_rewrite(&self) -> bool {
-        self.persist.shutdown_after_rewrite.is_some() && !self.persist.progress().needs_base
-    }
-
-    /// Begins the shutdown that a signal has asked for before the log had its first base.
-    fn begin_shutdown_after_rewrite(&mut self, now: Now) {
-        if self.may_begin_shutdown_after_rewrite()
-            && let Some(request) = self.persist.shutdown_after_rewrite.take()
-        {
-            self.shut_down_by_signal(now, request);
+    /// Answers the clients whose wait is over, and runs their next requests.
+    fn end_waits(&mut self) {
+        let world = &mut self.world;
+        retry_due_clients(world);
+        if world.blocked.has_work(world.now) && world.scripts.busy.is_none() {
+            if answer_unblocked_clients(world) {
+                self.migrator.cancel(world);
+            }
+            self.requests.resume_unblocked(world);
+        }
+        if world.scripts.busy.is_none() {
+            // The client that gets a result is resumed in the same turn.
+            continue_computation(world);
+            self.requests.resume_postponed(world);
         }
     }
 
-    fn run_cron(&mut self, now: Now) {
-        if self.cron.is_due(now.monotonic) {
-            let begun = (self.stopwatch)();
-            self.on_cron(now);
-            self.observed.stats.cron_nanos += (self.stopwatch)().saturating_sub(begun);
-            self.cron.done(now.monotonic, cron::period(&self.config));
+    /// Runs the periodic work of all parts, `hz` times a second.
+    fn run_cron(&mut self) {
+        let world = &mut self.world;
+        if !self.cron.begin_cycle(world) {
+            return;
+        }
+        let begun = (world.stopwatch)();
+        self.cron.look_after_server(world);
+        self.expiry.on_cron(world);
+        if !world.is_loading() {
+            check_memory_limit(world);
+            self.defrag.on_cron(world);
+            if let Some(ended) = check_save(world) {
+                self.replicator.on_save_ended(world, &ended);
+            }
+            begin_due_save(&mut world.ctx());
+        }
+        world.observed.stats.cron_nanos += (world.stopwatch)().saturating_sub(begun);
+    }
+
+    /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
+    fn load(&mut self) {
+        let world = &mut self.world;
+        self.replicator.load_received_file(world, &mut self.loader);
+        if let Some(loaded) = self.loader.turn(world) {
+            self.replicator.on_loaded(world, loaded);
+        }
+        if let Some(conn) = self.loader.run_requested_reload(world) {
+            self.requests.resume_client(world, conn);
         }
     }
 
-    /// Frees some deleted values, and returns some empty pages to the system.
-    fn free_memory(&mut self) {
-        if self.keyspace.pending_free() > 0 {
-            free_discarded(&mut self.keyspace, &mut *self.host, FREE_PER_TURN);
+    /// Talks to the primary and to the replicas, and ends a shutdown that has waited for the replicas.
+    fn replicate(&mut self) {
+        let world = &mut self.world;
+        if world.scripts.busy.is_some() {
+            return self.replicator.send_during_script(world);
         }
-        self.keyspace.return_pages(RETURNED_BYTES_PER_TURN);
-    }
-
-    fn run_scheduled_log_switch(&mut self, now: Now) {
-        if self.persist.switch_scheduled {
-            let mut unused = ReplyBuf::new();
-            self.runner_for(now, INTERNAL, &mut unused)
-                .run_scheduled_log_switch();
+        self.replicator.maintain_role(world, &mut self.links);
+        continue_shutdown(world, &mut self.requests);
+        if self.replicator.answer_replicas(world) {
+            self.node.announce_moves_again(world);
         }
+        self.replicator.send_to_replicas(world);
+        begin_last_save(world);
     }
 }
 
-/// Frees up to `pieces` pieces of deleted values. Hands very large values to the host's thread, if it has
-/// one.
-pub(super) fn free_discarded(keyspace: &mut Keyspace, host: &mut dyn Host, pieces: u32) {
-    if host.has_lazy_free() {
-        keyspace.offload_discarded(FREED_ON_LOOP_PIECES_MAX, &mut |value| host.lazy_free(value));
-    }
-    keyspace.free_some(pieces);
+fn at_once_if(has_work: bool) -> Micros {
+    if has_work { AT_ONCE } else { NEVER }
 }

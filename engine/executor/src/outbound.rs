@@ -1,16 +1,16 @@
-//! Passes on the events of connections that the engine opens to other servers, for replication and MIGRATE.
+//! The connections that the engine opens to other servers, for replication, MIGRATE and moves of hash slots.
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
 
-use super::Engine;
-use dovetail_base::{ConnId, Now};
-use dovetail_seam::machine::{Action, ConnectTicket, Outbox};
-use dovetail_seam::poller::{Close, SystemError};
+use crate::world::World;
+use dovetail_config::Config;
+use dovetail_seam::machine::{Action, ConnectTicket};
+use dovetail_seam::poller::{Close, Event, SystemError};
 
 /// What a connection is for. Decides which function gets its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// MIGRATE.
     Migration,
     /// Replication from this server's primary.
@@ -23,7 +23,7 @@ pub(super) enum Purpose {
 
 /// An event of a connection.
 #[derive(Debug)]
-pub(super) enum ConnectionEvent<'a> {
+pub(crate) enum ConnectionEvent<'a> {
     /// The connection is open.
     Open,
     /// These bytes were received.
@@ -34,98 +34,53 @@ pub(super) enum ConnectionEvent<'a> {
     Ended(Option<SystemError>),
 }
 
-impl Engine {
-    /// A connection is open now, or could not be opened.
-    pub(super) fn on_outbound_connected(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        result: Result<(), SystemError>,
-        out: &mut Outbox,
-    ) {
-        if result.is_err() {
-            self.on_outbound_closed(now, conn, result, out);
-        } else if let Some((ticket, &mut purpose)) = self.outbound.on_open(conn) {
-            self.dispatch(now, purpose, ticket, ConnectionEvent::Open, out);
+/// Translates an event of the poller, if it concerns such a connection and the part that has opened it must know.
+pub(crate) fn outbound_event<'a>(
+    world: &mut World,
+    event: &'a Event<'_>,
+) -> Option<(Purpose, ConnectTicket, ConnectionEvent<'a>)> {
+    let outbound = &mut world.outbound;
+    match *event {
+        Event::Connected {
+            conn,
+            result: Ok(()),
+        } => {
+            let (ticket, purpose) = outbound.on_open(conn)?;
+            Some((*purpose, ticket, ConnectionEvent::Open))
         }
+        Event::Received { conn, ref bytes } => {
+            let ticket = outbound.ticket_of(conn)?;
+            Some((
+                *outbound.get(ticket)?,
+                ticket,
+                ConnectionEvent::Received(bytes),
+            ))
+        }
+        Event::Stalled { conn, unsent } => outbound.on_unsent(conn, unsent).and(None),
+        Event::Drained { conn } => {
+            let (ticket, purpose) = outbound.on_unsent(conn, 0)?;
+            Some((*purpose, ticket, ConnectionEvent::Drained))
+        }
+        Event::EndOfInput { conn } => {
+            outbound.ticket_of(conn)?;
+            world.out.actions.push(Action::Close(conn, Close::Graceful));
+            None
+        }
+        Event::Connected { conn, result } | Event::Closed { conn, result } => {
+            let (ticket, purpose) = outbound.on_closed(conn)?;
+            Some((purpose, ticket, ConnectionEvent::Ended(result.err())))
+        }
+        _ => None,
     }
+}
 
-    /// Bytes were received that are not from a client.
-    pub(super) fn on_outbound_received(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        bytes: &[u8],
-        out: &mut Outbox,
-    ) {
-        if let Some(ticket) = self.outbound.ticket_of(conn)
-            && let Some(&purpose) = self.outbound.get(ticket)
-        {
-            self.dispatch(now, purpose, ticket, ConnectionEvent::Received(bytes), out);
-        }
-    }
-
-    /// The poller reports how many bytes of the output are not sent yet.
-    pub(super) fn on_outbound_unsent(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        unsent: usize,
-        out: &mut Outbox,
-    ) {
-        if let Some((ticket, &mut purpose)) = self.outbound.on_unsent(conn, unsent)
-            && unsent == 0
-        {
-            self.dispatch(now, purpose, ticket, ConnectionEvent::Drained, out);
-        }
-    }
-
-    /// The other server will send nothing more: closes the connection.
-    pub(super) fn on_outbound_finished(&self, conn: ConnId, out: &mut Outbox) {
-        if self.outbound.ticket_of(conn).is_some() {
-            out.actions.push(Action::Close(conn, Close::Graceful));
-        }
-    }
-
-    /// A connection was closed.
-    pub(super) fn on_outbound_closed(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        result: Result<(), SystemError>,
-        out: &mut Outbox,
-    ) {
-        if let Some((ticket, purpose)) = self.outbound.on_closed(conn) {
-            let event = ConnectionEvent::Ended(result.err());
-            self.dispatch(now, purpose, ticket, event, out);
-        }
-    }
-
-    /// Reports connections that could not be opened, and closes those that are not wanted any more.
-    pub(super) fn report_failed_connects(&mut self, now: Now, out: &mut Outbox) {
-        if !self.outbound.has_work() {
-            return;
-        }
-        self.outbound.close_unwanted(&mut out.actions);
-        while let Some((ticket, purpose, error)) = self.outbound.next_failed() {
-            let event = ConnectionEvent::Ended(Some(error));
-            self.dispatch(now, purpose, ticket, event, out);
-        }
-    }
-
-    fn dispatch(
-        &mut self,
-        now: Now,
-        purpose: Purpose,
-        ticket: ConnectTicket,
-        event: ConnectionEvent<'_>,
-        out: &mut Outbox,
-    ) {
-        match purpose {
-            Purpose::Migration => self.on_migration_event(now, ticket, event, out),
-            Purpose::Primary => self.on_primary_event(now, ticket, event, out),
-            Purpose::SlotTarget => self.on_slot_target_event(now, ticket, event),
-            Purpose::SlotOwner => self.on_slot_owner_event(now, ticket, event),
-        }
+/// The arguments of AUTH for a primary or another node: `masteruser` and `masterauth`. Empty without a password.
+pub(crate) fn server_login(config: &Config) -> Vec<Vec<u8>> {
+    let settings = &config.replication;
+    let (user, password) = (settings.masteruser.as_bytes(), settings.masterauth.expose());
+    let words = [user, password].map(<[u8]>::to_vec);
+    match password.is_empty() {
+        true => Vec::new(),
+        false => words.into_iter().filter(|word| !word.is_empty()).collect(),
     }
 }

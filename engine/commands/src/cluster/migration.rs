@@ -231,7 +231,7 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed(text));
     }
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
-    let are_copies = |slot| ctx.migrations.emptying.has(slot) || ctx.migrations.copies.has(slot);
+    let are_copies = |slot| ctx.migrations.slots.is_foreign(slot);
     let is_half_moved =
         |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !are_copies(slot));
     if slots.iter().any(is_half_moved) {

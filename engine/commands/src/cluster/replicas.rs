@@ -6,6 +6,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_cluster::{NodeId, OpenSlot, SLOTS, SlotSet};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::slot_migration::SlotEvent;
 use dovetail_context::slot_migration::{Job, Operation, Stage};
 use dovetail_resp::Args;
 
@@ -64,7 +65,7 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // The primary deletes the keys now. If this node replaces it before the end, it goes on with that. The move may also
         // have failed because the primary owns the slots: then the keys there are its own.
         let foreign = job.slots.without(view.slots_of_shard());
-        ctx.migrations.emptying.extend(foreign.iter());
+        ctx.migrations.slots.apply(SlotEvent::Lost, foreign.iter());
     }
     ctx.migrations.end(name, stage, &why, ctx.now.unix_ms());
     Ok(())
@@ -97,8 +98,10 @@ fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?.follow_open_slots(&open);
     // This node may not have heard yet that its primary has lost some of them. Then it follows the new owner's claim.
     let own = view.slots_of_shard();
-    ctx.migrations.emptying = deleted.without(own);
-    ctx.migrations.copies = copied.without(own);
+    let slots = &mut ctx.migrations.slots;
+    slots.forget_foreign();
+    slots.apply(SlotEvent::Interrupted, copied.without(own).iter());
+    slots.apply(SlotEvent::Lost, deleted.without(own).iter());
     ctx.migrations.has_news = true;
     Ok(())
 }

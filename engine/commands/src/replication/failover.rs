@@ -5,6 +5,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::roles::{self, replica_address};
 use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::conn::WritePause;
 use dovetail_context::replication::{Failover, Handover, Stage};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
@@ -80,7 +81,7 @@ pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.replication.handover.is_none(),
         "the writes that the other failover has stopped would never run"
     );
-    ctx.pause_writes();
+    ctx.pause_writes(WritePause::Failover);
     let timeout = request.timeout.unwrap_or(Micros::NEVER);
     ctx.replication.handover = Some(Handover {
         target: request.target,

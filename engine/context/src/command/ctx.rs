@@ -9,7 +9,7 @@ use super::migration::Migration;
 use super::propagation::{Propagation, RemovalCommand};
 use super::table::CommandTable;
 use crate::conn::computation::Computation;
-use crate::conn::{Clients, IMPORTER, LOADER, PRIMARY, Pause, Session, SessionFlags};
+use crate::conn::{Clients, IMPORTER, LOADER, PRIMARY, Pause, Session, SessionFlags, WritePause};
 use crate::observe::Observed;
 use crate::persist::{Persist, SaveContext};
 use crate::pubsub::{Pubsub, Topic};
@@ -26,7 +26,7 @@ use dovetail_config::{Changes, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::rdb::dump::FooterCheck;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
-use dovetail_resp::{Args, OwnedArgs, Reply};
+use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 /// Types for handlers that call [`Ctx::host`].
 pub use dovetail_seam::host::{
     AllocatorRequest, AllocatorValue, HostError, ProcessStats, TlsCertificates,
@@ -267,6 +267,10 @@ impl Effects {
     }
 }
 
+/// Reads a monotonic counter of nanoseconds, for statistics and to limit slices of work. In simulations it always returns
+/// the same value.
+pub type Stopwatch = fn() -> u64;
+
 /// Everything that a handler may read or change.
 pub struct Ctx<'a> {
     /// Where the reply is written.
@@ -317,6 +321,12 @@ pub struct Ctx<'a> {
     pub command: super::CommandId,
     /// Address and hash of the first key, if the executor has already computed the hash.
     pub first_key_hash: Option<(*const u8, u64)>,
+    /// Messages of pub/sub and MONITOR for this connection itself. They follow its reply, or the whole reply of EXEC.
+    pub own_messages: ReplyBuf,
+    /// Measures commands.
+    pub stopwatch: Stopwatch,
+    /// The stopwatch when the last command ended. The next command is measured from there, so each costs one reading.
+    pub measured_ns: u64,
 }
 
 impl std::fmt::Debug for Ctx<'_> {
@@ -330,6 +340,39 @@ impl std::fmt::Debug for Ctx<'_> {
 }
 
 impl Ctx<'_> {
+    /// The context of a command that runs inside the present one: for a script, or for a blocked client that is served.
+    pub fn nested<'b>(&'b mut self, conn: ConnId, db: DbIndex, reply: Reply<'b>) -> Ctx<'b> {
+        Ctx {
+            reply,
+            conn,
+            db,
+            first_key_hash: None,
+            own_messages: ReplyBuf::new(),
+            keyspace: self.keyspace,
+            clients: self.clients,
+            pubsub: self.pubsub,
+            tracking: self.tracking,
+            acl: self.acl,
+            scripts: self.scripts,
+            config: self.config,
+            cluster: self.cluster,
+            migrations: self.migrations,
+            commands: self.commands,
+            observed: self.observed,
+            rng: self.rng,
+            host: self.host,
+            identity: self.identity,
+            effects: self.effects,
+            propagation: self.propagation,
+            persist: self.persist,
+            replication: self.replication,
+            now: self.now,
+            command: self.command,
+            stopwatch: self.stopwatch,
+            measured_ns: self.measured_ns,
+        }
+    }
+
     /// `word` as a key with its hash. Reuses the hash that the executor computed, if it is for the same
     /// word.
     #[inline]
@@ -517,10 +560,28 @@ impl Ctx<'_> {
         self.keyspace.note_own_deadlines(has_own_keys);
     }
 
-    /// Pauses all commands that may write, until the executor ends the pause.
-    pub fn pause_writes(&mut self) {
-        self.clients.pause_writes();
+    /// Pauses all commands that may write, until [`Self::resume_writes`].
+    pub fn pause_writes(&mut self, by: WritePause) {
+        self.clients.pause_writes(by);
         self.keyspace.keeps_expired = true;
+    }
+
+    /// Ends the pause of one operation.
+    pub fn resume_writes(&mut self, by: WritePause) {
+        self.clients.resume_writes(by);
+        if !self.clients.are_writes_paused() {
+            self.replication.sealed_offset = None;
+        }
+        self.keyspace.keeps_expired = self.keeps_expired();
+    }
+
+    /// Begins or ends the pause of one operation, unless that has happened already.
+    pub fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
+        match (self.clients.has_write_pause(by), is_wanted) {
+            (false, true) => self.pause_writes(by),
+            (true, false) => self.resume_writes(by),
+            _ => {}
+        }
     }
 
     /// Appends the changes recorded so far to the append-only file and the replication backlog.

@@ -6,6 +6,7 @@
 //! [`Effects::close_links`]: super::Effects::close_links
 
 use super::{CmdError, Ctx};
+use crate::conn::WritePause;
 use crate::conn::{Clients, SessionFlags};
 use crate::replication::{
     Fence, History, Link, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
@@ -156,7 +157,7 @@ pub fn defer_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> bool {
 /// Stops writes, and ends the server after `timeout` or when all replicas have all changes. SHUTDOWN ABORT
 /// cancels that.
 pub fn schedule_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions, timeout: Micros) {
-    ctx.pause_writes();
+    ctx.pause_writes(WritePause::Shutdown);
     let deadline = ctx.now.monotonic.plus(timeout);
     ctx.replication.pending_shutdown = Some(PendingShutdown {
         options,

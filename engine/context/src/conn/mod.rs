@@ -18,11 +18,11 @@ pub use client_memory::ClientMemory;
 pub use delayed_replies::DelayedReplies;
 pub use input::{Input, Partial};
 pub use multi::{Multi, QueuedCommand};
-pub use pause::{HeldSlots, Pause, PauseScope};
+pub use pause::{HeldSlots, Pause, PauseScope, Postponed, WritePause};
 pub use session::{ReplyMode, Session, SessionFlags, Subscriptions};
 pub use table::Clients;
 
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::SocketInfo;
 
@@ -95,10 +95,27 @@ impl Conn {
         }
     }
 
+    /// A connection without a socket, in whose name the server runs recorded changes.
+    #[must_use]
+    pub fn internal(id: ConnId, now: Micros) -> Box<Self> {
+        Box::new(Self::new(id, 0, no_socket(""), now))
+    }
+
     /// Length of all output that was not sent: new, delayed, or held by the poller.
     #[must_use]
     pub fn output_bytes(&self) -> usize {
         self.output.len() + self.delayed.bytes() + self.unsent
+    }
+}
+
+/// The addresses of a connection inside the process. CLIENT LIST shows `name`.
+#[must_use]
+pub fn no_socket(name: &str) -> SocketInfo {
+    let here = Endpoint::Unix(name.to_owned());
+    SocketInfo {
+        peer: here.clone(),
+        local: here,
+        descriptor: -1,
     }
 }
 

@@ -1,6 +1,6 @@
-//! What delays the commands of clients: CLIENT PAUSE, and hash slots that move to another node.
+//! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that move to another node.
 
-use dovetail_base::Micros;
+use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::SlotSet;
 
 /// Which commands CLIENT PAUSE delays.
@@ -28,4 +28,83 @@ pub struct HeldSlots {
     pub slots: SlotSet,
     /// Commands wait as well that may write keys which they do not name: no change may come after the last one.
     pub with_unnamed_keys: bool,
+}
+
+/// An operation that pauses all writes while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WritePause {
+    /// MIGRATE sends keys to another server.
+    Migration,
+    /// FAILOVER waits for its target.
+    Failover,
+    /// A shutdown waits for the replicas.
+    Shutdown,
+    /// A replica takes over from this node of a cluster.
+    Takeover,
+    /// This server has restarted, and may lack data that a replica has.
+    RestartCheck,
+}
+
+impl WritePause {
+    pub(super) const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+/// The clients whose next request cannot run yet, in the order of arrival.
+///
+/// A postponed request has changed nothing. When any reason to wait ends, all these requests run again from their
+/// beginning, and those that still cannot run are postponed again.
+#[derive(Debug, Default)]
+pub struct Postponed {
+    clients: Vec<ConnId>,
+    is_woken: bool,
+}
+
+impl Postponed {
+    /// The clients.
+    #[must_use]
+    pub fn clients(&self) -> &[ConnId] {
+        &self.clients
+    }
+
+    /// Adds a client at the end.
+    pub fn push(&mut self, conn: ConnId) {
+        self.clients.push(conn);
+    }
+
+    /// Removes a client that has disconnected.
+    pub fn forget(&mut self, conn: ConnId) {
+        self.clients.retain(|other| *other != conn);
+    }
+
+    /// A reason to wait has ended: the requests run again at the end of this turn.
+    pub const fn wake(&mut self) {
+        self.is_woken = true;
+    }
+
+    /// Like [`Self::wake`], and the request of `conn` runs first.
+    pub fn wake_first(&mut self, conn: ConnId) {
+        self.forget(conn);
+        self.clients.insert(0, conn);
+        self.wake();
+    }
+
+    /// Moves `conn` to the end, if it is postponed.
+    pub fn move_to_end(&mut self, conn: ConnId) {
+        if let Some(at) = self.clients.iter().position(|other| *other == conn) {
+            self.clients[at..].rotate_left(1);
+        }
+    }
+
+    /// Whether the requests must run again.
+    #[must_use]
+    pub const fn is_woken(&self) -> bool {
+        self.is_woken
+    }
+
+    /// Removes all clients, to run their requests again.
+    pub fn take(&mut self) -> Vec<ConnId> {
+        std::mem::take(self).clients
+    }
 }

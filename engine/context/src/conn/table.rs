@@ -2,7 +2,7 @@
 
 use super::client_memory::{EXEMPT, MemoryTotals};
 use super::computation::Computations;
-use super::{Conn, HeldSlots, Pause, SessionFlags};
+use super::{Conn, HeldSlots, Pause, Postponed, SessionFlags, WritePause};
 use dovetail_base::map::{Map, map};
 use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
@@ -30,8 +30,10 @@ pub struct Clients {
     pub with_timeout: usize,
     /// The running CLIENT PAUSE.
     pub pause: Option<Pause>,
-    /// Number of operations that pause all writes, such as MIGRATE, FAILOVER and a delayed shutdown.
-    write_pauses: u32,
+    /// The clients whose next request waits.
+    pub postponed: Postponed,
+    /// A bit for each running [`WritePause`].
+    write_pauses: u8,
     /// Number of operations that delay some commands: those that pause writes, and a long computation.
     pub(super) delaying: u32,
     held_slots: Option<HeldSlots>,
@@ -65,6 +67,7 @@ impl Clients {
             blocked: 0,
             with_timeout: 0,
             pause: None,
+            postponed: Postponed::default(),
             write_pauses: 0,
             delaying: 0,
             held_slots: None,
@@ -301,23 +304,37 @@ impl Clients {
         self.write_pauses > 0
     }
 
-    /// The number of operations that delay writes.
+    /// Whether this operation pauses writes.
     #[must_use]
-    pub const fn write_pauses(&self) -> u32 {
-        self.write_pauses
+    pub const fn has_write_pause(&self, by: WritePause) -> bool {
+        self.write_pauses & by.bit() != 0
     }
 
-    /// Pauses all writes until [`Self::resume_writes`]. Calls can be nested.
-    pub const fn pause_writes(&mut self) {
-        self.write_pauses += 1;
+    /// Whether another operation than this one pauses writes.
+    #[must_use]
+    pub const fn has_other_write_pause(&self, than: WritePause) -> bool {
+        self.write_pauses & !than.bit() != 0
+    }
+
+    /// Pauses all writes until [`Self::resume_writes`].
+    pub const fn pause_writes(&mut self, by: WritePause) {
+        debug_assert!(
+            !self.has_write_pause(by),
+            "the first end would also end the second pause"
+        );
+        self.write_pauses |= by.bit();
         self.delaying += 1;
     }
 
     /// Ends one [`Self::pause_writes`].
-    pub const fn resume_writes(&mut self) {
-        debug_assert!(self.write_pauses > 0, "writes are resumed without a pause");
-        self.write_pauses -= 1;
+    pub const fn resume_writes(&mut self, by: WritePause) {
+        debug_assert!(
+            self.has_write_pause(by),
+            "writes are resumed without a pause"
+        );
+        self.write_pauses &= !by.bit();
         self.delaying -= 1;
+        self.postponed.wake();
     }
 
     /// The hash slots whose writes are held back.
@@ -328,6 +345,9 @@ impl Clients {
 
     /// Holds back writes to these slots, and no others any more.
     pub fn hold_slots(&mut self, slots: Option<HeldSlots>) {
+        if self.held_slots.is_some() && self.held_slots != slots {
+            self.postponed.wake();
+        }
         self.delaying += u32::from(slots.is_some());
         self.delaying -= u32::from(self.held_slots.is_some());
         self.held_slots = slots;
@@ -354,6 +374,42 @@ impl Clients {
             self.to_close.push(id);
             self.update_memory(id);
         }
+    }
+
+    /// Begins the wait of a connection: its next requests do not run. `how` is `BLOCKED` or `PAUSED`.
+    pub fn begin_wait(&mut self, id: ConnId, how: SessionFlags) {
+        let Some(conn) = self.get_mut(id) else {
+            return;
+        };
+        debug_assert!(
+            !conn.session.flags.intersects(SessionFlags::WAITING),
+            "a client that waits already would be counted as blocked twice"
+        );
+        conn.session.flags.set(how);
+        self.blocked += 1;
+    }
+
+    /// Whether the connection exists and has one of these flags.
+    #[must_use]
+    #[inline]
+    pub fn has_flag(&self, id: ConnId, flags: SessionFlags) -> bool {
+        self.get(id)
+            .is_some_and(|conn| conn.session.flags.intersects(flags))
+    }
+
+    /// Whether a connection is gone or being closed, and so runs no further request.
+    #[must_use]
+    #[inline]
+    pub fn is_closing(&self, id: ConnId) -> bool {
+        self.get(id)
+            .is_none_or(|conn| conn.closing || conn.session.flags.intersects(SessionFlags::CLOSING))
+    }
+
+    /// The address of a client for the log; empty if the connection is gone.
+    #[must_use]
+    pub fn peer_text(&self, id: ConnId) -> String {
+        self.get(id)
+            .map_or_else(String::new, |conn| conn.session.peer_text())
     }
 
     /// Ends the wait of a blocked or paused connection.

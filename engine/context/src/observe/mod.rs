@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod histogram;
 pub mod hot_keys;
+pub mod jobs;
 pub mod late;
 pub mod latency;
 pub mod slot_usage;

@@ -1,6 +1,7 @@
 //! Counters for INFO.
 
 use super::histogram::Histogram;
+use super::jobs::JobTimes;
 use dovetail_base::Micros;
 use dovetail_seam::machine::LoopCounters;
 use dovetail_seam::poller::ThreadLoad;
@@ -96,8 +97,8 @@ pub struct ServerStats {
     pub over_limit_since: Option<Micros>,
     /// How many times the expiry cycle ran out of time.
     pub expire_cut_short: u64,
-    /// Time spent on active expiry, in nanoseconds.
-    pub expire_nanos: u64,
+    /// Time spent on background work.
+    pub jobs: JobTimes,
     /// Moving average of the share of expired keys among sampled keys with a deadline.
     pub expire_stale_share: f64,
     /// Connections closed because of their output limit.
@@ -152,8 +153,7 @@ pub struct ServerStats {
     pub defrag_running: u32,
     /// Records that defragmentation has moved.
     pub defrag_moved: u64,
-    /// The time that defragmentation has taken, in nanoseconds.
-    pub defrag_nanos: u64,
+
     /// Memory use after the start.
     pub startup_memory: u64,
     /// Counters of the event loop.

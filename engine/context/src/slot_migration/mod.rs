@@ -22,8 +22,10 @@
 //! comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it accepts writes
 //! again.
 
+mod table;
 mod transfer;
 
+pub use table::{SlotEvent, SlotState, SlotTable};
 pub use transfer::{ChangedKey, Place, Step, Transfer};
 
 use dovetail_base::{ConnId, Micros};
@@ -191,14 +193,8 @@ pub struct SlotMigrations {
     pub has_news: bool,
     /// The replicas have heard that this node is about to own a slot, but it is not: they must hear again what is open.
     pub has_misled_replicas: bool,
-    /// Slots whose keys are removed, because they belong to another node. A replica waits until its primary has done so.
-    pub emptying: SlotSet,
-    /// Slots that were arriving at a former primary of this node. Their owner should have all keys, so these here are
-    /// only copies. They are removed when it shows that it still has the slots, or sends them again. A replica waits until its
-    /// primary has done so.
-    pub copies: SlotSet,
-    /// When this node has replaced its primary. Only what the owners of the `copies` say later counts.
-    pub copies_since: Micros,
+    /// The state of the keys that moves have left here.
+    pub slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub flushes: VecDeque<u16>,
 }
@@ -280,7 +276,7 @@ impl SlotMigrations {
         for name in copied.map(|job| job.name).collect::<Vec<_>>() {
             self.end(name, Stage::Failed, "the keys were copied again", unix_ms);
         }
-        (self.emptying, self.copies) = (SlotSet::default(), SlotSet::default());
+        self.slots.forget_foreign();
         self.has_news = true;
     }
 
@@ -290,14 +286,12 @@ impl SlotMigrations {
         let arriving = self.running().filter(|job| job.has_keys());
         let arriving: SlotSet = arriving.flat_map(|job| job.slots.iter()).collect();
         self.fail_imports("this node follows another primary now", unix_ms);
-        self.emptying = self.emptying.without(&arriving);
-        self.copies.extend(arriving.iter());
+        self.slots.apply(SlotEvent::Interrupted, arriving.iter());
     }
 
     /// Keys of a slot begin to arrive. Nothing is left there of a former move.
     pub fn expect_keys(&mut self, slot: u16) {
-        let was_copied = self.copies.remove(slot);
-        self.has_news |= self.emptying.remove(slot) || was_copied;
+        self.has_news |= self.slots.apply(SlotEvent::Emptied, [slot]);
     }
 
     /// Ends a running job. Does nothing if it has ended already.
@@ -313,7 +307,7 @@ impl SlotMigrations {
         let has_keys = job.operation == Operation::Import && job.conn.is_some();
         let slots = job.slots.clone();
         if has_keys && stage != Stage::Succeeded {
-            self.emptying.extend(slots.iter());
+            self.slots.apply(SlotEvent::Lost, slots.iter());
         }
         self.running -= 1;
         self.has_news = true;

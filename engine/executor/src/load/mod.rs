@@ -5,32 +5,31 @@
 //! the log find the same keys as when they were recorded. Clients get LOADING errors.
 //! Invariant: a dataset that cannot be loaded completely is not served: the engine ends with the reason.
 
+mod end;
 mod log;
+mod reload;
 mod snapshot;
 mod source;
 
-use super::persist::INTERNAL;
-use super::turn::Shutdown;
-use super::{CommandRunner, Engine};
-use dovetail_base::{DbIndex, Now};
+pub(crate) use end::record_expired;
+pub(crate) use snapshot::check_snapshot;
+
+use crate::world::World;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::OpenSlot;
-use dovetail_context::command::CmdError;
-use dovetail_context::command::ctx::Reload;
-use dovetail_context::command::propagation::RemovalCommand;
-use dovetail_context::conn::{Conn, LOADER, SessionFlags};
+use dovetail_context::conn::{Conn, LOADER};
 use dovetail_context::persist::LoadProgress;
 use dovetail_context::replication::{Ancestors, Link, Primary, ReplicationId, StreamPosition};
 use dovetail_context::script::Functions;
-use dovetail_dataset::keyspace::{EventClasses, KeyName, LoadCounts};
+use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
-use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Outbox;
-use dovetail_seam::persistence::{FileRole, LogEnd, LogStart, StoredFile};
-use dovetail_seam::poller::{Endpoint, SocketInfo};
-use log::LogPart;
-use snapshot::SnapshotPart;
-pub(super) use snapshot::check_snapshot;
+use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
+use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
+use log::{LogPart, load_commands, reader_of};
+use reload::may_reload;
+use snapshot::{KEYS_PER_BATCH, SnapshotPart, load_keys};
 use source::FileSource;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +50,7 @@ enum SliceEnd {
 }
 
 /// The state of loading, from the first to the last file.
-pub(super) struct Loading {
+struct Loading {
     parts: Vec<StoredFile>,
     /// The index of the current part, and its reader.
     index: usize,
@@ -103,19 +102,6 @@ impl Loading {
             needs_input: false,
         }
     }
-
-    /// Whether there is no other dataset meanwhile.
-    pub(super) fn replaces_dataset(&self) -> bool {
-        self.reason != LoadReason::PrimaryStream
-    }
-
-    /// Adds bytes that the primary has sent; an empty piece means that the snapshot is complete.
-    pub(super) fn add_bytes(&mut self, piece: &[u8]) {
-        if let Some(OpenPart::Snapshot(part)) = &mut self.reading {
-            part.add_bytes(piece);
-            self.needs_input = false;
-        }
-    }
 }
 
 /// The position in a replication stream, as far as the snapshot's header was read.
@@ -165,45 +151,70 @@ impl std::fmt::Debug for Loading {
 /// The error is a sentence for the log: why loading has failed.
 type LoadResult<T> = Result<T, String>;
 
-impl Engine {
-    /// The error that ended the engine, if there was one.
-    #[must_use]
-    pub fn failure(&self) -> Option<&str> {
-        match &self.shutdown {
-            Shutdown::Failed(why) => Some(why),
-            _ => None,
-        }
-    }
+/// The end of loading, which replication continues from.
+#[derive(Debug)]
+pub(crate) enum Loaded {
+    /// The server has loaded its stored dataset.
+    Stored {
+        /// The position in a replication stream that the dataset belongs to, if that is known.
+        place: Option<Box<StreamPosition>>,
+        /// The dataset comes from a log, which has all changes.
+        has_log: bool,
+        /// Expired keys that were not loaded, but that replicas may still have.
+        expired: Vec<KeyName>,
+    },
+    /// The snapshot of the primary is the dataset now.
+    Snapshot {
+        /// The database of the changes that follow.
+        db: DbIndex,
+        /// The hash slots that the snapshot names as open.
+        open_slots: Vec<OpenSlot>,
+    },
+    /// The snapshot of the primary cannot be loaded.
+    BadSnapshot {
+        why: String,
+        /// The old dataset is still there.
+        keeps_dataset: bool,
+    },
+}
 
-    /// Begins to load the stored dataset when the server starts.
-    pub(super) fn begin_loading(&mut self, now: Now, out: &mut Outbox) {
-        let stored = match self.persist.stored() {
-            Ok(stored) => stored,
-            Err(error) => return self.fail_loading(error.to_string()),
-        };
+/// Loads one dataset at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Loader {
+    loading: Option<Box<Loading>>,
+}
+
+impl Loader {
+    /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
+    pub(crate) fn begin_loading(&mut self, world: &mut World) -> Option<Loaded> {
+        let stored = world
+            .persist
+            .stored()
+            .map_err(|error| fail_loading(world, &error.to_string()))
+            .ok()?;
         for note in &stored.notes {
-            self.host.log(log_event::LOAD_NOTE, note);
+            world.host.log(log_event::LOAD_NOTE, note);
         }
-        let mut loading = self.new_loading(now, stored.files, LoadReason::Start);
+        let mut loading = new_loading(world, stored.files, LoadReason::Start);
         if loading.parts.is_empty() {
-            self.finish_loading(now, &mut loading, out);
-            return;
+            return finish_loading(world, *loading);
         }
-        match self.open_part(&mut loading) {
+        match open_part(world, &mut loading) {
             Ok(()) => self.loading = Some(loading),
-            Err(why) => self.fail_loading(why),
+            Err(why) => fail_loading(world, &why),
         }
+        None
     }
 
     /// Deletes the dataset and begins to load the primary's snapshot from a file.
-    pub(super) fn begin_loading_from_primary(&mut self, now: Now, path: &Path, len: u64) {
+    pub(crate) fn begin_loading_from_primary(&mut self, world: &mut World, path: &Path, len: u64) {
         debug_assert!(
             self.loading.is_none(),
             "the dataset that is being loaded would be lost"
         );
-        self.cancel_obsolete_save(now);
-        self.flush_all();
-        self.record(false);
+        cancel_obsolete_save(world);
+        flush_all(world);
+        world.set_recording(false);
         let part = StoredFile {
             path: path.to_path_buf(),
             name: path
@@ -214,468 +225,273 @@ impl Engine {
             role: FileRole::Snapshot,
             len,
         };
-        let mut loading = self.new_loading(now, vec![part], LoadReason::PrimaryFile);
+        let mut loading = new_loading(world, vec![part], LoadReason::PrimaryFile);
         // If the file cannot be opened, loading the first slice tries again and reports the error.
-        drop(self.open_part(&mut loading));
-        self.persist.disk().borrow_mut().start_removal(path);
+        drop(open_part(world, &mut loading));
+        world.persist.disk().borrow_mut().start_removal(path);
         self.loading = Some(loading);
-    }
-
-    /// Ends a running save, because the primary's dataset replaces that of this server. A save in slices would keep the
-    /// old one in memory, beside the new one.
-    fn cancel_obsolete_save(&mut self, now: Now) {
-        self.as_internal(now, |runner| {
-            let (persist, mut context) = runner.ctx.save_context();
-            persist.kill_snapshot(&mut context);
-            persist.kill_rewrite(&mut context);
-        });
-    }
-
-    /// The options for reading the primary's snapshot while it is received. The receiver verifies its checksum
-    /// when it is complete.
-    pub(super) fn receiving_options(&self) -> rdb::ReadOptions {
-        rdb::ReadOptions {
-            verify: rdb::VerifyChecksum::No,
-            ..self.rules()
-        }
     }
 
     /// Begins to load the primary's snapshot while it is received, beside the old dataset. Returns false if
     /// that is not possible.
-    pub(super) fn begin_async_loading(&mut self, now: Now, len: u64) -> bool {
-        let Some(reader) = rdb::PushReader::new(self.receiving_options()) else {
+    pub(crate) fn begin_async_loading(&mut self, world: &mut World, len: u64) -> bool {
+        let Some(reader) = rdb::PushReader::new(receiving_options(world)) else {
             return false;
         };
         debug_assert!(
             self.loading.is_none(),
             "two datasets would be loaded into the same place"
         );
-        self.keyspace.begin_async_load();
+        world.keyspace.begin_async_load();
+        world.is_loading_beside = true;
         let part = StoredFile {
             path: PathBuf::new(),
             name: "the snapshot of MASTER".to_owned(),
             role: FileRole::Snapshot,
             len,
         };
-        let mut loading = Loading::new(vec![part], now, LoadReason::PrimaryStream);
-        loading.functions = Some(self.scripts.functions.successor());
+        let mut loading = Loading::new(vec![part], world.now, LoadReason::PrimaryStream);
+        loading.functions = Some(world.scripts.functions.successor());
         let part = SnapshotPart::arriving(reader);
         loading.reading = Some(OpenPart::Snapshot(Box::new(part)));
         self.loading = Some(Box::new(loading));
         true
     }
 
-    /// Whether there is no dataset to serve because it is being loaded.
-    pub(super) fn is_loading(&self) -> bool {
-        self.loading
-            .as_deref()
-            .is_some_and(Loading::replaces_dataset)
-    }
-
-    /// Whether loading can continue at once, without more bytes from the primary.
-    pub(super) fn has_data_to_load(&self) -> bool {
-        let loading = self.loading.as_deref();
-        loading.is_some_and(|loading| !loading.needs_input)
-    }
-
-    /// Whether the primary's snapshot was received completely.
-    fn has_whole_snapshot(&self) -> bool {
-        let primary = self.replication.primary.as_deref();
-        primary.is_some_and(|primary| matches!(primary.link, Link::Loading(..)))
-    }
-
-    /// Drops a half-loaded snapshot of the primary. The old dataset stays.
-    fn cancel_async_loading(&mut self) {
-        if self.loading.is_some() && !self.is_loading() {
-            self.loading = None;
-            self.keyspace.abort_async_load();
-            self.persist.set_async_loading(false, &self.config);
-        }
-    }
-
-    fn flush_all(&mut self) {
-        for db in 0..self.keyspace.count() {
-            self.keyspace.flush(DbIndex(u32::try_from(db).unwrap_or(0)));
-        }
-        self.scripts.functions.flush();
-    }
-
-    fn new_loading(
-        &mut self,
-        now: Now,
-        parts: Vec<StoredFile>,
-        reason: LoadReason,
-    ) -> Box<Loading> {
-        let total = parts.iter().map(|part| part.len).sum();
-        let load = LoadProgress {
-            since_unix_secs: now.unix_secs(),
-            since: now.monotonic,
-            total,
-            loaded: 0,
-        };
-        self.persist.set_loading(Some(load), &self.config);
-        self.keyspace.suspend_expiry(true);
-        let notify = self.keyspace.set_notify(EventClasses::NONE);
-        let here = Endpoint::Unix(String::new());
-        let socket_info = SocketInfo {
-            peer: here.clone(),
-            local: here,
-            descriptor: -1,
-        };
-        debug_assert!(
-            self.clients.get(LOADER).is_none(),
-            "one dataset is loaded at a time"
-        );
-        let conn = Conn::new(LOADER, 0, socket_info, now.monotonic);
-        self.clients.add_detached(Box::new(conn));
-        let mut loading = Loading::new(parts, now, reason);
-        loading.notify = notify;
-        Box::new(loading)
-    }
-
-    /// Opens the current part.
-    fn open_part(&mut self, loading: &mut Loading) -> LoadResult<()> {
-        let part = &loading.parts[loading.index];
-        if part.role == FileRole::Base && part.len == 0 && part.name.ends_with(".rdb") {
-            return Err(format!(
-                "{} is damaged at byte 0: it is empty, but must contain a snapshot",
-                part.name
-            ));
-        }
-        let mut source = FileSource::open(self.persist.disk(), &part.path)?;
-        let is_snapshot = match part.role {
-            FileRole::Snapshot => true,
-            FileRole::Increment => false,
-            FileRole::Base => source.begins_with_snapshot()?,
-        };
-        loading.reading = Some(if is_snapshot {
-            let rules = self.rules();
-            OpenPart::Snapshot(Box::new(SnapshotPart::new(source, rules)))
-        } else {
-            let limit = self.config.limits.proto_max_bulk_len;
-            let reader = log::reader_of(part, 0, limit);
-            OpenPart::Log(Box::new(LogPart::new(source, reader, &[])))
-        });
-        Ok(())
-    }
-
-    fn rules(&self) -> rdb::ReadOptions {
-        rdb::ReadOptions {
-            limits: dovetail_dataset::value::restore::Limits::of(
-                &self.config.encodings,
-                self.keyspace.hasher(),
-            ),
-            verify: match self.config.persistence.rdbchecksum {
-                true => self.persist.verify_checksums,
-                false => rdb::VerifyChecksum::No,
-            },
-            versions: self.config.persistence.rdb_version_check,
-            batch: match self.config.test_aids.key_load_delay_us {
-                0 => snapshot::KEYS_PER_BATCH,
-                // One key at a time, so that clients get replies between the delays.
-                _ => 1,
-            },
-        }
-    }
-
-    /// Loads some more of the dataset in this turn.
-    pub(super) fn continue_loading(&mut self, now: Now, out: &mut Outbox) {
-        self.load_received_file(now);
-        if self.loading.is_none() {
-            return;
-        }
-        let primary = self.replication.primary.as_deref();
-        if !primary.is_some_and(Primary::is_syncing) {
-            self.cancel_async_loading();
-        }
-        let Some(mut loading) = self.loading.take() else {
-            return;
-        };
-        let done = self.load_slice(now, &mut loading);
-        let is_early = loading.reason == LoadReason::PrimaryStream && !self.has_whole_snapshot();
-        match done {
-            Ok(true) if is_early => {
-                self.loading = Some(loading);
-                self.fail_loading_from_primary(now, "it has more data after its end", out);
-            }
-            Ok(true) => self.finish_loading(now, &mut loading, out),
-            Ok(false) => self.loading = Some(loading),
-            Err(why) if loading.reason == LoadReason::PrimaryFile => {
-                self.reset_after_loading(&loading);
-                self.flush_all();
-                self.fail_loading_from_primary(now, &why, out);
-            }
-            Err(why) if loading.reason == LoadReason::PrimaryStream => {
-                self.loading = Some(loading);
-                self.fail_loading_from_primary(now, &why, out);
-            }
-            Err(why) => self.fail_loading(why),
-        }
-    }
-
-    /// Loads some of the current part, and opens the next part when that is complete. Returns whether all
-    /// parts are loaded.
-    fn load_slice(&mut self, now: Now, loading: &mut Loading) -> LoadResult<bool> {
-        let budget = u64::from(self.config.test_aids.loading_process_events_interval_bytes);
-        if loading.reading.is_none() {
-            self.open_part(loading)?;
-        }
-        let Some(mut reading) = loading.reading.take() else {
-            return Ok(true);
-        };
-        let (slice, offset) = match &mut reading {
-            OpenPart::Snapshot(part) => (self.load_keys(loading, part, budget)?, part.offset()),
-            OpenPart::Log(part) => (
-                self.load_commands(now, loading, part, budget)?,
-                part.offset(),
-            ),
-        };
-        if let Some(load) = &mut self.persist.load {
-            debug_assert!(
-                load.loaded <= loading.before + offset,
-                "loading goes back in {}",
-                loading.parts[loading.index].name
-            );
-            load.loaded = loading.before + offset;
-            if loading.reason == LoadReason::Start {
-                self.host.on_loading(load.loaded, load.total);
-            }
-        }
-        match slice {
-            SliceEnd::More => loading.reading = Some(reading),
-            SliceEnd::Then(next) => loading.reading = Some(next),
-            SliceEnd::Done => {
-                self.log_loaded_part(now, loading);
-                loading.before += loading.parts[loading.index].len;
-                loading.index += 1;
-                if loading.index == loading.parts.len() {
-                    return Ok(true);
-                }
-                self.open_part(loading)?;
-            }
-        }
-        Ok(false)
-    }
-
-    fn log_loaded_part(&mut self, now: Now, loading: &Loading) {
-        let part = &loading.parts[loading.index];
-        let what = match part.role {
-            FileRole::Snapshot => return,
-            FileRole::Base => "base",
-            FileRole::Increment => "incr",
-        };
-        let secs = seconds(now, loading.begun);
-        let line = format!("DB loaded from {what} file {}: {secs} seconds", part.name);
-        self.host.log(log_event::LOAD_PROGRESS, &line);
-    }
-
-    fn finish_loading(&mut self, now: Now, loading: &mut Loading, out: &mut Outbox) {
-        self.end_loading(now, loading);
-        let db = DbIndex(loading.place.db.unwrap_or(0));
-        match loading.reason {
-            LoadReason::Start => {}
-            LoadReason::Reload => return,
-            LoadReason::PrimaryFile => {
-                return self.end_loading_from_primary(now, db, &loading.open_slots, out);
-            }
-            LoadReason::PrimaryStream => {
-                self.cancel_obsolete_save(now);
-                self.keyspace.finish_async_load();
-                if let Some(functions) = loading.functions.take() {
-                    self.scripts.functions = functions;
-                }
-                self.persist.set_async_loading(false, &self.config);
-                return self.end_loading_from_primary(now, db, &loading.open_slots, out);
-            }
-        }
-        let log_place = self.persist.take_log_position(&loading.parts, &self.config);
-        let log_place = log_place.filter(|_| loading.failed == 0);
-        let begun = self.persist.begin(
-            now,
-            self.propagation.end_offset(),
-            LogStart::Loaded(loading.end),
-            self.keyspace.change_count(),
-        );
-        if let Err(error) = begun {
-            return self.fail_loading(error.to_string());
-        }
-        // The position that a snapshot names is valid only if no log follows it: the log's changes are not
-        // in that replication stream.
-        let is_alone =
-            matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
-        let place = loading.place.place().filter(|_| is_alone).or(log_place);
-        let has_log = !is_alone && !loading.parts.is_empty();
-        self.begin_role(now, place, has_log, out);
-        self.record_expired(loading);
-        self.host.on_ready(&self.config);
-    }
-
-    /// Records a DEL for each expired key that was not loaded. Only now changes are recorded again.
-    fn record_expired(&mut self, loading: &Loading) {
-        if self.propagation.is_recording() {
-            let by = RemovalCommand::of(self.config.memory.lazyfree_lazy_expire);
-            for (db, key) in &loading.expired_names {
-                self.propagation.record_removal(*db, key, by);
-            }
-        }
-    }
-
-    /// Logs what was loaded, and returns to normal operation.
-    fn end_loading(&mut self, now: Now, loading: &Loading) {
-        debug_assert_eq!(
-            loading.index,
-            loading.parts.len(),
-            "a part of the dataset was not loaded"
-        );
-        let secs = seconds(now, loading.begun);
-        let mut lines = Vec::new();
-        if loading.failed > 0 {
-            let (failed, commands) = (loading.failed, loading.commands);
-            lines.push((
-                log_event::LOAD_COMMAND_FAILED,
-                format!(
-                    "{failed} of {commands} commands of the append only file ended with an error. They may \
-                     have failed in the same way before, or a script has kept earlier changes out of the \
-                     file (redis.set_repl)"
-                ),
-            ));
-        }
-        if loading.skipped > 0 {
-            let line = format!("empty keys skipped: {}", loading.skipped);
-            lines.push((log_event::LOAD_PART_SKIPPED, line));
-        }
-        let is_log = |part: &StoredFile| part.role != FileRole::Snapshot;
-        if let Some(first) = loading.parts.first()
-            && loading.reason != LoadReason::PrimaryStream
+    /// Adds bytes that the primary has sent; an empty piece means that the snapshot is complete.
+    pub(crate) fn add_bytes(&mut self, piece: &[u8]) {
+        if let Some(loading) = &mut self.loading
+            && let Some(OpenPart::Snapshot(part)) = &mut loading.reading
         {
-            let from = if is_log(first) {
-                "append only file"
-            } else {
-                "disk"
-            };
-            let line = format!("DB loaded from {from}: {secs} seconds");
-            lines.push((log_event::LOADED, line));
+            part.add_bytes(piece);
+            loading.needs_input = false;
         }
-        for (event, line) in lines {
-            self.host.log(event, &line);
-        }
-        self.persist.last_load = LoadCounts {
-            loaded: loading.keys,
-            expired: loading.expired,
-            ..LoadCounts::default()
-        };
-        self.reset_after_loading(loading);
     }
 
-    fn reset_after_loading(&mut self, loading: &Loading) {
-        self.loading = None;
-        if loading.reason == LoadReason::PrimaryStream {
-            return;
+    /// When [`Self::turn`] must run next. A snapshot that arrives from the primary may need more bytes first.
+    pub(crate) fn due(&self, world: &World) -> Micros {
+        let has_data = self.loading.as_ref().is_some_and(|it| !it.needs_input);
+        match has_data || may_reload(world) {
+            true => AT_ONCE,
+            false => NEVER,
         }
-        drop(self.clients.remove(LOADER));
-        self.keyspace.reset_lookup_counts();
-        self.keyspace.set_notify(loading.notify);
-        self.keyspace.suspend_expiry(false);
-        self.persist.set_loading(None, &self.config);
     }
 
-    fn fail_loading(&mut self, why: String) {
-        self.loading = None;
-        let why = format!("Fatal error loading the DB, exiting: {why}");
-        self.shutdown = Shutdown::Failed(why);
+    /// Asserts that the other parts know when a dataset is being loaded.
+    pub(crate) fn check(&self, world: &World) {
+        let is_beside = self
+            .loading
+            .as_ref()
+            .map(|it| it.reason == LoadReason::PrimaryStream);
+        assert_eq!(
+            world.is_loading(),
+            is_beside == Some(false),
+            "whether clients get the error LOADING"
+        );
+        assert_eq!(
+            world.is_loading_beside,
+            is_beside == Some(true),
+            "whether a second dataset is being loaded"
+        );
     }
 
-    /// Whether DEBUG RELOAD or DEBUG LOADAOF waits to be run, and may run now.
-    pub(super) fn may_reload(&self) -> bool {
-        self.reload.is_some() && !self.clients.are_writes_paused()
-    }
-
-    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the turn, and replies.
-    pub(super) fn run_requested_reload(&mut self, now: Now, out: &mut Outbox) {
-        if !self.may_reload() {
-            return;
+    /// Loads some more of the dataset. Returns the end, if loading is over and the server goes on.
+    pub(crate) fn turn(&mut self, world: &mut World) -> Option<Loaded> {
+        let mut loading = self.loading.take()?;
+        let is_beside = loading.reason == LoadReason::PrimaryStream;
+        if is_beside
+            && !world
+                .replication
+                .primary
+                .as_deref()
+                .is_some_and(Primary::is_syncing)
+        {
+            drop_second_dataset(world);
+            return None;
         }
-        let Some((reload, conn)) = self.reload.take() else {
-            return;
-        };
-        self.propagate_changes(now, out);
-        let done = self.try_reload(now, reload);
-        if self.failure().is_some() {
-            return;
-        }
-        if self.clients.conn_to_write_to(conn).is_some() {
-            let mut output = self.take_output(conn);
-            let mut runner = self.runner_for(now, conn, &mut output);
-            match done {
-                Ok(()) => runner.ctx.reply.ok(),
-                Err(why) => runner.reply_with_error(&CmdError::text(format!("ERR {why}"))),
+        let why = match load_slice(world, &mut loading) {
+            Ok(false) => {
+                self.loading = Some(loading);
+                return None;
             }
-            self.return_output(conn, output);
-        }
-        self.clients.unblock(conn, now.monotonic);
-        self.resume_client(now, conn, out);
-    }
-
-    /// Loads the whole dataset again, at once. The changes are not recorded, because they were before.
-    fn try_reload(&mut self, now: Now, reload: Reload) -> Result<(), String> {
-        if self.loading.is_some() {
-            return Err("the dataset of the master is being loaded".to_owned());
-        }
-        if reload.save_first {
-            let mut unused = ReplyBuf::new();
-            let mut runner = self.runner_for(now, INTERNAL, &mut unused);
-            let (persist, mut context) = runner.ctx.save_context();
-            // A child that saves now would write into the same file.
-            persist.kill_snapshot(&mut context);
-            persist.save_blocking(&mut context)?;
-        }
-        let parts = if reload.from_log {
-            let stored = self.persist.stored_log(&self.config);
-            let stored = stored.map_err(|error| error.to_string())?;
-            stored.files
-        } else {
-            self.persist.snapshot_part(&self.config)?
-        };
-        self.flush_all();
-        let is_recording = self.propagation.is_recording();
-        self.record(false);
-        let mut loading = self.new_loading(now, parts, LoadReason::Reload);
-        if !loading.parts.is_empty() {
-            let mut done = self.open_part(&mut loading).map(|()| false);
-            while done == Ok(false) {
-                done = self.load_slice(now, &mut loading);
+            Ok(true) if is_beside && !has_whole_snapshot(world) => {
+                "it has more data after its end".to_owned()
             }
-            if let Err(why) = done {
-                self.fail_loading(why.clone());
-                return Err(why);
+            Ok(true) => return finish_loading(world, *loading),
+            Err(why) => why,
+        };
+        match loading.reason {
+            LoadReason::PrimaryStream => drop_second_dataset(world),
+            LoadReason::PrimaryFile => {
+                reset_after_loading(world, &loading);
+                flush_all(world);
+            }
+            LoadReason::Start | LoadReason::Reload => {
+                fail_loading(world, &why);
+                return None;
             }
         }
-        self.end_loading(now, &loading);
-        self.persist.mark_saved(self.keyspace.change_count());
-        self.record(is_recording);
-        self.record_expired(&loading);
-        Ok(())
+        Some(Loaded::BadSnapshot {
+            why,
+            keeps_dataset: is_beside,
+        })
     }
 }
 
-impl CommandRunner<'_> {
-    /// Blocks the client until the dataset was loaded again, at the end of this turn.
-    pub(super) fn request_reload(&mut self, reload: Reload) {
-        if self.reload.is_some() || !self.ctx.may_block() {
-            let text = "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once";
-            self.reply_with_error(&CmdError::fixed(text));
-            return;
-        }
-        let conn = self.ctx.conn;
-        let session = self.ctx.session();
-        debug_assert!(
-            !session.flags.intersects(SessionFlags::WAITING),
-            "a client that waits already would be counted as blocked twice"
-        );
-        session.flags.set(SessionFlags::BLOCKED);
-        self.ctx.clients.blocked += 1;
-        *self.reload = Some((reload, conn));
+/// Ends a running save, because the primary's dataset replaces that of this server. A save in slices would keep the
+/// old one in memory, beside the new one.
+fn cancel_obsolete_save(world: &mut World) {
+    let mut ctx = world.ctx();
+    let (persist, mut context) = ctx.save_context();
+    persist.kill_snapshot(&mut context);
+    persist.kill_rewrite(&mut context);
+}
+
+/// The options for reading the primary's snapshot while it is received. The receiver verifies its checksum
+/// when it is complete.
+pub(crate) fn receiving_options(world: &World) -> rdb::ReadOptions {
+    rdb::ReadOptions {
+        verify: rdb::VerifyChecksum::No,
+        ..rules(world)
     }
+}
+
+/// Whether the primary's snapshot was received completely.
+fn has_whole_snapshot(world: &World) -> bool {
+    let primary = world.replication.primary.as_deref();
+    primary.is_some_and(|primary| matches!(primary.link, Link::Loading(..)))
+}
+
+fn flush_all(world: &mut World) {
+    for db in 0..world.keyspace.count() {
+        world
+            .keyspace
+            .flush(DbIndex(u32::try_from(db).unwrap_or(0)));
+    }
+    world.scripts.functions.flush();
+}
+
+fn new_loading(world: &mut World, parts: Vec<StoredFile>, reason: LoadReason) -> Box<Loading> {
+    let now = world.now;
+    let total = parts.iter().map(|part| part.len).sum();
+    let load = LoadProgress {
+        since_unix_secs: now.unix_secs(),
+        since: now.monotonic,
+        total,
+        loaded: 0,
+    };
+    world.persist.set_loading(Some(load), &world.config);
+    world.keyspace.suspend_expiry(true);
+    let notify = world.keyspace.set_notify(EventClasses::NONE);
+
+    debug_assert!(
+        world.clients.get(LOADER).is_none(),
+        "one dataset is loaded at a time"
+    );
+    world
+        .clients
+        .add_detached(Conn::internal(LOADER, now.monotonic));
+    let mut loading = Loading::new(parts, now, reason);
+    loading.notify = notify;
+    Box::new(loading)
+}
+
+/// Opens the current part.
+fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
+    let part = &loading.parts[loading.index];
+    if part.role == FileRole::Base && part.len == 0 && part.name.ends_with(".rdb") {
+        return Err(format!(
+            "{} is damaged at byte 0: it is empty, but must contain a snapshot",
+            part.name
+        ));
+    }
+    let mut source = FileSource::open(world.persist.disk(), &part.path)?;
+    let is_snapshot = match part.role {
+        FileRole::Snapshot => true,
+        FileRole::Increment => false,
+        FileRole::Base => source.begins_with_snapshot()?,
+    };
+    loading.reading = Some(if is_snapshot {
+        let rules = rules(world);
+        OpenPart::Snapshot(Box::new(SnapshotPart::new(source, rules)))
+    } else {
+        let limit = world.config.limits.proto_max_bulk_len;
+        let reader = reader_of(part, 0, limit);
+        OpenPart::Log(Box::new(LogPart::new(source, reader, &[])))
+    });
+    Ok(())
+}
+
+fn rules(world: &World) -> rdb::ReadOptions {
+    rdb::ReadOptions {
+        limits: dovetail_dataset::value::restore::Limits::of(
+            &world.config.encodings,
+            world.keyspace.hasher(),
+        ),
+        verify: match world.config.persistence.rdbchecksum {
+            true => world.persist.verify_checksums,
+            false => rdb::VerifyChecksum::No,
+        },
+        versions: world.config.persistence.rdb_version_check,
+        batch: match world.config.test_aids.key_load_delay_us {
+            0 => KEYS_PER_BATCH,
+            // One key at a time, so that clients get replies between the delays.
+            _ => 1,
+        },
+    }
+}
+
+/// Loads some of the current part, and opens the next part when that is complete. Returns whether all
+/// parts are loaded.
+fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
+    let budget = u64::from(world.config.test_aids.loading_process_events_interval_bytes);
+    if loading.reading.is_none() {
+        open_part(world, loading)?;
+    }
+    let Some(mut reading) = loading.reading.take() else {
+        return Ok(true);
+    };
+    let (slice, offset) = match &mut reading {
+        OpenPart::Snapshot(part) => (load_keys(world, loading, part, budget)?, part.offset()),
+        OpenPart::Log(part) => (load_commands(world, loading, part, budget)?, part.offset()),
+    };
+    if let Some(load) = &mut world.persist.load {
+        debug_assert!(
+            load.loaded <= loading.before + offset,
+            "loading goes back in {}",
+            loading.parts[loading.index].name
+        );
+        load.loaded = loading.before + offset;
+        if loading.reason == LoadReason::Start {
+            world.host.on_loading(load.loaded, load.total);
+        }
+    }
+    match slice {
+        SliceEnd::More => loading.reading = Some(reading),
+        SliceEnd::Then(next) => loading.reading = Some(next),
+        SliceEnd::Done => {
+            log_loaded_part(world, loading);
+            loading.before += loading.parts[loading.index].len;
+            loading.index += 1;
+            if loading.index == loading.parts.len() {
+                return Ok(true);
+            }
+            open_part(world, loading)?;
+        }
+    }
+    Ok(false)
+}
+
+fn log_loaded_part(world: &mut World, loading: &Loading) {
+    let part = &loading.parts[loading.index];
+    let what = match part.role {
+        FileRole::Snapshot => return,
+        FileRole::Base => "base",
+        FileRole::Increment => "incr",
+    };
+    let secs = seconds(world.now, loading.begun);
+    let line = format!("DB loaded from {what} file {}: {secs} seconds", part.name);
+    world.host.log(log_event::LOAD_PROGRESS, &line);
 }
 
 /// The seconds since `begun`, for log lines.

@@ -1,9 +1,9 @@
 //! Loading a snapshot into an empty keyspace, in batches of keys.
 
-use super::log::LogPart;
+use super::log::{LogPart, reader_of};
 use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition};
-use crate::Engine;
+use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
@@ -12,6 +12,7 @@ use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
 use dovetail_dataset::keyspace::Expired;
 use dovetail_dataset::rdb::{Event, PushReader, ReadOptions, Reader, SkippedKeys};
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
 
@@ -87,6 +88,168 @@ impl SnapshotPart {
     pub(super) const fn offset(&self) -> u64 {
         self.offset
     }
+}
+
+/// Loads keys until about `budget` bytes have been read.
+pub(super) fn load_keys(
+    world: &mut World,
+    loading: &mut Loading,
+    part: &mut SnapshotPart,
+    budget: u64,
+) -> LoadResult<SliceEnd> {
+    let file = &loading.parts[loading.index];
+    let Some(reader) = &mut part.reader else {
+        return Ok(SliceEnd::Done);
+    };
+    let until = reader.offset().saturating_add(budget);
+    loop {
+        let offset = reader.offset();
+        debug_assert!(
+            part.offset <= offset,
+            "the same part of the snapshot is read again"
+        );
+        part.offset = offset;
+        if offset >= until {
+            return Ok(SliceEnd::More);
+        }
+        let event = reader
+            .next()
+            .map_err(|error| format!("{} {error}", file.name))?;
+        let Some(event) = event else {
+            loading.needs_input = true;
+            return Ok(SliceEnd::More);
+        };
+        match event {
+            Event::Aux {
+                name: b"cluster-slot-states",
+                value,
+            } => loading.open_slots = read_open_slots(value),
+            Event::Aux { name, value } => read_aux_field(world, &mut loading.place, name, value),
+            Event::Function(source) => {
+                let functions = loading.functions.as_mut();
+                let functions = functions.unwrap_or(&mut world.scripts.functions);
+                load_library(functions, source, &mut |level, line| {
+                    world.host.log(log_event::SCRIPT_LINE.at(level), line)
+                })
+                .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
+            }
+            Event::Select(index) => {
+                part.db = database(index, world.keyspace.count())
+                    .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
+            }
+            Event::Resize { keys, .. } => {
+                let left = file.len.saturating_sub(offset);
+                world.keyspace.reserve_keys(part.db, keys, left);
+            }
+            Event::Keys(batch) => {
+                let expired = rule_for_expired_keys(world, loading);
+                let counts = world.keyspace.load(part.db, batch, expired);
+                let counts =
+                    counts.map_err(|error| format!("{} at byte {offset}: {error}", file.name))?;
+                loading.keys += counts.loaded;
+                loading.expired += counts.expired;
+                let names = counts.announced.into_iter().map(|key| (part.db, key));
+                loading.expired_names.extend(names);
+                apply_key_load_delay(
+                    &mut *world.host,
+                    world.config.test_aids.key_load_delay_us,
+                    counts.loaded,
+                );
+            }
+            Event::Progress => {}
+            Event::End(_) => break,
+        }
+    }
+    end_snapshot(world, loading, part)
+}
+
+/// What to do with keys that have expired since the snapshot was written.
+fn rule_for_expired_keys(world: &World, loading: &Loading) -> Expired {
+    let is_own = matches!(loading.reason, LoadReason::Start | LoadReason::Reload);
+    let is_snapshot = loading.parts[loading.index].role == FileRole::Snapshot;
+    let is_replica =
+        world.replication.is_replica() || world.config.replication.replicaof.0.is_some();
+    // Commands that follow in the log or from the primary may need these keys.
+    if !is_own || !is_snapshot || is_replica || world.persist.keeps_log() {
+        return Expired::Kept;
+    }
+    match loading.place.id {
+        // Replicas that continue at this position get a DEL for each.
+        Some(_) => Expired::Announced,
+        None => Expired::Dropped,
+    }
+}
+
+/// Reads a field of the snapshot's header: its position in the replication stream, or information that
+/// is logged.
+fn read_aux_field(world: &mut World, place: &mut SnapshotPosition, name: &[u8], value: &[u8]) {
+    let number = || parse_u64(value);
+    match name {
+        b"repl-id" => place.id = ReplicationId::parse(value),
+        b"repl-ancestors" => place.ancestors = Ancestors::read(value),
+        b"repl-offset" => place.offset = number(),
+        b"repl-stream-db" => {
+            let db = number().and_then(|db| u32::try_from(db).ok());
+            place.db = db.filter(|db| (*db as usize) < world.keyspace.count());
+        }
+        b"lua" => load_stored_script(world, value),
+        _ => {}
+    }
+    if let Some(line) = aux_line(name, value, world.keyspace.now()) {
+        world.host.log(log_event::LOAD_PROGRESS, &line);
+    }
+}
+
+/// Redis 6 and older store their scripts in snapshots: the commands that follow may call them.
+fn load_stored_script(world: &mut World, source: &[u8]) {
+    if let Err(error) = world.scripts.load(source) {
+        let error = String::from_utf8_lossy(&error).into_owned();
+        let line = format!("Skipped a script in the snapshot: {error}");
+        world.host.log(log_event::LOAD_PART_SKIPPED, &line);
+    }
+}
+
+fn end_snapshot(
+    world: &mut World,
+    loading: &mut Loading,
+    part: &mut SnapshotPart,
+) -> LoadResult<SliceEnd> {
+    let Some(reader) = part.reader.take() else {
+        return Ok(SliceEnd::Done);
+    };
+    debug_assert!(
+        loading.expired_names.len() as u64 <= loading.expired,
+        "replicas would delete keys that have not expired"
+    );
+    let file = &loading.parts[loading.index];
+    let skipped = reader.skipped();
+    loading.skipped += skipped.count;
+    for name in &skipped.names {
+        let line = format!("skipping empty key: {}", name.escape_ascii());
+        world.host.log(log_event::LOAD_PART_SKIPPED, &line);
+    }
+    part.offset = reader.offset();
+    let line = format!(
+        "Done loading RDB, keys loaded: {}, keys expired: {}.",
+        loading.keys, loading.expired
+    );
+    world.host.log(log_event::LOAD_PROGRESS, &line);
+    loading.end.len = part.offset;
+    if file.role == FileRole::Snapshot || part.offset >= file.len {
+        return Ok(SliceEnd::Done);
+    }
+    world.host.log(
+        log_event::LOAD_PROGRESS,
+        "Reading the remaining AOF tail...",
+    );
+    let offset = part.offset;
+    let SnapshotReader::File(reader) = reader else {
+        return Ok(SliceEnd::Done);
+    };
+    let (source, rest) = reader.into_rest();
+    let limit = world.config.limits.proto_max_bulk_len;
+    let tail = LogPart::new(source, reader_of(file, offset, limit), &rest);
+    Ok(SliceEnd::Then(OpenPart::Log(Box::new(tail))))
 }
 
 /// Database `index` of a snapshot, if there is one here, where there are `count`.
@@ -170,176 +333,8 @@ fn aux_line(name: &[u8], value: &[u8], now: Now) -> Option<String> {
     }
 }
 
-impl Engine {
-    /// Loads keys until about `budget` bytes have been read.
-    pub(super) fn load_keys(
-        &mut self,
-        loading: &mut Loading,
-        part: &mut SnapshotPart,
-        budget: u64,
-    ) -> LoadResult<SliceEnd> {
-        let file = &loading.parts[loading.index];
-        let Some(reader) = &mut part.reader else {
-            return Ok(SliceEnd::Done);
-        };
-        let until = reader.offset().saturating_add(budget);
-        loop {
-            let offset = reader.offset();
-            debug_assert!(
-                part.offset <= offset,
-                "the same part of the snapshot is read again"
-            );
-            part.offset = offset;
-            if offset >= until {
-                return Ok(SliceEnd::More);
-            }
-            let event = reader
-                .next()
-                .map_err(|error| format!("{} {error}", file.name))?;
-            let Some(event) = event else {
-                loading.needs_input = true;
-                return Ok(SliceEnd::More);
-            };
-            match event {
-                Event::Aux {
-                    name: b"cluster-slot-states",
-                    value,
-                } => loading.open_slots = read_open_slots(value),
-                Event::Aux { name, value } => self.read_aux_field(&mut loading.place, name, value),
-                Event::Function(source) => {
-                    let functions = loading.functions.as_mut();
-                    let functions = functions.unwrap_or(&mut self.scripts.functions);
-                    load_library(functions, source, &mut |level, line| {
-                        self.host.log(log_event::SCRIPT_LINE.at(level), line)
-                    })
-                    .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
-                }
-                Event::Select(index) => {
-                    part.db = database(index, self.keyspace.count())
-                        .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
-                }
-                Event::Resize { keys, .. } => {
-                    let left = file.len.saturating_sub(offset);
-                    self.keyspace.reserve_keys(part.db, keys, left);
-                }
-                Event::Keys(batch) => {
-                    let expired = self.rule_for_expired_keys(loading);
-                    let counts = self.keyspace.load(part.db, batch, expired);
-                    let counts = counts
-                        .map_err(|error| format!("{} at byte {offset}: {error}", file.name))?;
-                    loading.keys += counts.loaded;
-                    loading.expired += counts.expired;
-                    let names = counts.announced.into_iter().map(|key| (part.db, key));
-                    loading.expired_names.extend(names);
-                    apply_key_load_delay(
-                        &mut *self.host,
-                        self.config.test_aids.key_load_delay_us,
-                        counts.loaded,
-                    );
-                }
-                Event::Progress => {}
-                Event::End(_) => break,
-            }
-        }
-        self.end_snapshot(loading, part)
-    }
-
-    /// What to do with keys that have expired since the snapshot was written.
-    fn rule_for_expired_keys(&self, loading: &Loading) -> Expired {
-        let is_own = matches!(loading.reason, LoadReason::Start | LoadReason::Reload);
-        let is_snapshot = loading.parts[loading.index].role == FileRole::Snapshot;
-        let is_replica =
-            self.replication.is_replica() || self.config.replication.replicaof.0.is_some();
-        // Commands that follow in the log or from the primary may need these keys.
-        if !is_own || !is_snapshot || is_replica || self.persist.keeps_log() {
-            return Expired::Kept;
-        }
-        match loading.place.id {
-            // Replicas that continue at this position get a DEL for each.
-            Some(_) => Expired::Announced,
-            None => Expired::Dropped,
-        }
-    }
-
-    /// Reads a field of the snapshot's header: its position in the replication stream, or information that
-    /// is logged.
-    fn read_aux_field(&mut self, place: &mut SnapshotPosition, name: &[u8], value: &[u8]) {
-        let number = || parse_u64(value);
-        match name {
-            b"repl-id" => place.id = ReplicationId::parse(value),
-            b"repl-ancestors" => place.ancestors = Ancestors::read(value),
-            b"repl-offset" => place.offset = number(),
-            b"repl-stream-db" => {
-                let db = number().and_then(|db| u32::try_from(db).ok());
-                place.db = db.filter(|db| (*db as usize) < self.keyspace.count());
-            }
-            b"lua" => self.load_stored_script(value),
-            _ => {}
-        }
-        if let Some(line) = aux_line(name, value, self.keyspace.now()) {
-            self.host.log(log_event::LOAD_PROGRESS, &line);
-        }
-    }
-
-    /// Redis 6 and older store their scripts in snapshots: the commands that follow may call them.
-    fn load_stored_script(&mut self, source: &[u8]) {
-        if let Err(error) = self.scripts.load(source) {
-            let error = String::from_utf8_lossy(&error).into_owned();
-            let line = format!("Skipped a script in the snapshot: {error}");
-            self.host.log(log_event::LOAD_PART_SKIPPED, &line);
-        }
-    }
-
-    fn end_snapshot(
-        &mut self,
-        loading: &mut Loading,
-        part: &mut SnapshotPart,
-    ) -> LoadResult<SliceEnd> {
-        let Some(reader) = part.reader.take() else {
-            return Ok(SliceEnd::Done);
-        };
-        debug_assert!(
-            loading.expired_names.len() as u64 <= loading.expired,
-            "replicas would delete keys that have not expired"
-        );
-        let file = &loading.parts[loading.index];
-        let skipped = reader.skipped();
-        loading.skipped += skipped.count;
-        for name in &skipped.names {
-            let line = format!("skipping empty key: {}", name.escape_ascii());
-            self.host.log(log_event::LOAD_PART_SKIPPED, &line);
-        }
-        part.offset = reader.offset();
-        let line = format!(
-            "Done loading RDB, keys loaded: {}, keys expired: {}.",
-            loading.keys, loading.expired
-        );
-        self.host.log(log_event::LOAD_PROGRESS, &line);
-        loading.end.len = part.offset;
-        if file.role == FileRole::Snapshot || part.offset >= file.len {
-            return Ok(SliceEnd::Done);
-        }
-        self.host.log(
-            log_event::LOAD_PROGRESS,
-            "Reading the remaining AOF tail...",
-        );
-        let offset = part.offset;
-        let SnapshotReader::File(reader) = reader else {
-            return Ok(SliceEnd::Done);
-        };
-        let (source, rest) = reader.into_rest();
-        let limit = self.config.limits.proto_max_bulk_len;
-        let tail = LogPart::new(source, super::log::reader_of(file, offset, limit), &rest);
-        Ok(SliceEnd::Then(OpenPart::Log(Box::new(tail))))
-    }
-}
-
 /// Sleeps after `keys` loaded keys as `key-load-delay` says, which tests use to slow loading down.
-pub(super) fn apply_key_load_delay(
-    host: &mut dyn dovetail_seam::host::Host,
-    delay_us: i32,
-    keys: u64,
-) {
+pub(super) fn apply_key_load_delay(host: &mut dyn Host, delay_us: i32, keys: u64) {
     if delay_us == 0 {
         return;
     }

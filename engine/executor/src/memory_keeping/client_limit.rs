@@ -3,7 +3,8 @@
 use crate::world::World;
 use dovetail_base::ConnId;
 use dovetail_config::{ClientClass, Config, MemoryOrPercent};
-use dovetail_context::conn::{Clients, Conn};
+use dovetail_context::command::client_info::describe;
+use dovetail_context::conn::Clients;
 use dovetail_seam::log_event::{self, LogLevel};
 
 /// The smallest effective limit: a smaller one would also close the client that comes to raise it.
@@ -20,13 +21,17 @@ pub(crate) struct ClientLimit {
     has_warned: bool,
 }
 
-impl ClientLimit {
+impl Default for ClientLimit {
     /// No limit, until the first turn has ended.
-    pub(crate) const NONE: Self = Self {
-        bytes: usize::MAX,
-        has_warned: false,
-    };
+    fn default() -> Self {
+        Self {
+            bytes: usize::MAX,
+            has_warned: false,
+        }
+    }
+}
 
+impl ClientLimit {
     /// How many bytes the replies of this turn to a connection may have, and the directive that says so. What other clients
     /// get in this turn counts, too.
     pub(crate) fn output_room(
@@ -58,54 +63,56 @@ impl ClientLimit {
     pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
         limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
     }
+}
 
-    /// Closes the clients that use the most memory until all together are below the limit. `describe` makes the line of
-    /// CLIENT LIST, for the log.
-    #[inline]
-    pub(crate) fn turn(&mut self, world: &mut World<'_>, describe: &dyn Fn(&Conn) -> String) {
-        self.bytes = present_limit(world);
-        match self.is_exceeded(world) {
-            true => self.evict_clients(world, describe),
-            false => self.has_warned = false,
+/// Closes the clients that use the most memory until all together are below the limit.
+#[inline]
+pub(crate) fn limit_clients(world: &mut World) {
+    world.outputs.limit.bytes = present_limit(world);
+    match is_exceeded(world) {
+        true => evict_clients(world),
+        false => world.outputs.limit.has_warned = false,
+    }
+}
+
+#[inline]
+fn is_exceeded(world: &World) -> bool {
+    limited_memory(&world.clients, &world.config) > world.outputs.limit.bytes
+}
+
+#[cold]
+fn evict_clients(world: &mut World) {
+    for id in world.clients.heaviest(is_chosen(&world.config)) {
+        if let Some(conn) = world.clients.get(id)
+            && LogLevel::Notice.is_logged_at(world.config.logging.loglevel)
+        {
+            let text = format!(
+                "Evicting client: {}",
+                describe(conn, &world.tracking, &world.commands, world.now)
+            );
+            world.host.log(log_event::CLIENT_EVICTED, &text);
+        }
+        world.observed.stats.evicted_clients += 1;
+        world.clients.close_now(id);
+        if !is_exceeded(world) {
+            return;
         }
     }
-
-    #[inline]
-    fn is_exceeded(&self, world: &World<'_>) -> bool {
-        limited_memory(world.clients, world.config) > self.bytes
-    }
-
-    #[cold]
-    fn evict_clients(&mut self, world: &mut World<'_>, describe: &dyn Fn(&Conn) -> String) {
-        for id in world.clients.heaviest(is_chosen(world.config)) {
-            if let Some(conn) = world.clients.get(id)
-                && LogLevel::Notice.is_logged_at(world.config.logging.loglevel)
-            {
-                let text = format!("Evicting client: {}", describe(conn));
-                world.host.log(log_event::CLIENT_EVICTED, &text);
-            }
-            world.observed.stats.evicted_clients += 1;
-            world.clients.close_now(id);
-            if !self.is_exceeded(world) {
-                return;
-            }
-        }
-        if !std::mem::replace(&mut self.has_warned, true) {
-            let line = "Over client maxmemory after evicting all evictable clients";
-            world.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
-        }
+    if !std::mem::replace(&mut world.outputs.limit.has_warned, true) {
+        let line = "Over client maxmemory after evicting all evictable clients";
+        world.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
     }
 }
 
 /// How much memory all clients together may use now.
-fn present_limit(world: &mut World<'_>) -> usize {
+fn present_limit(world: &mut World) -> usize {
     let maxmemory = world.config.memory.maxmemory.bytes;
     let bytes = world.config.limits.maxmemory_clients.bytes(maxmemory);
     if bytes == 0 {
         return usize::MAX;
     }
     let mut limit = bytes.max(LIMIT_MIN);
-    if is_chosen(world.config) {
+    if is_chosen(&world.config) {
         // While the dataset is small, clients may use its part, too.
         let most = match maxmemory {
             0 => bytes.saturating_mul(3),

@@ -6,13 +6,14 @@
 //! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
 
 use crate::NEVER;
-use crate::world::World;
+use crate::world::{Slice, World};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
+use dovetail_context::observe::jobs::Job;
 
 /// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;
-/// The maximum number of batches of a slice. This bounds a turn in simulations, where the stopwatch does not move.
+/// The maximum number of batches of a slice.
 const BATCHES_MAX: u32 = 32;
 /// After a pass that has returned little memory, the next one begins after this time, or earlier if clearly
 /// more memory is idle.
@@ -82,12 +83,12 @@ fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
 
 impl Defrag {
     /// When the next slice is due.
-    pub(crate) fn deadline(&self) -> Micros {
+    pub(crate) fn due(&self) -> Micros {
         self.pass.map_or(NEVER, |pass| pass.next_slice)
     }
 
     /// Begins a pass if enough memory is idle.
-    pub(crate) fn on_cron(&mut self, world: &mut World<'_>) {
+    pub(crate) fn on_cron(&mut self, world: &mut World) {
         let now = world.now.monotonic;
         let config = &world.config.memory;
         if !config.activedefrag || self.pass.is_some() {
@@ -116,14 +117,14 @@ impl Defrag {
     }
 
     /// Runs a slice of the current pass if it is due.
-    pub(crate) fn turn(&mut self, world: &mut World<'_>) {
+    pub(crate) fn turn(&mut self, world: &mut World) {
         let Some(mut pass) = self.pass else {
             return;
         };
         if world.now.monotonic < pass.next_slice {
             return;
         }
-        if world.is_saving || world.is_loading {
+        if world.persist.running_save().is_some() || world.is_loading() {
             // Each page that is changed while a child saves must be copied.
             pass.next_slice = world.now.monotonic.plus(Micros::from_secs(1));
             self.pass = Some(pass);
@@ -149,26 +150,23 @@ impl Defrag {
 }
 
 /// Compacts the databases for a limited time. Returns whether the last one is finished.
-fn run_slice(world: &mut World<'_>, pass: &mut Pass) -> bool {
+fn run_slice(world: &mut World, pass: &mut Pass) -> bool {
     debug_assert!(
         pass.db.index() < world.keyspace.count(),
         "the pass has ended already"
     );
     let slice = Micros(u64::from(world.config.memory.active_defrag_cycle_us.max(1)));
-    let begun = (world.stopwatch)();
-    let (mut taken, mut batches) = (0, 0);
-    while taken < slice.0 * 1000 && batches < BATCHES_MAX {
-        if pass.db.index() == world.keyspace.count() {
-            break;
-        }
+    let mut work = Slice::begin(world, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
+    while pass.db.index() < world.keyspace.count() {
         let mut steps = STEPS_PER_BATCH;
         let (moved, is_done) = world.keyspace.compact(pass.db, &mut steps);
         world.observed.stats.defrag_moved += moved as u64;
         pass.db.0 += u32::from(is_done);
-        batches += 1;
-        taken = (world.stopwatch)().saturating_sub(begun);
+        if !work.goes_on() {
+            break;
+        }
     }
-    world.observed.stats.defrag_nanos += taken;
+    let taken = work.finish(world);
     let pause = slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1));
     pass.next_slice = world.now.monotonic.plus(Micros(pause));
     pass.db.index() == world.keyspace.count()

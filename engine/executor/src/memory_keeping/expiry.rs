@@ -6,18 +6,17 @@
 //! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
 //! the time.
 
-use crate::cron;
-use crate::world::World;
+use crate::world::{Slice, World, cron_period};
 use dovetail_base::DbIndex;
 use dovetail_config::ExpiryCycle;
+use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::expire::Sampled;
 
 /// The steps of the index that removing a key counts for.
 const STEPS_PER_KEY: u32 = 16;
 /// Keys that are removed between two readings of the stopwatch.
 const BATCH_KEYS: u32 = 16;
-/// The maximum number of batches per turn, for each point of effort. This bounds a turn in simulations, where the
-/// stopwatch does not move.
+/// The maximum number of batches per turn, for each point of effort.
 const BATCHES_MAX: u32 = 16;
 /// The least time for a slice of expiry, in nanoseconds, for each point of effort.
 const SLICE_NS_MIN: u64 = 50_000;
@@ -63,7 +62,7 @@ impl Expiry {
     /// Removes some expired keys at the end of a turn, if the cycle is `ordered`. A writable replica removes
     /// only those that its own clients have written.
     #[inline]
-    pub(crate) fn turn(&mut self, world: &mut World<'_>) {
+    pub(crate) fn turn(&mut self, world: &mut World) {
         let now_ms = world.now.unix_ms();
         if now_ms == self.checked_ms && !self.has_more_due {
             return;
@@ -73,8 +72,8 @@ impl Expiry {
         if is_active_expiry_on(world) && world.config.memory.expiry_cycle == ExpiryCycle::Ordered {
             self.run_expiry(world);
         } else if world.keyspace.active_expire
-            && world.is_replica
-            && !world.is_loading
+            && world.replication.is_replica()
+            && !world.is_loading()
             && !world.clients.is_paused()
         {
             world.keyspace.expire_own_keys();
@@ -82,9 +81,9 @@ impl Expiry {
     }
 
     /// Removes some expired keys `hz` times a second, whatever the cycle.
-    pub(crate) fn on_cron(&mut self, world: &mut World<'_>) {
+    pub(crate) fn on_cron(&mut self, world: &mut World) {
         report_slow_removals(world);
-        if world.is_loading {
+        if world.is_loading() {
             return;
         }
         for index in databases(world) {
@@ -101,27 +100,31 @@ impl Expiry {
     }
 
     /// Runs a slice of the configured cycle and measures its time for the statistics and the latency monitor.
-    fn run_expiry(&mut self, world: &mut World<'_>) {
+    fn run_expiry(&mut self, world: &mut World) {
         debug_assert!(
             !world.clients.is_paused(),
             "a key expires that a paused client must still find"
         );
-        let begun = (world.stopwatch)();
+        let mut slice = Slice::begin(world, Job::Expiry);
+        let begun = slice.reading();
         match world.config.memory.expiry_cycle {
-            ExpiryCycle::Ordered => self.expire_ordered(world, begun),
+            ExpiryCycle::Ordered => {
+                slice = slice.limited(
+                    self.slice_budget_ns(world, begun),
+                    BATCHES_MAX * effort(world),
+                );
+                self.expire_ordered(world, &mut slice);
+            }
             ExpiryCycle::Sampled => self.expire_sampled(world, begun),
         }
-        let taken = (world.stopwatch)().saturating_sub(begun);
-        world.observed.stats.expire_nanos += taken;
+        let taken = slice.finish(world);
         world
             .observed
             .latency
             .note("expire-cycle", taken / 1000, world.now.unix_secs());
     }
 
-    fn expire_ordered(&mut self, world: &mut World<'_>, begun: u64) {
-        let ends = begun + self.slice_budget_ns(world, begun);
-        let mut batches = BATCHES_MAX * effort(world);
+    fn expire_ordered(&mut self, world: &mut World, slice: &mut Slice) {
         let count = world.keyspace.count();
         let first = self.from % count.max(1);
         'slice: for index in databases(world).cycle().skip(first).take(count) {
@@ -132,9 +135,9 @@ impl Expiry {
                 if steps > 0 {
                     break;
                 }
-                batches -= 1;
-                self.ended = (world.stopwatch)();
-                if batches == 0 || self.ended >= ends {
+                let goes_on = slice.goes_on();
+                self.ended = slice.reading();
+                if !goes_on {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
                     self.has_more_due = is_any_due(world);
@@ -146,7 +149,7 @@ impl Expiry {
     }
 
     /// How long a slice may take that begins at `begun`, in nanoseconds.
-    fn slice_budget_ns(&self, world: &World<'_>, begun: u64) -> u64 {
+    fn slice_budget_ns(&self, world: &World, begun: u64) -> u64 {
         if !is_any_due(world) {
             return 0;
         }
@@ -159,10 +162,10 @@ impl Expiry {
         share_ns.clamp(SLICE_NS_MIN, SLICE_NS_MAX) * effort
     }
 
-    fn expire_sampled(&mut self, world: &mut World<'_>, begun: u64) {
+    fn expire_sampled(&mut self, world: &mut World, begun: u64) {
         let effort = u64::from(effort(world)) - 1;
         let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
-        let period_ns = cron::period(world.config).0 * 1000;
+        let period_ns = cron_period(&world.config).0 * 1000;
         let budget_ns = period_ns * percent / 100;
         // The keys get the other half of the time.
         self.expire_elements_in_order(world, begun + budget_ns / 2);
@@ -190,7 +193,7 @@ impl Expiry {
 
     /// Removes expired elements of values until none is left, or the stopwatch shows `ends`. They have an order even
     /// if the keys are sampled.
-    fn expire_elements_in_order(&mut self, world: &mut World<'_>, ends: u64) {
+    fn expire_elements_in_order(&mut self, world: &mut World, ends: u64) {
         let count = world.keyspace.count();
         let first = self.from % count.max(1);
         for index in databases(world).cycle().skip(first).take(count) {
@@ -213,7 +216,7 @@ impl Expiry {
 
 /// Tells the latency monitor how long it took to destroy the largest value of an expired or evicted key since
 /// the last cycle. While the monitor is off, nothing is measured.
-fn report_slow_removals(world: &mut World<'_>) {
+fn report_slow_removals(world: &mut World) {
     let latency = &mut world.observed.latency;
     let stopwatch = (latency.threshold_ms() > 0).then_some(world.stopwatch);
     let slowest = world.keyspace.time_removals(stopwatch);
@@ -223,26 +226,26 @@ fn report_slow_removals(world: &mut World<'_>) {
 }
 
 /// Whether expired keys are removed actively. Not on a replica: its primary sends a DEL for each.
-fn is_active_expiry_on(world: &World<'_>) -> bool {
-    world.keyspace.active_expire && !world.is_loading && !world.keyspace.keeps_expired
+fn is_active_expiry_on(world: &World) -> bool {
+    world.keyspace.active_expire && !world.is_loading() && !world.keyspace.keeps_expired
 }
 
-fn databases(world: &World<'_>) -> impl Iterator<Item = DbIndex> + Clone + use<> {
+fn databases(world: &World) -> impl Iterator<Item = DbIndex> + Clone + use<> {
     let count = u32::try_from(world.keyspace.count()).unwrap_or(u32::MAX);
     (0..count).map(DbIndex)
 }
 
-fn effort(world: &World<'_>) -> u32 {
+fn effort(world: &World) -> u32 {
     world.config.memory.active_expire_effort.clamp(1, 10)
 }
 
-fn is_any_due(world: &World<'_>) -> bool {
+fn is_any_due(world: &World) -> bool {
     let mut databases = databases(world);
     databases.any(|index| world.keyspace.may_be_due(index))
 }
 
 /// Checks some random keys of a database. Returns how many there were, and how many of them were due.
-fn draw_keys(world: &mut World<'_>, index: DbIndex) -> (u32, u32) {
+fn draw_keys(world: &mut World, index: DbIndex) -> (u32, u32) {
     let (mut looked, mut stale) = (0, 0);
     while looked < DRAWN_KEYS {
         let random = world.rng.bits();
@@ -257,7 +260,7 @@ fn draw_keys(world: &mut World<'_>, index: DbIndex) -> (u32, u32) {
     (looked, stale)
 }
 
-fn end_sampling(world: &mut World<'_>, looked: u32, stale: u32) {
+fn end_sampling(world: &mut World, looked: u32, stale: u32) {
     let share = if looked == 0 {
         0.0
     } else {

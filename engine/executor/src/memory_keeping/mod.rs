@@ -1,17 +1,14 @@
-//! The parts that give memory back in the background. They see the [`World`](crate::world::World), and nothing else.
-//!
-//! | part | what it does |
-//! | --- | --- |
-//! | [`Expiry`] | removes expired keys and elements that no command asks for |
-//! | [`Defrag`] | compacts the memory of the databases |
-//! | [`ClientLimit`] | closes clients that use too much memory |
-//!
-//! Not here: eviction (`evict`), which also happens before commands.
+//! Gives memory back: expiry, eviction, compaction, freeing in steps, and the limit on the memory of clients.
 
 mod client_limit;
 mod defrag;
+mod eviction;
 mod expiry;
-
-pub(super) use client_limit::ClientLimit;
-pub(super) use defrag::Defrag;
-pub(super) use expiry::Expiry;
+mod freeing;
+pub(crate) use client_limit::{ClientLimit, limit_clients};
+pub(crate) use defrag::Defrag;
+pub(crate) use eviction::{
+    Eviction, OUT_OF_MEMORY, check_memory_limit, evict_in_background, has_eviction_work,
+};
+pub(crate) use expiry::Expiry;
+pub(crate) use freeing::{free_memory, has_memory_to_free};

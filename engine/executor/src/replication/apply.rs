@@ -6,123 +6,23 @@
 //! Invariants: 1. no key expires while a command of the primary runs: it finds the same keys as on the
 //! primary; 2. no change is skipped: if this server cannot execute one, it stops before it.
 
-use super::super::admission::{Caller, Refusal};
-use super::super::call::error_text;
-use super::super::turn::Shutdown;
-use super::super::{CommandRunner, Engine};
-use super::follow::LinkFailure;
+use super::disconnect::{LinkFailure, on_primary_lost};
+use super::follow::Follower;
+use crate::admission::Source;
+use crate::monitoring::error_text;
+use crate::run::{ReplayError, Runner, find_command, replay_change, shown};
+use crate::world::{Shutdown, World};
 use dovetail_aof::LogItem;
-use dovetail_base::Now;
 use dovetail_base::number::parse_u64;
 use dovetail_config::PropagationError;
 use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, CommandId, Flags, Group};
+use dovetail_context::command::{CmdError, CommandId, Ctx, Flags, Group};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::replication::{FailureKind, Link, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Outbox;
 use dovetail_seam::poller::Reading;
-
-/// The buffer for replies, which are not sent, is freed if it is larger than this.
-const REPLY_BYTES_MAX: usize = 16 << 10;
-/// Log lines show at most this many bytes of a command's name.
-const WORD_LOGGED_MAX: usize = 64;
-
-impl Engine {
-    /// Whether the changes of the primary cannot be executed now. A long computation ends soon, and they are executed
-    /// before the next one begins.
-    pub(crate) fn must_stream_wait(&self) -> bool {
-        // A server that gets back what it has lost executes that, while its clients wait.
-        let own_pauses = u32::from(self.replication_tasks.holds_writes);
-        self.suspended_script.is_some()
-            || (self.clients.pause.is_some() && self.replication.is_replica())
-            || self.clients.write_pauses() > own_pauses
-            || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
-    }
-
-    /// Executes the changes that were received from the primary.
-    pub(crate) fn apply_stream(&mut self, now: Now, out: &mut Outbox) {
-        if self.must_stream_wait() {
-            return;
-        }
-        let primary = self.replication.primary.as_deref_mut();
-        let Some(Link::Online(_, stream)) = primary.map(|primary| &mut primary.link) else {
-            return;
-        };
-        if !stream.has_news() {
-            return;
-        }
-        let mut stream = std::mem::take(&mut **stream);
-        debug_assert!(
-            self.loading.is_none(),
-            "these changes belong to the snapshot that is being loaded"
-        );
-        self.keyspace.suspend_expiry(true);
-        let changes = self.keyspace.change_count();
-        let mut replies = ReplyBuf::new();
-        let mut runner = self.runner_for(now, PRIMARY, &mut replies);
-        let done = runner.apply_commands(&mut stream, out);
-        self.keyspace.suspend_expiry(false);
-        let executed = match (&done, &stream.postponed) {
-            (Err(StreamError::Unsupported { start, .. }), _) | (_, Some((start, _))) => *start,
-            _ => stream.reader.cut_at(),
-        };
-        stream.pass_on(executed, &mut self.replication.backlog);
-        debug_assert_eq!(
-            self.replication.backlog.end(),
-            executed,
-            "offsets differ from those of the primary"
-        );
-        if self.keyspace.change_count() != changes {
-            self.replication.last_change = Some(executed);
-        }
-        if let Some(conn) = self.clients.get(PRIMARY) {
-            self.replication.db = conn.session.db;
-        }
-        if self.persist.keeps_log() {
-            let place = self.replication.backlog.end();
-            self.replication_tasks
-                .logged
-                .add(self.propagation.end_offset(), place);
-        }
-        if let Some(primary) = self.replication.primary.as_deref_mut()
-            && let Link::Online(ticket, place) = &mut primary.link
-        {
-            if std::mem::take(&mut stream.is_paused) {
-                self.outbound.read(*ticket, Reading::On, &mut out.actions);
-            }
-            **place = stream;
-        }
-        if let Err(error) = done {
-            self.stop_following(now, error, out);
-        }
-    }
-
-    /// Closes the connection to a primary whose changes cannot be executed. Only a snapshot can help.
-    fn stop_following(&mut self, now: Now, error: StreamError, out: &mut Outbox) {
-        if let Some(primary) = self.replication.primary.as_deref_mut() {
-            primary.needs_snapshot = true;
-        }
-        let (line, keeps_place) = match error {
-            StreamError::Malformed(line) => (line, false),
-            StreamError::Unsupported { why, .. } => {
-                let line = format!(
-                    "{why}. This replica keeps the dataset as it was before that, and asks for a snapshot \
-                     less and less often. REPLICAOF with the same address makes it ask at once"
-                );
-                (line, true)
-            }
-        };
-        let lost = LinkFailure {
-            line,
-            keeps_place,
-            kind: FailureKind::Unsupported,
-        };
-        self.on_primary_lost(now, &lost, out);
-    }
-}
 
 /// Why no more changes of the primary can be executed.
 #[derive(Debug)]
@@ -133,211 +33,272 @@ enum StreamError {
     Unsupported { start: u64, why: String },
 }
 
-impl CommandRunner<'_> {
-    /// Executes all complete commands that were received.
-    ///
-    /// # Errors
-    /// Why the connection must be closed.
-    fn apply_commands(&mut self, stream: &mut Stream, out: &mut Outbox) -> Result<(), StreamError> {
-        if let Some((start, args)) = stream.postponed.take()
-            && self.apply_lone_change(start, &args.args(), out)?
+impl Follower {
+    /// Executes the changes that were received from the primary.
+    pub(super) fn apply_stream(&mut self, world: &mut World) {
+        if world.must_stream_wait() {
+            return;
+        }
+        let primary = world.replication.primary.as_deref_mut();
+        let Some(Link::Online(_, stream)) = primary.map(|primary| &mut primary.link) else {
+            return;
+        };
+        if !stream.has_news() {
+            return;
+        }
+        let mut stream = std::mem::take(&mut **stream);
+        debug_assert!(
+            !world.is_loading_any(),
+            "these changes belong to the snapshot that is being loaded"
+        );
+        world.keyspace.suspend_expiry(true);
+        let changes = world.keyspace.change_count();
+        let mut replies = ReplyBuf::new();
+        let done = apply_commands(&mut world.runner(PRIMARY, &mut replies), &mut stream);
+        world.keyspace.suspend_expiry(false);
+        let executed = match (&done, &stream.postponed) {
+            (Err(StreamError::Unsupported { start, .. }), _) | (_, Some((start, _))) => *start,
+            _ => stream.reader.cut_at(),
+        };
+        stream.pass_on(executed, &mut world.replication.backlog);
+        debug_assert_eq!(
+            world.replication.backlog.end(),
+            executed,
+            "offsets differ from those of the primary"
+        );
+        if world.keyspace.change_count() != changes {
+            world.replication.last_change = Some(executed);
+        }
+        if let Some(conn) = world.clients.get(PRIMARY) {
+            world.replication.db = conn.session.db;
+        }
+        if world.persist.keeps_log() {
+            let place = world.replication.backlog.end();
+            self.logged.add(world.propagation.end_offset(), place);
+        }
+        if let Some(primary) = world.replication.primary.as_deref_mut()
+            && let Link::Online(ticket, place) = &mut primary.link
         {
-            stream.postponed = Some((start, args));
+            if std::mem::take(&mut stream.is_paused) {
+                world
+                    .outbound
+                    .read(*ticket, Reading::On, &mut world.out.actions);
+            }
+            **place = stream;
+        }
+        if let Err(error) = done {
+            stop_following(world, error);
+        }
+    }
+}
+
+/// Closes the connection to a primary whose changes cannot be executed. Only a snapshot can help.
+fn stop_following(world: &mut World, error: StreamError) {
+    if let Some(primary) = world.replication.primary.as_deref_mut() {
+        primary.needs_snapshot = true;
+    }
+    let (line, keeps_place) = match error {
+        StreamError::Malformed(line) => (line, false),
+        StreamError::Unsupported { why, .. } => {
+            let line = format!(
+                "{why}. This replica keeps the dataset as it was before that, and asks for a snapshot \
+                     less and less often. REPLICAOF with the same address makes it ask at once"
+            );
+            (line, true)
+        }
+    };
+    let lost = LinkFailure {
+        line,
+        keeps_place,
+        kind: FailureKind::Unsupported,
+    };
+    on_primary_lost(world, &lost);
+}
+
+/// Executes all complete commands that were received.
+///
+/// # Errors
+/// Why the connection must be closed.
+fn apply_commands(runner: &mut Runner<'_>, stream: &mut Stream) -> Result<(), StreamError> {
+    if let Some((start, args)) = stream.postponed.take()
+        && apply_lone_change(runner, start, &args.args())?
+    {
+        stream.postponed = Some((start, args));
+        return Ok(());
+    }
+    loop {
+        if let Some(word) = runner.ctx.scripts.unknown_command.take() {
+            // The script may have made some of its changes.
+            return Err(StreamError::Malformed(format!(
+                "MASTER runs a script that calls '{}', which this version does not support",
+                shown(&word)
+            )));
+        }
+        let item = stream.reader.next_item().map_err(|error| {
+            StreamError::Malformed(format!("Protocol error from MASTER: {error}"))
+        })?;
+        let Some(item) = item else {
+            return Ok(());
+        };
+        let LogItem::Command { args, start, .. } = item else {
+            continue;
+        };
+        let word = args.get(0);
+        if word.eq_ignore_ascii_case(b"replconf") {
+            if args
+                .try_get(1)
+                .is_some_and(|what| what.eq_ignore_ascii_case(b"getack"))
+            {
+                stream.ack_requested_at = Some(start);
+            }
+        } else if word.eq_ignore_ascii_case(b"multi") {
+            stream.queue = Some((start, Vec::new()));
+        } else if word.eq_ignore_ascii_case(b"exec")
+            && let Some((start, queue)) = stream.queue.take()
+        {
+            apply_transaction(runner, start, &queue)?;
+        } else if let Some((_, queue)) = &mut stream.queue {
+            queue.push(OwnedArgs::copy_of(&args));
+        } else if apply_lone_change(runner, start, &args)? {
+            stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
             return Ok(());
         }
-        loop {
-            if let Some(word) = self.ctx.scripts.unknown_command.take() {
-                // The script may have made some of its changes.
-                return Err(StreamError::Malformed(format!(
-                    "MASTER runs a script that calls '{}', which this version does not support",
-                    shown(&word)
-                )));
-            }
-            let item = stream.reader.next_item().map_err(|error| {
-                StreamError::Malformed(format!("Protocol error from MASTER: {error}"))
-            })?;
-            let Some(item) = item else {
-                return Ok(());
-            };
-            let LogItem::Command { args, start, .. } = item else {
-                continue;
-            };
-            let word = args.get(0);
-            if word.eq_ignore_ascii_case(b"replconf") {
-                if args
-                    .try_get(1)
-                    .is_some_and(|what| what.eq_ignore_ascii_case(b"getack"))
-                {
-                    stream.ack_requested_at = Some(start);
-                }
-            } else if word.eq_ignore_ascii_case(b"multi") {
-                stream.queue = Some((start, Vec::new()));
-            } else if word.eq_ignore_ascii_case(b"exec")
-                && let Some((start, queue)) = stream.queue.take()
-            {
-                self.apply_transaction(start, &queue, out)?;
-            } else if let Some((_, queue)) = &mut stream.queue {
-                queue.push(OwnedArgs::copy_of(&args));
-            } else if self.apply_lone_change(start, &args, out)? {
-                stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
-                return Ok(());
-            }
+    }
+}
+
+/// Executes a change at offset `start` that is no part of a transaction. Returns whether it waits for a computation.
+fn apply_lone_change(
+    runner: &mut Runner<'_>,
+    start: u64,
+    args: &Args<'_>,
+) -> Result<bool, StreamError> {
+    let unsupported = |why| StreamError::Unsupported { start, why };
+    let command = find_change(&runner.ctx, args).map_err(unsupported)?;
+    if runner.ctx.commands.row(command).spec.group != Group::Scripting {
+        runner.ctx.session().flags.set(SessionFlags::LONE_CHANGE);
+    }
+    let done = apply_command(runner, command, args);
+    if let Some(conn) = runner.ctx.clients.get_mut(PRIMARY) {
+        conn.session.flags.clear(SessionFlags::LONE_CHANGE);
+    }
+    // A command that fails has changed nothing.
+    done.map_err(unsupported)?;
+    Ok(runner.ctx.clients.computation().is_some())
+}
+
+/// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.
+fn apply_transaction(
+    runner: &mut Runner<'_>,
+    start: u64,
+    queue: &[OwnedArgs],
+) -> Result<(), StreamError> {
+    let mut changes = Vec::with_capacity(queue.len());
+    for args in queue {
+        let command = find_change(&runner.ctx, &args.args());
+        let command = command.map_err(|why| StreamError::Unsupported { start, why })?;
+        changes.push((command, args));
+        if let Some(source) = sent_script(&args.args()) {
+            // A later command of the transaction may call it by its digest. If it does not compile, its own
+            // command reports that.
+            let _ignored = runner.ctx.scripts.load(source);
         }
     }
-
-    /// Executes a change at offset `start` that is no part of a transaction. Returns whether it waits for a computation.
-    fn apply_lone_change(
-        &mut self,
-        start: u64,
-        args: &Args<'_>,
-        out: &mut Outbox,
-    ) -> Result<bool, StreamError> {
-        let unsupported = |why| StreamError::Unsupported { start, why };
-        let command = self.find_change(args).map_err(unsupported)?;
-        if self.ctx.commands.row(command).spec.group != Group::Scripting {
-            self.ctx.session().flags.set(SessionFlags::LONE_CHANGE);
-        }
-        let done = self.apply_command(command, args, out);
-        if let Some(conn) = self.ctx.clients.get_mut(PRIMARY) {
-            conn.session.flags.clear(SessionFlags::LONE_CHANGE);
-        }
-        // A command that fails has changed nothing.
-        done.map_err(unsupported)?;
-        Ok(self.ctx.clients.computation().is_some())
+    runner.ctx.propagation.begin_unit();
+    let mut done = Ok(());
+    for (command, args) in changes {
+        done = done.and(apply_command(runner, command, &args.args()));
     }
+    runner.ctx.propagation.end_unit();
+    done.map_err(StreamError::Malformed)
+}
 
-    /// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.
-    fn apply_transaction(
-        &mut self,
-        start: u64,
-        queue: &[OwnedArgs],
-        out: &mut Outbox,
-    ) -> Result<(), StreamError> {
-        let mut changes = Vec::with_capacity(queue.len());
-        for args in queue {
-            let command = self.find_change(&args.args());
-            let command = command.map_err(|why| StreamError::Unsupported { start, why })?;
-            changes.push((command, args));
-            if let Some(source) = sent_script(&args.args()) {
-                // A later command of the transaction may call it by its digest. If it does not compile, its own
-                // command reports that.
-                let _ignored = self.ctx.scripts.load(source);
-            }
-        }
-        self.ctx.propagation.begin_unit();
-        let mut done = Ok(());
-        for (command, args) in changes {
-            done = done.and(self.apply_command(command, &args.args(), out));
-        }
-        self.ctx.propagation.end_unit();
-        done.map_err(StreamError::Malformed)
-    }
-
-    /// The command of a change.
-    ///
-    /// # Errors
-    /// Why this server cannot execute it.
-    fn find_change(&self, args: &Args<'_>) -> Result<CommandId, String> {
-        let Ok(command) = self.find_command(args) else {
-            let name = shown(args.get(0));
+/// The command of a change.
+///
+/// # Errors
+/// Why this server cannot execute it.
+fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
+    let Ok(command) = find_command(ctx, args) else {
+        let name = shown(args.get(0));
+        return Err(format!(
+            "MASTER has sent the command '{name}', which this version does not support"
+        ));
+    };
+    let traits = ctx.commands.row(command).spec.traits;
+    let detail = args.try_get(1).unwrap_or_default();
+    if traits.intersects(Traits::SELECTS_DATABASE) {
+        let db = parse_u64(detail).and_then(|db| usize::try_from(db).ok());
+        if db.is_none_or(|db| db >= ctx.keyspace.count()) {
+            // The next changes would go into the wrong database.
             return Err(format!(
-                "MASTER has sent the command '{name}', which this version does not support"
-            ));
-        };
-        let traits = self.ctx.commands.row(command).spec.traits;
-        let detail = args.try_get(1).unwrap_or_default();
-        if traits.intersects(Traits::SELECTS_DATABASE) {
-            let db = parse_u64(detail).and_then(|db| usize::try_from(db).ok());
-            if db.is_none_or(|db| db >= self.ctx.keyspace.count()) {
-                // The next changes would go into the wrong database.
-                return Err(format!(
-                    "MASTER uses database {}, which does not exist here (see the directive databases)",
-                    shown(detail)
-                ));
-            }
-        }
-        if traits.intersects(Traits::RUNS_CACHED_SCRIPT) && self.ctx.scripts.find(detail).is_none()
-        {
-            return Err(format!(
-                "MASTER runs the script {}, which it has not sent to this replica",
+                "MASTER uses database {}, which does not exist here (see the directive databases)",
                 shown(detail)
             ));
         }
-        Ok(command)
     }
-
-    /// Runs one command of the primary.
-    ///
-    /// # Errors
-    /// If this server cannot have the value or the database that the command needs. Other failures are logged:
-    /// as in Redis, the replica continues.
-    fn apply_command(
-        &mut self,
-        command: CommandId,
-        args: &Args<'_>,
-        out: &mut Outbox,
-    ) -> Result<(), String> {
-        self.ctx.first_key_hash = None;
-        let session = self.ctx.session();
-        session.commands += 1;
-        session.last_command = command;
-        let failed = self.ctx.observed.commands[usize::from(command)].failed;
-        match self.admit(Caller::Primary, command, args) {
-            Err(Refusal::Error(error)) => {
-                self.ctx.observed.commands[usize::from(command)].failed += 1;
-                self.reply_with_error(&error);
-            }
-            _ => {
-                self.execute(command, args, out);
-                if self.ctx.effects.compute.is_none() {
-                    self.feed_monitors(command, args);
-                }
-            }
-        }
-        if self.ctx.effects.any {
-            self.apply_all_effects(command, args, out);
-        }
-        let has_failed = self.ctx.observed.commands[usize::from(command)].failed > failed;
-        debug_assert!(
-            !has_failed || !self.ctx.reply.buf.is_empty(),
-            "the reason of the failure is unknown"
-        );
-        let reply = has_failed.then(|| self.ctx.reply.buf.to_vec());
-        self.ctx.reply.buf.clear(REPLY_BYTES_MAX);
-        match reply {
-            None => Ok(()),
-            Some(reply) => self.report_failed_command(command, args, &reply),
-        }
+    if traits.intersects(Traits::RUNS_CACHED_SCRIPT) && ctx.scripts.find(detail).is_none() {
+        return Err(format!(
+            "MASTER runs the script {}, which it has not sent to this replica",
+            shown(detail)
+        ));
     }
+    Ok(command)
+}
 
-    #[cold]
-    fn report_failed_command(
-        &mut self,
-        command: CommandId,
-        args: &Args<'_>,
-        reply: &[u8],
-    ) -> Result<(), String> {
-        let (name, error) = (shown(args.get(0)), error_text(reply).unwrap_or_default());
-        let is_unsupported = |known: &CmdError| reply[1..].starts_with(&known.line());
-        // FUNCTION LOAD and its relatives. Later changes do not repeat what this server lacks then.
-        let row = self.ctx.commands.row(command);
-        let is_library = row.spec.group == Group::Scripting && row.flags.intersects(Flags::WRITE);
-        if is_library || UNSUPPORTED.iter().any(is_unsupported) {
-            return Err(format!(
-                "MASTER has sent the command '{name}', which fails here: {error}"
-            ));
+/// Runs one command of the primary.
+///
+/// # Errors
+/// If this server cannot have the value or the database that the command needs. Other failures are logged:
+/// as in Redis, the replica continues.
+fn apply_command(
+    runner: &mut Runner<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), String> {
+    let session = runner.ctx.session();
+    session.commands += 1;
+    session.last_command = command;
+    let error = match replay_change(runner, Source::Primary, command, args) {
+        Ok(()) => return Ok(()),
+        Err(ReplayError::Failed(error)) => error,
+        Err(ReplayError::Refused(error)) => {
+            runner.ctx.observed.commands[usize::from(command)].failed += 1;
+            runner.ctx.observed.stats.count_error(&error.to_string());
+            error
         }
-        let line = format!(
-            "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the \
+    };
+    report_failed_command(runner, command, args, &error.line())
+}
+
+#[cold]
+fn report_failed_command(
+    runner: &mut Runner<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    error_line: &[u8],
+) -> Result<(), String> {
+    let (name, error) = (shown(args.get(0)), error_text(error_line));
+    let is_unsupported = |known: &CmdError| error_line.starts_with(&known.line());
+    // FUNCTION LOAD and its relatives. Later changes do not repeat what this server lacks then.
+    let row = runner.ctx.commands.row(command);
+    let is_library = row.spec.group == Group::Scripting && row.flags.intersects(Flags::WRITE);
+    if is_library || UNSUPPORTED.iter().any(is_unsupported) {
+        return Err(format!(
+            "MASTER has sent the command '{name}', which fails here: {error}"
+        ));
+    }
+    let line = format!(
+        "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the \
              command '{name}'"
-        );
-        self.ctx.host.log(log_event::PRIMARY_COMMAND_FAILED, &line);
-        let behavior = self.ctx.config.replication.propagation_error_behavior;
-        if behavior != PropagationError::Ignore {
-            *self.shutdown = Shutdown::Failed(line);
-        }
-        Ok(())
+    );
+    runner
+        .ctx
+        .host
+        .log(log_event::PRIMARY_COMMAND_FAILED, &line);
+    let behavior = runner.ctx.config.replication.propagation_error_behavior;
+    if behavior != PropagationError::Ignore {
+        runner.orders.shutdown = Shutdown::Failed(line);
     }
+    Ok(())
 }
 
 /// The script that a command adds to the cache.
@@ -350,11 +311,4 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
         return args.try_get(2);
     }
     is(0, b"eval").then(|| args.try_get(1)).flatten()
-}
-
-/// A word of the primary for a log line.
-fn shown(word: &[u8]) -> String {
-    word[..word.len().min(WORD_LOGGED_MAX)]
-        .escape_ascii()
-        .to_string()
 }

@@ -4,7 +4,7 @@
 //! the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the server
 //! tells it to remove the elements that expire.
 
-use super::super::Engine;
+use crate::world::World;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::Entry;
@@ -17,7 +17,7 @@ const STEPS_PER_TURN: u32 = 64;
 
 /// Where the walk over all deadlines continues.
 #[derive(Debug, Default)]
-pub(super) struct DeadlineWalk {
+struct DeadlineWalk {
     /// The database where the search for keys continues.
     db: DbIndex,
     /// The position among the keys of the database.
@@ -36,52 +36,45 @@ struct FoundKey {
     cursor: u64,
 }
 
-impl Engine {
+/// Sends the deadlines of elements.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines {
+    walk: Option<DeadlineWalk>,
+}
+
+impl Deadlines {
     /// Begins to send the deadlines of all elements to the replicas.
-    pub(crate) fn begin_sending_deadlines(&mut self) {
-        self.replication_tasks.deadline_walk = Some(DeadlineWalk::default());
+    pub(crate) fn begin_walk(&mut self) {
+        self.walk = Some(DeadlineWalk::default());
     }
 
     /// Whether the deadlines of elements are being sent to the replicas.
-    pub(crate) fn is_sending_deadlines(&self) -> bool {
-        self.replication_tasks.deadline_walk.is_some()
-            && (!self.has_deadline_stream() || !self.must_deadlines_wait())
-    }
-
-    /// Whether a replica can still get the rest of the deadlines.
-    fn has_deadline_stream(&self) -> bool {
-        let replication = &self.replication;
-        replication.streams() && !replication.is_replica() && self.propagation.is_recording()
-    }
-
-    /// Whether the rest of the deadlines must wait. A replica that has lost its connection may come back and continue
-    /// from the backlog. During a failover, the stream must come to an end.
-    fn must_deadlines_wait(&self) -> bool {
-        self.replication.replicas.is_empty() || self.clients.are_writes_paused()
+    pub(crate) fn has_work(&self, world: &World) -> bool {
+        self.walk.is_some() && (!has_deadline_stream(world) || !must_deadlines_wait(world))
     }
 
     /// Records some deadlines of elements as commands. The deadlines are those of now, so this can happen at any time
     /// between other changes.
-    pub(crate) fn send_some_deadlines(&mut self) {
-        let Some(mut walk) = self.replication_tasks.deadline_walk.take() else {
+    pub(super) fn send_some(&mut self, world: &mut World) {
+        let Some(mut walk) = self.walk.take() else {
             return;
         };
-        if !self.has_deadline_stream() {
+        if !has_deadline_stream(world) {
             return;
         }
         for _ in 0..STEPS_PER_TURN {
-            if self.must_deadlines_wait() {
+            if must_deadlines_wait(world) {
                 break;
             }
             if let Some(mut found) = walk.found.pop() {
-                found.cursor = self.record_deadlines(&found);
+                found.cursor = record_deadlines(world, &found);
                 if found.cursor != 0 {
                     walk.found.push(found);
                 }
                 continue;
             }
             let db = walk.db;
-            if db.index() >= self.keyspace.count() {
+            if db.index() >= world.keyspace.count() {
                 return;
             }
             let mut look = |entry: Entry<'_>| {
@@ -93,30 +86,42 @@ impl Engine {
                     });
                 }
             };
-            walk.cursor = self.keyspace.peek_db(db).scan(walk.cursor, &mut look);
+            walk.cursor = world.keyspace.peek_db(db).scan(walk.cursor, &mut look);
             if walk.cursor == 0 {
                 walk.db.0 += 1;
             }
         }
-        self.replication_tasks.deadline_walk = Some(walk);
+        self.walk = Some(walk);
     }
+}
 
-    /// Records the deadlines of some elements of a key. Returns the next cursor, 0 at the end.
-    fn record_deadlines(&mut self, found: &FoundKey) -> u64 {
-        let (db, key, cursor) = (found.db, &*found.key, found.cursor);
-        let name = self.keyspace.key(key);
-        let Some(entry) = self.keyspace.peek_db(db).peek(&name) else {
-            return 0;
-        };
-        let command = match kind_of(entry) {
-            Kind::Hash => DeadlineCommand::FIELDS,
-            _ => DeadlineCommand::MEMBERS,
-        };
-        let propagation = &mut self.propagation;
-        scan_deadlines(entry, cursor, &mut |element, at| {
-            let at = Digits::of_u64(at);
-            let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
-            propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
-        })
-    }
+/// Whether a replica can still get the rest of the deadlines.
+fn has_deadline_stream(world: &World) -> bool {
+    let replication = &world.replication;
+    replication.streams() && !replication.is_replica() && world.propagation.is_recording()
+}
+
+/// Whether the rest of the deadlines must wait. A replica that has lost its connection may come back and continue
+/// from the backlog. During a failover, the stream must come to an end.
+fn must_deadlines_wait(world: &World) -> bool {
+    world.replication.replicas.is_empty() || world.clients.are_writes_paused()
+}
+
+/// Records the deadlines of some elements of a key. Returns the next cursor, 0 at the end.
+fn record_deadlines(world: &mut World, found: &FoundKey) -> u64 {
+    let (db, key, cursor) = (found.db, &*found.key, found.cursor);
+    let name = world.keyspace.key(key);
+    let Some(entry) = world.keyspace.peek_db(db).peek(&name) else {
+        return 0;
+    };
+    let command = match kind_of(entry) {
+        Kind::Hash => DeadlineCommand::FIELDS,
+        _ => DeadlineCommand::MEMBERS,
+    };
+    let propagation = &mut world.propagation;
+    scan_deadlines(entry, cursor, &mut |element, at| {
+        let at = Digits::of_u64(at);
+        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
+    })
 }

@@ -5,84 +5,112 @@
 //! can take them over, or an operator, Sentinel or the nodes of a cluster can make the replica the primary.
 //! Not here: the comparison (`context::replication::keep_data`), and what the primary does with an offer ([`super::restart`]).
 
-use super::super::Engine;
-use super::follow::LinkFailure;
+use super::disconnect::LinkFailure;
+use crate::world::World;
 use dovetail_cluster::NodeId;
 use dovetail_config::ReplicationMode;
 use dovetail_context::replication::{Holdings, Link, Promotion, Sacrifice};
+use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 
-impl Engine {
-    /// The primary has answered the handshake: asks it for its changes, unless this server would lose data.
-    ///
-    /// # Errors
-    /// Why this server does not follow it.
-    pub(super) fn end_handshake(&mut self, ticket: ConnectTicket) -> Result<(), LinkFailure> {
-        let holdings = self.holdings();
-        let (id, end) = (self.replication.history.id, self.replication.backlog.end());
-        let expected = self
-            .cluster
-            .as_deref()
-            .and_then(|bus| bus.present_view().me().primary);
-        let Some(primary) = self.replication.primary.as_deref_mut() else {
-            return Ok(());
-        };
-        let Link::Handshaking(_, handshake) = &mut primary.link else {
-            return Ok(());
-        };
-        let is_same = |id: &Vec<u8>| expected.is_none() || NodeId::parse(id) == expected;
-        if !handshake.node_id.as_ref().is_none_or(is_same) {
-            let line =
-                "The node at the address of MASTER is another one: this replica keeps its own data";
-            return Err(LinkFailure::new(line));
-        }
-        let report = handshake.report.as_ref();
-        if !handshake.has_offered && primary.promotion == Promotion::NotNeeded {
-            // Without a report, the number of keys in the snapshot decides.
-            let is_unknown = report.is_none() && primary.sacrifice != Sacrifice::Everything;
-            primary.keys_min = if is_unknown { holdings.keys_min() } else { 0 };
-            primary.objection =
-                report.and_then(|report| holdings.objection(report, primary.sacrifice));
-        }
-        if handshake.is_complete {
-            primary.objection = None;
-        }
-        match &primary.objection {
-            None => {
-                primary.run_id = report.map(|report| report.run_id.clone());
-                let ancestors = report.map(|report| holdings.ancestors_of(report));
-                primary.ancestors = ancestors.unwrap_or_default();
-                self.send_psync(ticket);
-                Ok(())
-            }
-            Some(objection) if objection.is_offer && !handshake.has_offered => {
-                if let Some(output) = self.outbound.output(ticket) {
-                    handshake.send_offer(id, end, output.tail());
-                }
-                Ok(())
-            }
-            Some(objection) => Err(refusal(&objection.reason, self.cluster.is_some())),
-        }
+fn send_psync(world: &mut World, ticket: ConnectTicket) {
+    let (id, offset) = (
+        world.replication.history.id,
+        world.replication.backlog.end(),
+    );
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return;
+    };
+    let promotes = primary.promotion != Promotion::NotNeeded;
+    let place = (promotes || !primary.needs_snapshot).then_some((id, offset));
+    if place.is_some() {
+        let line = format!(
+            "Trying a partial resynchronization (request {id}:{}).",
+            offset + 1
+        );
+        world.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
     }
+    if primary.promotion == Promotion::Pending {
+        primary.promotion = Promotion::Requested;
+    }
+    if let (Link::Handshaking(_, handshake), Some(output)) =
+        (&mut primary.link, world.outbound.output(ticket))
+    {
+        handshake.send_psync(place, promotes, output.tail());
+    }
+}
 
-    /// What this replica would give up.
-    fn holdings(&self) -> Holdings {
-        let (replication, settings) = (&self.replication, &self.config.replication);
-        let primary = replication.primary.as_deref();
-        let keys: usize = self.keyspace.iter().map(|db| db.len()).sum();
-        // A replica does not delete expired keys itself.
-        let expired = self.keyspace.overdue().keys;
-        Holdings {
-            source: primary.and_then(|primary| primary.run_id.clone()),
-            place: replication
-                .last_change
-                .map(|end| (replication.history.id, end)),
-            ancestors: replication.ancestors,
-            keys: keys.saturating_sub(expired) as u64,
-            keys_min_percent: u64::from(settings.replica_min_keys_percent),
-            are_acknowledged: settings.replication_mode != ReplicationMode::Async
-                && primary.is_some_and(|primary| primary.was_online),
+/// The primary has answered the handshake: asks it for its changes, unless this server would lose data.
+///
+/// # Errors
+/// Why this server does not follow it.
+pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<(), LinkFailure> {
+    let holdings = holdings(world);
+    let (id, end) = (
+        world.replication.history.id,
+        world.replication.backlog.end(),
+    );
+    let expected = world
+        .cluster
+        .as_deref()
+        .and_then(|bus| bus.present_view().me().primary);
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return Ok(());
+    };
+    let Link::Handshaking(_, handshake) = &mut primary.link else {
+        return Ok(());
+    };
+    let is_same = |id: &Vec<u8>| expected.is_none() || NodeId::parse(id) == expected;
+    if !handshake.node_id.as_ref().is_none_or(is_same) {
+        let line =
+            "The node at the address of MASTER is another one: this replica keeps its own data";
+        return Err(LinkFailure::new(line));
+    }
+    let report = handshake.report.as_ref();
+    if !handshake.has_offered && primary.promotion == Promotion::NotNeeded {
+        // Without a report, the number of keys in the snapshot decides.
+        let is_unknown = report.is_none() && primary.sacrifice != Sacrifice::Everything;
+        primary.keys_min = if is_unknown { holdings.keys_min() } else { 0 };
+        primary.objection = report.and_then(|report| holdings.objection(report, primary.sacrifice));
+    }
+    if handshake.is_complete {
+        primary.objection = None;
+    }
+    match &primary.objection {
+        None => {
+            primary.run_id = report.map(|report| report.run_id.clone());
+            let ancestors = report.map(|report| holdings.ancestors_of(report));
+            primary.ancestors = ancestors.unwrap_or_default();
+            send_psync(world, ticket);
+            Ok(())
         }
+        Some(objection) if objection.is_offer && !handshake.has_offered => {
+            if let Some(output) = world.outbound.output(ticket) {
+                handshake.send_offer(id, end, output.tail());
+            }
+            Ok(())
+        }
+        Some(objection) => Err(refusal(&objection.reason, world.cluster.is_some())),
+    }
+}
+
+/// What this replica would give up.
+fn holdings(world: &World) -> Holdings {
+    let (replication, settings) = (&world.replication, &world.config.replication);
+    let primary = replication.primary.as_deref();
+    let keys: usize = world.keyspace.iter().map(|db| db.len()).sum();
+    // A replica does not delete expired keys itself.
+    let expired = world.keyspace.overdue().keys;
+    Holdings {
+        source: primary.and_then(|primary| primary.run_id.clone()),
+        place: replication
+            .last_change
+            .map(|end| (replication.history.id, end)),
+        ancestors: replication.ancestors,
+        keys: keys.saturating_sub(expired) as u64,
+        keys_min_percent: u64::from(settings.replica_min_keys_percent),
+        are_acknowledged: settings.replication_mode != ReplicationMode::Async
+            && primary.is_some_and(|primary| primary.was_online),
     }
 }
 

@@ -6,14 +6,19 @@
 //! long, Sentinel makes the replica the primary.
 //! Not here: the errors that clients get, which are in `context::replication`.
 
-use super::super::{Engine, NEVER};
-use dovetail_base::{Micros, Now};
-use dovetail_config::ReplicationMode;
+use super::stall::sentinel_clients;
+use crate::NEVER;
+use crate::run::as_server;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_config::{AppendFsync, ReplicationMode, Text};
 use dovetail_context::command::roles;
-use dovetail_context::replication::{Loan, Offer, RestartCheck, Sacrifice};
+use dovetail_context::conn::WritePause;
+use dovetail_context::replication::{
+    Loan, Offer, ReplicationId, RestartCheck, Sacrifice, StreamPosition,
+};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Outbox;
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 
 /// How long the server waits for replicas to connect, and for a connection to one that has more data.
@@ -26,226 +31,275 @@ const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
 /// How long Sentinel has to make another server the primary if that does not give the data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
 
-impl Engine {
-    /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
-    pub(super) fn begin_restart_check(&mut self, now: Now) {
-        let is_empty = self.keyspace.iter().all(Db::is_empty);
-        // Otherwise the data come from a log, or no replica has followed them.
-        let may_lack_data =
-            is_empty || self.replication.last_change.is_some() || self.replication.waits_for_acks();
-        let bus = self.cluster.as_deref();
-        if self.replication.is_complete
-            || !may_lack_data
-            || bus.is_some_and(|bus| !bus.has_replicas())
-        {
-            return;
-        }
-        let changes = self.keyspace.change_count();
-        let check = RestartCheck::new(now.monotonic, changes, !is_empty);
-        self.replication.restart_check = Some(check);
-        self.hold_writes(now);
-    }
+/// The address of the primary that this node copies, if it is a replica and knows the address.
+pub(crate) fn primary_in_cluster(world: &World) -> Option<(Text, u16)> {
+    let view = world.cluster.as_deref()?.present_view();
+    let node = view.my_primary()?;
+    let port = node.port(world.config.tls.tls_replication);
+    Some((Text::from(node.address.ip?.to_string().as_str()), port))
+}
 
-    /// Ends the wait for replicas if it is over, and gets back what this server has lost.
-    pub(super) fn continue_restart_check(&mut self, now: Now, out: &mut Outbox) {
-        self.continue_loan(now, out);
-        if let Some(check) = &self.replication.restart_check {
-            match check.gives_way_since {
-                Some(since) => self.continue_giving_way(now, since),
-                None if self.has_heard_replicas(now, check) => {
-                    let offer = check.best_offer().cloned();
-                    match offer {
-                        Some(offer) => self.accept_offer(now, offer, out),
-                        None => self.end_restart_check(now),
-                    }
+/// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
+fn begin_restart_check(world: &mut World) {
+    let is_empty = world.keyspace.iter().all(Db::is_empty);
+    // Otherwise the data come from a log, or no replica has followed them.
+    let may_lack_data =
+        is_empty || world.replication.last_change.is_some() || world.replication.waits_for_acks();
+    let bus = world.cluster.as_deref();
+    if world.replication.is_complete || !may_lack_data || bus.is_some_and(|bus| !bus.has_replicas())
+    {
+        return;
+    }
+    let changes = world.keyspace.change_count();
+    let check = RestartCheck::new(world.now.monotonic, changes, !is_empty);
+    world.replication.restart_check = Some(check);
+    hold_writes(world);
+}
+
+/// Ends the wait for replicas if it is over, and gets back what this server has lost.
+pub(super) fn continue_restart_check(world: &mut World) {
+    continue_loan(world);
+    if let Some(check) = &world.replication.restart_check {
+        match check.gives_way_since {
+            Some(since) => continue_giving_way(world, since),
+            None if has_heard_replicas(world, check) => {
+                let offer = check.best_offer().cloned();
+                match offer {
+                    Some(offer) => accept_offer(world, offer),
+                    None => end_restart_check(world),
                 }
-                None => {}
             }
+            None => {}
         }
-        self.hold_writes(now);
     }
+    hold_writes(world);
+}
 
-    /// Whether the time to wait is over, or enough replicas have said what they have.
-    fn has_heard_replicas(&self, now: Now, check: &RestartCheck) -> bool {
-        let awaits_log = self.awaits_log(check);
-        let heard = self.replication.replicas.iter().count() + check.offers();
-        let waited = now.monotonic.minus(check.since);
-        let is_over = match awaits_log {
-            true => waited >= WAIT_FOR_LOG,
-            false => waited >= WAIT || heard >= self.witnesses(),
-        };
-        is_over
-            && check
-                .first_offer_at()
-                .is_none_or(|at| now.monotonic >= at.plus(WAIT_FOR_OTHERS))
-    }
+/// Whether the time to wait is over, or enough replicas have said what they have.
+fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
+    let awaits_log = awaits_log(world, check);
+    let heard = world.replication.replicas.iter().count() + check.offers();
+    let waited = world.now.monotonic.minus(check.since);
+    let is_over = match awaits_log {
+        true => waited >= WAIT_FOR_LOG,
+        false => waited >= WAIT || heard >= witnesses(world),
+    };
+    is_over
+        && check
+            .first_offer_at()
+            .is_none_or(|at| world.now.monotonic >= at.plus(WAIT_FOR_OTHERS))
+}
 
-    /// Whether there is a log between the servers that has not said yet what it has.
-    fn awaits_log(&self, check: &RestartCheck) -> bool {
-        let links = self.replication.added_links.iter();
-        let mut states = links.filter_map(|link| Some(link.status()?.state));
-        let has_asked = self
-            .replication
-            .replicas
-            .iter()
-            .any(|row| row.conn.is_link());
-        self.replication.must_compare
-            && !has_asked
-            && !check.has_offer_of(LINK_HOST)
-            && states.any(|state| state != LinkStatus::REFUSED)
-    }
+/// Whether there is a log between the servers that has not said yet what it has.
+fn awaits_log(world: &World, check: &RestartCheck) -> bool {
+    let links = world.replication.added_links.iter();
+    let mut states = links.filter_map(|link| Some(link.status()?.state));
+    let has_asked = world
+        .replication
+        .replicas
+        .iter()
+        .any(|row| row.conn.is_link());
+    world.replication.must_compare
+        && !has_asked
+        && !check.has_offer_of(LINK_HOST)
+        && states.any(|state| state != LinkStatus::REFUSED)
+}
 
-    fn end_restart_check(&mut self, now: Now) {
-        self.replication.restart_check = None;
-        (self.replication).update_restriction(now.monotonic, &self.config);
-    }
+fn end_restart_check(world: &mut World) {
+    world.replication.restart_check = None;
+    world.update_restriction();
+}
 
-    /// Another server has data that this one has lost.
-    fn accept_offer(&mut self, now: Now, offer: Offer, out: &mut Outbox) {
-        let Some(check) = &mut self.replication.restart_check else {
-            return;
-        };
-        let address = format!("{} {}", offer.host.to_text(), offer.port);
-        let has_new_data = self.keyspace.change_count() != check.changes;
-        let line = if let Some(bus) = &mut self.cluster {
-            check.gives_way_since = Some(now.monotonic);
-            bus.offer_takeover();
-            format!("The replica {address} has data that this server has lost, and takes over")
-        } else if has_new_data && !self.has_arbiter() {
-            self.replication.restart_check = None;
-            format!(
-                "{address} has data that this server has lost. But clients have already written to this server, so both keep \
+/// Another server has data that this one has lost.
+fn accept_offer(world: &mut World, offer: Offer) {
+    let Some(check) = &mut world.replication.restart_check else {
+        return;
+    };
+    let address = format!("{} {}", offer.host.to_text(), offer.port);
+    let has_new_data = world.keyspace.change_count() != check.changes;
+    let line = if let Some(bus) = &mut world.cluster {
+        check.gives_way_since = Some(world.now.monotonic);
+        bus.offer_takeover();
+        format!("The replica {address} has data that this server has lost, and takes over")
+    } else if has_new_data && !has_arbiter(world) {
+        world.replication.restart_check = None;
+        format!(
+            "{address} has data that this server has lost. But clients have already written to this server, so both keep \
                  what they have. REPLICAOF {address} takes over the other data, if that is a primary"
-            )
-        } else {
-            self.borrow_data(now, &offer, out);
-            format!("{address} has data that this server has lost: getting them back")
-        };
-        self.host.log(log_event::RESTART_FENCED, &line);
-        (self.replication).update_restriction(now.monotonic, &self.config);
-    }
+        )
+    } else {
+        borrow_data(world, &offer);
+        format!("{address} has data that this server has lost: getting them back")
+    };
+    world.host.log(log_event::RESTART_FENCED, &line);
+    world.update_restriction();
+}
 
-    /// Whether the writes that this server has accepted since its start are not safe in any case: they wait for replicas, or
-    /// Sentinel replaces primaries that fail.
-    fn has_arbiter(&self) -> bool {
-        self.replication.waits_for_acks() || self.sentinel_clients().next().is_some()
-    }
+/// Whether the writes that this server has accepted since its start are not safe in any case: they wait for replicas, or
+/// Sentinel replaces primaries that fail.
+fn has_arbiter(world: &World) -> bool {
+    world.replication.waits_for_acks() || sentinel_clients(world).next().is_some()
+}
 
-    /// Follows another server until this one has its data.
-    fn borrow_data(&mut self, now: Now, offer: &Offer, out: &mut Outbox) {
-        self.as_internal(now, |runner| {
-            runner.ctx.flush_propagation();
-            runner.ctx.replication.return_to_previous_id();
-            let host = offer.host.clone();
-            roles::become_replica_of(&mut runner.ctx, host, offer.port, Sacrifice::Everything);
-            runner.apply_own_role_change(out);
+/// Follows another server until this one has its data.
+fn borrow_data(world: &mut World, offer: &Offer) {
+    world.ctx().flush_propagation();
+    world.replication.return_to_previous_id();
+    let host = offer.host.clone();
+    as_server(world, |ctx| {
+        roles::become_replica_of(ctx, host, offer.port, Sacrifice::Everything)
+    });
+    if let Some(primary) = world.replication.primary.as_deref_mut() {
+        primary.loan = Some(Loan {
+            id: offer.id,
+            offset: offer.offset,
+            since: world.now.monotonic,
         });
-        if let Some(primary) = self.replication.primary.as_deref_mut() {
-            primary.loan = Some(Loan {
-                id: offer.id,
-                offset: offer.offset,
-                since: now.monotonic,
-            });
-        }
     }
+}
 
-    /// Becomes the primary again when this server has all data that it had lost, or cannot get them.
-    fn continue_loan(&mut self, now: Now, out: &mut Outbox) {
-        let Some(primary) = self.replication.primary.as_deref_mut() else {
-            return;
-        };
-        let Some(loan) = primary.loan else {
-            return;
-        };
-        let is_online = primary.is_online();
-        let is_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
-        let has_id = self.replication.history.id == loan.id;
-        if is_online && is_replica && !has_id {
-            // Meanwhile the other server has become the primary.
-            primary.loan = None;
-            return (self.replication).update_restriction(now.monotonic, &self.config);
-        }
-        let has_all = is_online && has_id && self.replication.backlog.end() >= loan.offset;
-        let is_stuck = !is_online && !primary.is_syncing();
-        let (event, line) = if has_all {
-            let line = "This server has the data again that it had lost: continuing as master";
-            (log_event::ROLE_CHANGED, line)
-        } else if is_stuck && now.monotonic.minus(loan.since) >= self.replacement_wait() {
-            let line = "The lost data could not be copied: continuing as master without them. The other server keeps them";
-            (log_event::WRITES_MAY_BE_LOST, line)
-        } else {
-            return;
-        };
-        self.host.log(event, line);
-        self.as_internal(now, |runner| {
-            roles::become_primary(&mut runner.ctx);
-            runner.apply_own_role_change(out);
-        });
-        self.replication.must_compare = !has_all;
+/// Becomes the primary again when this server has all data that it had lost, or cannot get them.
+fn continue_loan(world: &mut World) {
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return;
+    };
+    let Some(loan) = primary.loan else {
+        return;
+    };
+    let is_online = primary.is_online();
+    let is_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
+    let has_id = world.replication.history.id == loan.id;
+    if is_online && is_replica && !has_id {
+        // Meanwhile the other server has become the primary.
+        primary.loan = None;
+        return world.update_restriction();
     }
+    let has_all = is_online && has_id && world.replication.backlog.end() >= loan.offset;
+    let is_stuck = !is_online && !primary.is_syncing();
+    let (event, line) = if has_all {
+        let line = "This server has the data again that it had lost: continuing as master";
+        (log_event::ROLE_CHANGED, line)
+    } else if is_stuck && world.now.monotonic.minus(loan.since) >= replacement_wait(world) {
+        let line = "The lost data could not be copied: continuing as master without them. The other server keeps them";
+        (log_event::WRITES_MAY_BE_LOST, line)
+    } else {
+        return;
+    };
+    world.host.log(event, line);
+    as_server(world, roles::become_primary);
+    world.replication.must_compare = !has_all;
+}
 
-    /// In a cluster: asks again, until a replica has taken over or the time is up.
-    fn continue_giving_way(&mut self, now: Now, since: Micros) {
-        if now.monotonic.minus(since) < self.replacement_wait() {
-            if let Some(bus) = &mut self.cluster {
-                bus.offer_takeover();
-            }
-            return;
+/// In a cluster: asks again, until a replica has taken over or the time is up.
+fn continue_giving_way(world: &mut World, since: Micros) {
+    if world.now.monotonic.minus(since) < replacement_wait(world) {
+        if let Some(bus) = &mut world.cluster {
+            bus.offer_takeover();
         }
-        let line = "No replica has taken over in time: continuing as master without the data that this server has lost. The \
+        return;
+    }
+    let line = "No replica has taken over in time: continuing as master without the data that this server has lost. The \
                     replica keeps them";
-        self.host.log(log_event::WRITES_MAY_BE_LOST, line);
-        self.end_restart_check(now);
-    }
+    world.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    end_restart_check(world);
+}
 
-    /// How long this server waits until another one is the primary, or has given data back.
-    fn replacement_wait(&self) -> Micros {
-        match self.cluster.is_some() {
-            true => Micros::from_millis(self.config.cluster.cluster_node_timeout_ms).plus(WAIT),
-            false if self.sentinel_clients().next().is_some() => SENTINEL_WAIT,
-            false => WAIT,
+/// How long this server waits until another one is the primary, or has given data back.
+fn replacement_wait(world: &World) -> Micros {
+    match world.cluster.is_some() {
+        true => Micros::from_millis(world.config.cluster.cluster_node_timeout_ms).plus(WAIT),
+        false if sentinel_clients(world).next().is_some() => SENTINEL_WAIT,
+        false => WAIT,
+    }
+}
+
+/// When this work is due if there is no event before.
+pub(super) fn next_restart_check(world: &World) -> Micros {
+    let check = world.replication.restart_check.as_ref();
+    // While this server gives way, the turns of the bus are frequent enough.
+    let check = check.filter(|check| check.gives_way_since.is_none());
+    let others = check.and_then(|check| Some(check.first_offer_at()?.plus(WAIT_FOR_OTHERS)));
+    let loan = world.replication.primary.as_deref().and_then(|it| it.loan);
+    let ends = [
+        check.map(|check| check.since.plus(WAIT)),
+        check.map(|check| check.since.plus(WAIT_FOR_LOG)),
+        others,
+        loan.map(|loan| loan.since.plus(replacement_wait(world))),
+    ];
+    let now = world.now.monotonic;
+    let ends = ends.into_iter().flatten().filter(|end| *end > now);
+    ends.min().unwrap_or(NEVER)
+}
+
+/// Among this many servers at least one has every acknowledged write.
+fn witnesses(world: &World) -> usize {
+    let settings = &world.config.replication;
+    match settings.replication_mode {
+        ReplicationMode::Quorum => settings.replication_copies.div_ceil(2) as usize,
+        ReplicationMode::All | ReplicationMode::Async => 1,
+    }
+}
+
+/// Begins as a primary or a replica, as configured, after the stored dataset was loaded. `place` is the
+/// position in a replication stream that the dataset belongs to, if that is known. `has_log` is whether it comes from a
+/// log, which has everything.
+pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_log: bool) {
+    debug_assert!(
+        !world.is_loading_any() && !world.replication.is_replica(),
+        "the role at the start is chosen once, when the stored dataset is loaded"
+    );
+    let replicaof = match world.cluster.is_some() {
+        true => primary_in_cluster(world),
+        false => world.config.replication.replicaof.0.clone(),
+    };
+    if let Some(place) = place {
+        world.replication.resume(place);
+        world.replication.no_replicas_since = Some(world.now.monotonic);
+        if replicaof.is_none() {
+            // Replicas that have everything can continue. New changes get an id of their own, because
+            // the former primary may have made others after this position.
+            let id = ReplicationId::draw(&mut world.rng);
+            world.replication.change_id(id);
         }
     }
-
-    /// Lets writes wait while this server may lack data.
-    fn hold_writes(&mut self, now: Now) {
-        let check = self.replication.restart_check.as_ref();
-        let primary = self.replication.primary.as_deref();
-        let is_wanted = check.is_some_and(|check| check.holds_writes)
-            || primary.is_some_and(|primary| primary.loan.is_some());
-        let held = &mut self.replication_tasks.holds_writes;
-        if std::mem::replace(held, is_wanted) != is_wanted {
-            self.as_internal(now, |runner| match is_wanted {
-                true => runner.ctx.pause_writes(),
-                false => runner.resume_writes(),
-            });
-        }
+    if has_log && place.is_none() {
+        world.replication.ancestors.add_unknown();
     }
-
-    /// When this work is due if there is no event before.
-    pub(super) fn next_restart_check(&self) -> Micros {
-        let check = self.replication.restart_check.as_ref();
-        // While this server gives way, the turns of the bus are frequent enough.
-        let check = check.filter(|check| check.gives_way_since.is_none());
-        let others = check.and_then(|check| Some(check.first_offer_at()?.plus(WAIT_FOR_OTHERS)));
-        let loan = self.replication.primary.as_deref().and_then(|it| it.loan);
-        let ends = [
-            check.map(|check| check.since.plus(WAIT)),
-            check.map(|check| check.since.plus(WAIT_FOR_LOG)),
-            others,
-            loan.map(|loan| loan.since.plus(self.replacement_wait())),
-        ];
-        let now = self.cron.now();
-        let ends = ends.into_iter().flatten().filter(|end| *end > now);
-        ends.min().unwrap_or(NEVER)
+    if replicaof.is_none() {
+        // With `appendfsync always` each write is on disk before its reply is sent.
+        let is_complete = has_log && world.config.persistence.appendfsync == AppendFsync::Always;
+        (
+            world.replication.is_complete,
+            world.replication.must_compare,
+        ) = (is_complete, !has_log);
+        begin_restart_check(world);
     }
+    world.ctx().update_recording();
+    let end = world.propagation.end_offset();
+    world.replication.align(end);
+    if let Some((host, port)) = replicaof {
+        as_server(world, |ctx| {
+            roles::become_replica_of(ctx, host, port, Sacrifice::Nothing)
+        });
+        let line = "Before turning into a replica, using my own master parameters to synthesize \
+                            a cached master: I may be able to synchronize with the new master with just \
+                            a partial transfer.";
+        world.host.log(log_event::ROLE_CHANGED, line);
+    } else if world.replication.waits_for_acks() {
+        roles::start_streaming(&mut world.ctx());
+    }
+    world.update_restriction();
+}
 
-    /// Among this many servers at least one has every acknowledged write.
-    fn witnesses(&self) -> usize {
-        let settings = &self.config.replication;
-        match settings.replication_mode {
-            ReplicationMode::Quorum => settings.replication_copies.div_ceil(2) as usize,
-            ReplicationMode::All | ReplicationMode::Async => 1,
-        }
+/// Lets writes wait while this server may lack data.
+fn hold_writes(world: &mut World) {
+    let check = world.replication.restart_check.as_ref();
+    let primary = world.replication.primary.as_deref();
+    let is_wanted = check.is_some_and(|check| check.holds_writes)
+        || primary.is_some_and(|primary| primary.loan.is_some());
+    if is_wanted != world.clients.has_write_pause(WritePause::RestartCheck) {
+        world
+            .ctx()
+            .set_write_pause(WritePause::RestartCheck, is_wanted);
     }
 }

@@ -8,8 +8,10 @@
 //! runs, and what clients have sent meanwhile is only late.
 //! Not here: the error that clients get, which is in `context::replication`.
 
-use super::super::{Engine, NEVER};
-use dovetail_base::{Micros, Now};
+use super::send_changes::Sender;
+use crate::NEVER;
+use crate::world::World;
+use dovetail_base::Micros;
 use dovetail_context::conn::Conn;
 use dovetail_context::replication::{Replica, Stall};
 use dovetail_seam::log_event;
@@ -17,87 +19,94 @@ use dovetail_seam::log_event;
 /// How long writes are refused if no replica or Sentinel sends anything.
 const WAIT: Micros = Micros::from_secs(1);
 
-impl Engine {
-    /// Notes that the next turn must begin after `sleep` at the latest, to find out if it begins much later.
-    pub(crate) fn expect_wakeup_within(&mut self, now: Now, sleep: Micros) {
-        let guard = self.replication.stall_guard(&self.config);
-        let guard = guard.filter(|_| self.replication.has_followers());
-        let due = now.monotonic.plus(sleep);
-        self.replication_tasks.stall_deadline = guard.map_or(NEVER, |guard| due.plus(guard));
+/// Notices that the process was suspended.
+#[derive(Debug, Default)]
+pub(super) struct StallGuard {
+    /// If the next turn begins later than this, the process was suspended.
+    deadline: Micros,
+}
+
+impl StallGuard {
+    /// Notes that the next turn must begin at `due` at the latest, to find out if it begins much later.
+    pub(super) fn expect_turn_at(&mut self, world: &World, due: Micros) {
+        let guard = world.replication.stall_guard(&world.config);
+        let guard = guard.filter(|_| world.replication.has_followers());
+
+        self.deadline = guard.map_or(NEVER, |guard| due.plus(guard));
     }
 
-    /// Detects that the process was suspended. Must be called before anything else in a turn, so that no
-    /// write is accepted first.
+    /// Detects that the process was suspended.
     #[inline]
-    pub(crate) fn detect_stall(&mut self, now: Now) {
-        if now.monotonic > self.replication_tasks.stall_deadline {
-            self.begin_stall(now);
+    pub(super) fn detect(&mut self, world: &mut World) {
+        if world.now.monotonic > self.deadline {
+            self.begin_stall(world);
         }
     }
 
     #[cold]
-    fn begin_stall(&mut self, now: Now) {
-        let late = now.monotonic.minus(self.replication_tasks.stall_deadline);
-        self.replication_tasks.stall_deadline = NEVER;
-        if !self.replication.has_followers() {
+    fn begin_stall(&mut self, world: &mut World) {
+        let late = world.now.monotonic.minus(self.deadline);
+        self.deadline = NEVER;
+        if !world.replication.has_followers() {
             return;
         }
-        let guard = self.replication.stall_guard(&self.config);
+        let guard = world.replication.stall_guard(&world.config);
         let line = format!(
             "The server was suspended for {} ms: writes are refused until a replica or Sentinel confirms that \
              this is still the master",
             late.plus(guard.unwrap_or_default()).as_millis()
         );
-        self.host.log(log_event::SERVER_SUSPENDED, &line);
-        self.replication.stalled = Some(Stall {
-            since: now.monotonic,
+        world.host.log(log_event::SERVER_SUSPENDED, &line);
+        world.replication.stalled = Some(Stall {
+            since: world.now.monotonic,
             offset: None,
         });
-        self.replication
-            .update_restriction(now.monotonic, &self.config);
+        world.update_restriction();
     }
+}
 
-    /// After the process was suspended: asks the replicas for an acknowledgement, and accepts writes again
-    /// when there is one, or a command of Sentinel.
-    pub(super) fn continue_after_stall(&mut self, now: Now) {
-        let Some(stall) = &mut self.replication.stalled else {
-            return;
-        };
-        let since = stall.since;
-        debug_assert!(since <= now.monotonic, "the suspension is not over yet");
-        let Some(offset) = stall.offset else {
-            // Old acknowledgements may still be in the sockets. Send a PING, which only a new one can cover.
-            stall.offset = Some(self.replication.backlog.end() + 1);
-            self.replication_tasks.needs_ping = true;
-            self.replication.wants_acks = true;
-            return;
-        };
-        let has_answered = |row: &Replica| row.acked_offset >= offset;
-        let is_known = self.replication.replicas.servers().any(has_answered);
-        let is_known = is_known || self.has_sentinel_spoken(now, since);
-        if is_known || now.monotonic >= since.plus(WAIT) {
-            self.replication.stalled = None;
-            self.replication
-                .update_restriction(now.monotonic, &self.config);
-        }
+/// After the process was suspended: asks the replicas for an acknowledgement, and accepts writes again
+/// when there is one, or a command of Sentinel.
+pub(super) fn continue_after_stall(world: &mut World, sender: &mut Sender) {
+    let Some(stall) = &mut world.replication.stalled else {
+        return;
+    };
+    let since = stall.since;
+    debug_assert!(
+        since <= world.now.monotonic,
+        "the suspension is not over yet"
+    );
+    let Some(offset) = stall.offset else {
+        // Old acknowledgements may still be in the sockets. Send a PING, which only a new one can cover.
+        stall.offset = Some(world.replication.backlog.end() + 1);
+        sender.ping_now();
+        world.replication.wants_acks = true;
+        return;
+    };
+    let has_answered = |row: &Replica| row.acked_offset >= offset;
+    let is_known = world.replication.replicas.servers().any(has_answered);
+    let is_known = is_known || has_sentinel_spoken(world, since);
+    if is_known || world.now.monotonic >= since.plus(WAIT) {
+        world.replication.stalled = None;
+        world.update_restriction();
     }
+}
 
-    /// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count:
-    /// it handles what was sent before or during that.
-    fn has_sentinel_spoken(&self, now: Now, since: Micros) -> bool {
-        let has_spoken = |conn: &Conn| conn.session.last_active == now.monotonic;
-        now.monotonic > since && self.sentinel_clients().any(has_spoken)
-    }
+/// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count:
+/// it handles what was sent before or during that.
+fn has_sentinel_spoken(world: &World, since: Micros) -> bool {
+    let has_spoken = |conn: &Conn| conn.session.last_active == world.now.monotonic;
+    world.now.monotonic > since && sentinel_clients(world).any(has_spoken)
+}
 
-    /// The connections of Sentinel processes.
-    pub(super) fn sentinel_clients(&self) -> impl Iterator<Item = &Conn> {
-        let conns = (0..self.clients.slots()).filter_map(|slot| self.clients.at(slot));
-        conns.filter(|conn| conn.session.is_sentinel())
-    }
+/// The connections of Sentinel processes.
+pub(super) fn sentinel_clients(world: &World) -> impl Iterator<Item = &Conn> {
+    let conns = (0..world.clients.slots()).filter_map(|slot| world.clients.at(slot));
+    conns.filter(|conn| conn.session.is_sentinel())
+}
 
-    /// When writes are accepted again in any case.
-    pub(super) fn next_stall_wakeup(&self) -> Micros {
-        let stalled = self.replication.stalled.as_ref();
-        stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
-    }
+/// When writes are accepted again in any case.
+pub(super) fn next_stall_wakeup(world: &World) -> Micros {
+    let stalled = world.replication.stalled.as_ref();
+    stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
 }

@@ -258,7 +258,7 @@ fn a_restricted_default_user_does_not_restrict_the_server() {
     );
     let refused = "-NOPERM User default has no permissions to run the 'ping' command\r\n";
     assert_eq!(rig.run(client, &["PING"]), refused);
-    let session = &rig.engine.clients.get(PRIMARY).unwrap().session;
+    let session = &rig.engine.world.clients.get(PRIMARY).unwrap().session;
     assert!(session.user.is_none() && !session.flags.intersects(SessionFlags::RESTRICTED));
 }
 

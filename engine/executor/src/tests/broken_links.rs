@@ -43,7 +43,7 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     rig.end_turn();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn the_backlog_of_a_replica_without_replicas_stays_small() {
         rig.send(primary, &wire(&[b"SET", b"a", &[b'x'; 10_000]]));
         rig.end_turn();
     }
-    assert!(rig.engine.replication.backlog.len() < 200_000);
+    assert!(rig.engine.world.replication.backlog.len() < 200_000);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn the_backlog_of_a_primary_without_replicas_stays_small() {
         let value = "x".repeat(10_000);
         rig.run(client, &[&format!("SET a {value}")]);
     }
-    assert!(rig.engine.replication.backlog.len() < 200_000);
+    assert!(rig.engine.world.replication.backlog.len() < 200_000);
 }
 
 #[test]
@@ -129,7 +129,13 @@ fn a_replica_silent_while_loading_is_disconnected_after_repl_timeout() {
     let (mut rig, client) = rig_with(&[(b"repl-timeout", b"60")]);
     let replica = attach_replica(&mut rig, 7001);
     let id = rig.peers[replica].id;
-    rig.engine.replication.replicas.get_mut(id).unwrap().stage = Stage::Loading;
+    rig.engine
+        .world
+        .replication
+        .replicas
+        .get_mut(id)
+        .unwrap()
+        .stage = Stage::Loading;
     for _ in 0..100 {
         rig.advance_ms(1_000);
         rig.run(client, &["PING"]);
@@ -170,7 +176,7 @@ fn client_pause_all_does_not_hold_back_acknowledgements() {
     rig.run(client, &["SET a 1", "CLIENT PAUSE 100000 ALL"]);
     let end = stream_position(&rig).1;
     acknowledge(&mut rig, replica, end);
-    assert_eq!(rig.engine.replication.replicas.count_acked(end), 1);
+    assert_eq!(rig.engine.world.replication.replicas.count_acked(end), 1);
 }
 
 #[test]
@@ -195,10 +201,10 @@ fn no_changes_are_kept_for_a_client_that_wants_only_a_snapshot() {
     let (mut rig, client) = rig_with(&[(b"repl-backlog-size", b"100kb")]);
     let replica = attach_replica(&mut rig, 7001);
     let id = rig.peers[replica].id;
-    let row = rig.engine.replication.replicas.get_mut(id).unwrap();
+    let row = rig.engine.world.replication.replicas.get_mut(id).unwrap();
     (row.stage, row.wants_snapshot_only) = (Stage::Loading, true);
     write(&mut rig, client, 20);
-    assert!(rig.engine.replication.backlog.len() < 200_000);
+    assert!(rig.engine.world.replication.backlog.len() < 200_000);
 }
 
 #[test]
@@ -226,7 +232,7 @@ fn offsets_agree_after_a_writable_replica_was_promoted_in_a_transaction() {
         "{replies}"
     );
     let recorded = rig.engine.propagation().end_offset();
-    let replication = &rig.engine.replication;
+    let replication = &rig.engine.world.replication;
     assert_eq!(
         replication.stream_offset(recorded),
         replication.backlog.end()

@@ -1,6 +1,7 @@
 //! Effects of clients on each other: pauses, kills, messages, blocking, limits.
 
 use super::{Rig, parts_with, wire};
+use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::{Close, Event};
 
 #[test]
@@ -76,7 +77,7 @@ fn client_pause_all_holds_back_every_command() {
         (rig.received(one), rig.received(two)),
         ("+OK\r\n".into(), "+QUEUED\r\n".into())
     );
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn client_pause_write_holds_back_queueing_and_exec_of_writes() {
     rig.run(one, &["CLIENT PAUSE 100 WRITE"]);
     assert_eq!(rig.run(two, &["GET k", "EXEC", "PING"]), "+QUEUED\r\n");
     assert_eq!(rig.run(three, &["GET k", "SET k 2", "EXEC"]), "+QUEUED\r\n");
-    assert_eq!(rig.engine.clients.blocked, 2);
+    assert_eq!(rig.engine.world.clients.blocked, 2);
     let answer = rig.run(one, &["GET k", "CLIENT UNPAUSE", "GET k"]);
     assert_eq!(answer, "$-1\r\n+OK\r\n$-1\r\n");
     assert_eq!(rig.received(two), "*2\r\n+OK\r\n$1\r\n1\r\n+PONG\r\n");
@@ -104,8 +105,8 @@ fn expired_keys_are_kept_during_a_pause() {
     assert_eq!(rig.run(one, &["GET k", "EXISTS k"]), "$-1\r\n:0\r\n");
     assert_eq!(
         (
-            rig.engine.keyspace.iter().next().unwrap().len(),
-            rig.engine.keyspace.stats.expired
+            rig.engine.world.keyspace.iter().next().unwrap().len(),
+            rig.engine.world.keyspace.stats.expired
         ),
         (1, 0)
     );
@@ -113,8 +114,8 @@ fn expired_keys_are_kept_during_a_pause() {
     rig.advance_ms(200);
     assert_eq!(
         (
-            rig.engine.keyspace.iter().next().unwrap().len(),
-            rig.engine.keyspace.stats.expired
+            rig.engine.world.keyspace.iter().next().unwrap().len(),
+            rig.engine.world.keyspace.stats.expired
         ),
         (0, 1)
     );
@@ -134,7 +135,7 @@ fn unblocking_a_client_twice_has_one_effect() {
     );
     assert_eq!(rig.run(two, &["CLIENT UNBLOCK 1"]), ":1\r\n");
     assert_eq!(rig.received(one), ":0\r\n+PONG\r\n");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -150,7 +151,7 @@ fn a_killed_client_receives_no_further_messages() {
     ];
     assert_eq!(rig.run(two, &lines), ":1\r\n:0\r\n:0\r\n$0\r\n\r\n");
     assert_eq!(rig.peers[one].closed, Some(Close::Now));
-    assert_eq!(rig.engine.pubsub.subscribers, 0);
+    assert_eq!(rig.engine.world.pubsub.subscribers, 0);
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn blocked_and_paused_clients_can_be_killed() {
         (String::new(), String::new())
     );
     assert_eq!(rig.run(three, &["EXISTS k"]), ":0\r\n");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -200,13 +201,13 @@ fn a_disconnected_subscriber_is_not_counted() {
     let mut rig = Rig::new();
     let one = rig.connect();
     rig.run(one, &["SUBSCRIBE a b", "PSUBSCRIBE *", "SSUBSCRIBE s"]);
-    assert_eq!(rig.engine.pubsub.subscribers, 1);
+    assert_eq!(rig.engine.world.pubsub.subscribers, 1);
     let conn = rig.peers[one].id;
     rig.event(Event::Closed {
         conn,
         result: Ok(()),
     });
-    assert_eq!(rig.engine.pubsub.subscribers, 0);
+    assert_eq!(rig.engine.world.pubsub.subscribers, 0);
 }
 
 #[test]
@@ -219,7 +220,7 @@ fn a_half_closed_connection_gets_its_replies_and_is_closed() {
     assert_eq!(rig.received(two), "$1\r\nv\r\n");
     assert_eq!(rig.peers[two].closed, Some(Close::Graceful));
     assert!(!rig.is_closed(one));
-    assert_eq!(rig.engine.clients.len(), 1);
+    assert_eq!(rig.engine.world.clients.len(), 1);
 }
 
 #[test]
@@ -240,7 +241,7 @@ fn a_half_closed_connection_does_not_stay_blocked() {
         rig.run(observer, &["PUBLISH c x", "RPUSH l x", "LLEN l"]),
         ":0\r\n:1\r\n:1\r\n"
     );
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
     assert!(all.iter().all(|peer| rig.received(*peer).is_empty()));
     for peer in all {
         let conn = rig.peers[peer].id;
@@ -250,7 +251,10 @@ fn a_half_closed_connection_does_not_stay_blocked() {
         });
     }
     assert_eq!(
-        (rig.engine.clients.len(), rig.engine.clients.blocked),
+        (
+            rig.engine.world.clients.len(),
+            rig.engine.world.clients.blocked
+        ),
         (1, 0)
     );
 }
@@ -265,7 +269,7 @@ fn a_half_closed_connection_does_not_wait_for_a_pause() {
     assert!(rig.is_closed(two));
     rig.advance_ms(2000);
     assert_eq!(rig.run(one, &["EXISTS k"]), ":0\r\n");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -308,7 +312,7 @@ fn output_over_the_hard_limit_closes() {
     assert!(!rig.is_closed(three));
     rig.advance_ms(1200);
     assert!(rig.is_closed(three));
-    assert_eq!(rig.engine.observed.stats.output_limit_closes, 2);
+    assert_eq!(rig.engine.world.observed.stats.output_limit_closes, 2);
 }
 
 #[test]
@@ -365,15 +369,11 @@ fn active_connections_are_counted_once_per_period() {
         }
         rig.advance_ms(3);
         if round == 30 {
-            rig.engine.observed.reset();
+            rig.engine.world.observed.reset();
         }
         if round > 0 {
             let now = rig.now();
-            assert_eq!(
-                rig.engine.next_wait_options(now).min_events,
-                3,
-                "round {round}"
-            );
+            assert_eq!(rig.engine.wait_options(now).min_events, 3, "round {round}");
         }
     }
 }
@@ -396,7 +396,7 @@ fn a_command_on_many_expired_keys_announces_each_once() {
     rig.end_turn();
     assert_eq!(rig.received(one), ":0\r\n");
     assert_eq!(rig.received(two).matches("pmessage").count(), 20_000);
-    assert_eq!(rig.engine.keyspace.stats.expired, 20_000);
+    assert_eq!(rig.engine.world.keyspace.stats.expired, 20_000);
 }
 
 #[test]
@@ -454,7 +454,7 @@ fn a_blocked_command_times_out_during_a_pause_and_a_paused_one_starts_after_it()
         assert_eq!(rig.received(two), "");
         rig.advance_ms(1);
         assert_eq!(rig.received(two), "*-1\r\n");
-        assert_eq!(rig.engine.clients.blocked, 0);
+        assert_eq!(rig.engine.world.clients.blocked, 0);
     }
 }
 
@@ -483,7 +483,7 @@ fn a_suspended_script_does_not_count_itself_as_blocked_client() {
         rig.send(one, &wire(words));
     }
     rig.end_turn();
-    assert!(rig.engine.is_busy() && !rig.engine.effects.any);
+    assert!(rig.engine.is_busy() && !rig.engine.world.effects.any);
     while rig.engine.is_busy() {
         rig.end_turn();
     }
@@ -519,7 +519,7 @@ fn slow_scripts_in_a_transaction_leave_no_client_blocked() {
     assert!(answer.contains(":1\r\n:1\r\n:0\r\n$"), "{answer}");
     assert!(answer.contains("\r\nblocked_clients:0\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n:1\r\n"), "{answer}");
-    assert_eq!(rig.engine.clients.blocked, 1);
+    assert_eq!(rig.engine.world.clients.blocked, 1);
 }
 
 #[test]

@@ -9,8 +9,6 @@ use dovetail_context::conn::{Conn, LOADER};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
 use dovetail_resp::{OwnedArgs, ReplyBuf};
-use dovetail_seam::machine::Outbox;
-use dovetail_seam::poller::{Endpoint, SocketInfo};
 
 /// The output of a client that waits: nothing.
 const WAITS: &str = "";
@@ -54,8 +52,8 @@ impl Rig {
 
     /// What DUMP returns, without compression.
     pub(super) fn payload_of(&self, key: &str) -> Vec<u8> {
-        let key = self.engine.keyspace.key(key.as_bytes());
-        let db = self.engine.keyspace.peek_db(DbIndex(0));
+        let key = self.engine.world.keyspace.key(key.as_bytes());
+        let db = self.engine.world.keyspace.peek_db(DbIndex(0));
         dump(db.peek(&key).expect("the key exists"), Compression::Off)
     }
 
@@ -86,7 +84,7 @@ fn others_read_and_write_while_a_long_result_is_computed() {
     assert!(turns > 5, "{turns}");
     let bits = BITS.map(|bit| format!("GETBIT d {bit}"));
     assert_eq!(rig.run(two, &[&bits[0], &bits[1]]), ":1\r\n:1\r\n");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -224,19 +222,16 @@ fn transactions_and_scripts_compute_at_once() {
 #[test]
 fn a_command_of_the_log_does_not_wait() {
     let (mut rig, _) = rig();
-    let here = Endpoint::Unix(String::new());
-    let socket_info = SocketInfo {
-        peer: here.clone(),
-        local: here,
-        descriptor: -1,
-    };
-    let conn = Conn::new(LOADER, 0, socket_info, rig.now().monotonic);
-    rig.engine.clients.add_detached(Box::new(conn));
+    let conn = Conn::internal(LOADER, rig.now().monotonic);
+    rig.engine.world.clients.add_detached(conn);
     let request = OwnedArgs::from_words(&[b"BITOP", b"OR", b"d", b"a", b"b"]);
-    let (now, mut replies) = (rig.now(), ReplyBuf::new());
-    let mut runner = rig.engine.runner_for(now, LOADER, &mut replies);
-    let command = runner.find_command(&request.args()).unwrap();
-    runner.execute(command, &request.args(), &mut Outbox::default());
+    let mut replies = ReplyBuf::new();
+    let mut runner = rig.engine.world.runner(LOADER, &mut replies);
+    let command = runner.ctx.commands.resolve(&request.args()).unwrap();
+    runner
+        .run(crate::admission::Source::Log, command, &request.args())
+        .unwrap();
+    drop(runner);
     assert_eq!(replies.to_vec(), LEN.as_bytes());
 }
 
@@ -255,7 +250,7 @@ fn a_computation_ends_with_its_client() {
     assert_eq!(rig.wait_for(two).0, LEN);
     assert!(rig.is_closed(two));
     assert_eq!(rig.run(three, &["STRLEN d"]), LEN);
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -284,7 +279,7 @@ fn a_result_is_not_stored_during_a_pause_or_on_a_new_replica() {
     assert_eq!(rig.wait_for(one).0, LEN);
 
     let (mut rig, one) = replicating(&[]);
-    rig.engine.stopwatch = ticking;
+    rig.engine.world.stopwatch = ticking;
     fill(&mut rig, one);
     let two = rig.connect();
     rig.run(one, &["BITOP OR d a b"]);
@@ -298,7 +293,7 @@ fn changes_of_the_primary_are_applied_between_two_computations() {
     let (mut rig, one) = replicating(&[]);
     let (two, three) = (rig.connect(), rig.connect());
     let primary = follow_primary(&mut rig, one);
-    rig.engine.stopwatch = ticking;
+    rig.engine.world.stopwatch = ticking;
     let (value, len) = (vec![b'x'; 300_001], 300_001 * 4);
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
     rig.end_turn();
@@ -318,11 +313,11 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     let primary = follow_primary(&mut rig, one);
     let watcher = rig.connect();
     rig.run(watcher, &["MONITOR"]);
-    rig.engine.stopwatch = ticking;
+    rig.engine.world.stopwatch = ticking;
     let value = vec![b'x'; 1_000_000];
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
     rig.end_turn();
-    let executed = rig.engine.replication.backlog.end();
+    let executed = rig.engine.world.replication.backlog.end();
     for change in [
         &[b"BITOP".as_slice(), b"NOT", b"d", b"a"] as &[&[u8]],
         &[b"SET", b"k", b"v"],
@@ -334,7 +329,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
         rig.run(one, &["EXISTS d k", "BITCOUNT a 0 0"]),
         ":0\r\n:4\r\n"
     );
-    assert_eq!(rig.engine.replication.backlog.end(), executed);
+    assert_eq!(rig.engine.world.replication.backlog.end(), executed);
     for _ in 0..40 {
         rig.end_turn();
     }
@@ -348,7 +343,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     rig.end_turn();
     assert_eq!(rig.run(one, &["REPLICAOF NO ONE"]), "+OK\r\n");
     rig.end_turn();
-    assert!(rig.engine.clients.computation().is_none());
+    assert!(rig.engine.world.clients.computation().is_none());
     assert_eq!(rig.run(one, &["EXISTS e"]), ":0\r\n");
 }
 

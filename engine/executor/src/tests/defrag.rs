@@ -13,14 +13,14 @@ fn idle_before_and_after(config: &[(&[u8], &[u8])], seconds: u64) -> (u64, u64) 
     for n in (0..20_000).filter(|n| n % 10 != 0) {
         rig.run(conn, &[&format!("DEL k{n}")]);
     }
-    let before = rig.engine.keyspace.idle_memory();
+    let before = rig.engine.world.keyspace.idle_memory();
     for _turn in 0..seconds * 100 {
         rig.advance_ms(10);
         rig.end_turn();
     }
     let last = rig.run(conn, &["GET k19990"]);
     assert_eq!(last, format!("$200\r\n{value}\r\n"));
-    (before, rig.engine.keyspace.idle_memory())
+    (before, rig.engine.world.keyspace.idle_memory())
 }
 
 #[test]

@@ -82,7 +82,15 @@ fn delayed_replies_take_no_memory_with_client_reply_off() {
         rig.run(client, &["SET a 1"]);
     }
     let id = rig.peers[client].id;
-    assert!(!rig.engine.clients.get(id).unwrap().delayed.has_changes());
+    assert!(
+        !rig.engine
+            .world
+            .clients
+            .get(id)
+            .unwrap()
+            .delayed
+            .has_changes()
+    );
 }
 
 #[test]

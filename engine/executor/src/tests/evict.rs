@@ -184,7 +184,7 @@ impl Rig {
     }
 
     fn all_keys(&self) -> usize {
-        let keyspace = &self.engine.keyspace;
+        let keyspace = &self.engine.world.keyspace;
         keyspace
             .iter()
             .map(dovetail_dataset::keyspace::Db::len)
@@ -201,18 +201,18 @@ impl Rig {
     /// Lets the host report memory that is `over` bytes above the limit.
     pub(super) fn set_excess(&mut self, scale: &MemoryHost, over: u64) {
         scale.held.set(0);
-        let idle = self.engine.keyspace.idle_memory();
+        let idle = self.engine.world.keyspace.idle_memory();
         scale.held.set(LIMIT + idle + self.transient() + over);
     }
 
     /// Bytes that do not count towards `maxmemory`.
     pub(super) fn transient(&self) -> u64 {
         dovetail_context::command::memory::transient_bytes(
-            &self.engine.clients,
-            &self.engine.propagation,
-            &self.engine.persist,
-            &self.engine.replication,
-            &self.engine.keyspace,
+            &self.engine.world.clients,
+            &self.engine.world.propagation,
+            &self.engine.world.persist,
+            &self.engine.world.replication,
+            &self.engine.world.keyspace,
         )
     }
 }
@@ -252,7 +252,7 @@ fn noeviction_refuses_only_commands_that_take_memory() {
 #[test]
 fn slow_eviction_is_reported_to_the_latency_monitor() {
     let (mut rig, conn, scale) = rig("allkeys-random");
-    rig.engine.stopwatch = expiry::ticking;
+    rig.engine.world.stopwatch = expiry::ticking;
     rig.put(conn, 3, "");
     rig.limit(conn, LIMIT);
     rig.run(conn, &["CONFIG SET latency-monitor-threshold 1"]);
@@ -266,7 +266,7 @@ fn slow_eviction_is_reported_to_the_latency_monitor() {
 fn a_long_result_is_stored_even_if_it_took_the_last_memory() {
     let (mut rig, conn, scale) = rig("noeviction");
     rig.limit(conn, LIMIT);
-    rig.engine.stopwatch = expiry::ticking;
+    rig.engine.world.stopwatch = expiry::ticking;
     rig.run(conn, &["SETBIT a 4000000 1"]);
     assert_eq!(rig.run(conn, &["BITOP NOT d a"]), "");
     rig.set_excess(&scale, FAR);
@@ -318,12 +318,12 @@ fn what_a_transaction_has_queued_counts_as_used_memory() {
     // Everything else stays as it is: the host has handed out 1 MB more than the limit.
     rig.set_excess(&scale, 0);
     scale.held.set(scale.held.get() + (1 << 20));
-    let transient = rig.engine.clients.transient_memory();
+    let transient = rig.engine.world.clients.transient_memory();
     while rig.run(conn, &[&format!("SET k {value}")]) == "+QUEUED\r\n" {
         queued += value.len();
         assert!(queued < 2 << 20, "more is queued than there is room for");
     }
-    assert!(rig.engine.clients.transient_memory() < transient + value.len());
+    assert!(rig.engine.world.clients.transient_memory() < transient + value.len());
     assert!(rig.run(conn, &["EXEC"]).starts_with("-EXECABORT "));
 }
 
@@ -482,7 +482,7 @@ fn a_new_policy_is_told_about_existing_keys_in_slices() {
 fn rig_with_known_keys() -> (Rig, usize, impl Fn(&Rig) -> usize) {
     let (mut rig, conn, _scale) = rig("allkeys-sieve");
     rig.limit(conn, LIMIT);
-    let known = |rig: &Rig| rig.engine.keyspace.policy_memory().residents;
+    let known = |rig: &Rig| rig.engine.world.keyspace.policy_memory().residents;
     (rig, conn, known)
 }
 
@@ -536,7 +536,7 @@ fn a_slow_policy_in_one_database_does_not_stop_eviction_in_others() {
     rig.run(conn, &[&format!("DEL k0 {}", gone.join(" ")), "SET k0 v"]);
     rig.run(conn, &["SELECT 1", "SET other v"]);
     rig.end_turn();
-    let keyspace = &mut rig.engine.keyspace;
+    let keyspace = &mut rig.engine.world.keyspace;
     let first = [keyspace.evict(&mut 10), keyspace.evict(&mut 10)];
     assert!(first.contains(&Evicted::Key(DbIndex(1))), "{first:?}");
 }
@@ -549,7 +549,7 @@ fn equal_keys_are_evicted_evenly_from_all_databases() {
     rig.put(conn, 100, "");
     rig.limit(conn, LIMIT);
     rig.end_turn();
-    let keyspace = &mut rig.engine.keyspace;
+    let keyspace = &mut rig.engine.world.keyspace;
     for _ in 0..100 {
         assert!(matches!(keyspace.evict(&mut 64), Evicted::Key(_)));
     }

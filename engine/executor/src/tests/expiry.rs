@@ -2,6 +2,7 @@
 
 use super::{Rig, parts_with};
 use dovetail_base::Micros;
+use dovetail_seam::machine::Machine as _;
 use std::cell::Cell;
 
 /// A stopwatch that moves by one millisecond with each reading.
@@ -17,6 +18,7 @@ impl Rig {
     /// Keys in all databases, expired ones included.
     fn keys(&self) -> usize {
         self.engine
+            .world
             .keyspace
             .iter()
             .map(dovetail_dataset::keyspace::Db::len)
@@ -34,7 +36,7 @@ impl Rig {
     }
 
     pub(super) fn must_continue(&mut self) -> bool {
-        self.engine.next_wait_options(self.now()).timeout == Some(Micros(0))
+        self.engine.wait_options(self.now()).timeout == Some(Micros(0))
     }
 
     /// Runs turns until the engine may sleep. Returns their number, and the most keys that were removed in
@@ -71,7 +73,7 @@ fn many_expired_keys_are_removed_in_slices() {
         turns > 20 && most < 1000,
         "{turns} turns of {most} keys at most"
     );
-    assert_eq!(rig.engine.keyspace.stats.expired, 8_000);
+    assert_eq!(rig.engine.world.keyspace.stats.expired, 8_000);
     rig.advance_ms(1);
     rig.run_until_idle();
     assert_eq!(rig.keys(), 10);
@@ -89,7 +91,13 @@ fn no_database_starves_the_expiry_of_another() {
     for _ in 0..30 {
         rig.end_turn();
     }
-    let left: Vec<usize> = rig.engine.keyspace.iter().map(|db| db.len()).collect();
+    let left: Vec<usize> = rig
+        .engine
+        .world
+        .keyspace
+        .iter()
+        .map(|db| db.len())
+        .collect();
     assert!(left[..3].iter().all(|&left| left < 4000), "{left:?}");
     rig.run_until_idle();
     assert_eq!(rig.keys(), 0);
@@ -148,11 +156,11 @@ fn sampling_that_is_turned_on_later_finds_existing_keys() {
             conn,
             &[&format!("CONFIG SET active-expire-effort {effort}")],
         );
-        rig.engine.keyspace.active_expire = false;
+        rig.engine.world.keyspace.active_expire = false;
         rig.fill(conn, "k", 5000, "PX 10");
         rig.fill(conn, "later", 5000, "PX 1000000");
         rig.advance_ms(50);
-        rig.engine.keyspace.active_expire = true;
+        rig.engine.world.keyspace.active_expire = true;
         rig.run(conn, &["CONFIG SET expiry-cycle sampled"]);
         for _ in 0..20 {
             rig.advance_ms(100);
@@ -219,13 +227,13 @@ fn info_shows_the_time_spent_on_expiry() {
 fn info_shows_the_expired_keys_not_yet_removed() {
     let mut rig = Rig::new();
     let conn = rig.connect();
-    rig.engine.keyspace.active_expire = false;
+    rig.engine.world.keyspace.active_expire = false;
     rig.fill(conn, "k", 3000, "PX 10");
     rig.advance_ms(250);
     let info = rig.run(conn, &["INFO stats"]);
     assert!(info.contains("expire_backlog:3000\r\n"), "{info}");
     assert!(info.contains("expired_stale_perc:100.00\r\n"), "{info}");
-    rig.engine.keyspace.active_expire = true;
+    rig.engine.world.keyspace.active_expire = true;
     rig.advance_ms(100);
     rig.run_until_idle();
     let info = rig.run(conn, &["INFO stats"]);
@@ -275,11 +283,11 @@ fn expire_jitter_lengthens_relative_times_only() {
 fn without_active_expiry_expired_keys_stay() {
     let mut rig = Rig::new();
     let conn = rig.connect();
-    rig.engine.keyspace.active_expire = false;
+    rig.engine.world.keyspace.active_expire = false;
     rig.fill(conn, "k", 50, "PX 10");
     rig.advance_ms(500);
     assert_eq!((rig.keys(), rig.must_continue()), (50, false));
-    rig.engine.keyspace.active_expire = true;
+    rig.engine.world.keyspace.active_expire = true;
     rig.advance_ms(100);
     assert_eq!(rig.keys(), 0);
 }

@@ -92,7 +92,7 @@ fn large_arguments_can_be_queued_in_a_transaction() {
     }
     let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:32769\r\n$5\r\nsmall\r\n";
     assert_eq!(rig.received(one), expected);
-    let stats = &rig.engine.observed.stats;
+    let stats = &rig.engine.world.observed.stats;
     assert_eq!(stats.bytes_in, bytes.len() as u64, "bytes are counted once");
 }
 

@@ -3,12 +3,13 @@
 use super::delayed_replies::rig_without_acknowledgements;
 use super::expiry::ticking;
 use super::{Rig, parts_with};
+use dovetail_seam::machine::Machine as _;
 
 impl Rig {
     /// Ends the turn as the event loop does, before it waits for the next events.
     fn finish_turn(&mut self) {
         self.end_turn();
-        self.engine.next_wait_options(self.now());
+        self.engine.wait_options(self.now());
     }
 
     /// The last word of each command in the log of late replies, and what its client has waited for, in milliseconds:

@@ -101,7 +101,7 @@ fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
     let (mut rig, client) = rig_with(&[(b"repl-diskless-sync-delay", b"0")]);
     let log = Rc::default();
     let link = Box::new(FakeLink(Rc::clone(&log)));
-    rig.engine.replication.added_links.push(link);
+    rig.engine.world.replication.added_links.push(link);
     rig.end_turn();
     (rig, client, log)
 }
@@ -120,8 +120,8 @@ fn received(wire: &Rc<RefCell<Wire>>) -> String {
 fn subscribe(rig: &mut Rig, log: &Rc<RefCell<FakeLog>>) -> Rc<RefCell<Wire>> {
     let wire = Rc::default();
     log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
-    let id = rig.engine.replication.history.id;
-    let next = (rig.engine.replication.backlog.end() + 1).to_string();
+    let id = rig.engine.world.replication.history.id;
+    let next = (rig.engine.world.replication.backlog.end() + 1).to_string();
     send(
         &wire,
         &super::wire(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]),
@@ -139,7 +139,7 @@ fn a_link_gets_the_stream_as_a_replica_but_does_not_count_as_one() {
     let (mut rig, client, log) = rig_with_link();
     assert_eq!(log.borrow().roles, [LinkRole::ReturnedPrimary]);
     let wire = subscribe(&mut rig, &log);
-    let id = rig.engine.replication.history.id;
+    let id = rig.engine.world.replication.history.id;
     assert_eq!(received(&wire), format!("+OK\r\n+CONTINUE {id}\r\n"));
     assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
     let changes = received(&wire);
@@ -147,7 +147,7 @@ fn a_link_gets_the_stream_as_a_replica_but_does_not_count_as_one() {
         changes.ends_with("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"),
         "{changes}"
     );
-    let (offset, db) = (rig.engine.replication.backlog.end(), DbIndex(0));
+    let (offset, db) = (rig.engine.world.replication.backlog.end(), DbIndex(0));
     assert_eq!(wire.borrow().boundary, Some(Boundary { offset, db }));
     assert_eq!(info(&mut rig, client, "connected_slaves"), "0");
     assert_eq!(info(&mut rig, client, "replication_log_state"), "testing");
@@ -170,11 +170,11 @@ fn changes_stay_in_the_backlog_until_the_link_needs_them_no_more() {
         let mut wire = wire.borrow_mut();
         wire.unsent += std::mem::take(&mut wire.received).len();
     }
-    assert!(rig.engine.replication.backlog.len() >= 500_000);
+    assert!(rig.engine.world.replication.backlog.len() >= 500_000);
     wire.borrow_mut().unsent = 0;
     rig.end_turn();
     rig.run(client, &["SET a 1"]);
-    assert!(rig.engine.replication.backlog.len() < 100_000);
+    assert!(rig.engine.world.replication.backlog.len() < 100_000);
 }
 
 #[test]
@@ -184,12 +184,12 @@ fn a_link_that_closes_is_forgotten_and_one_that_the_engine_closes_learns_it() {
     wire.borrow_mut().events.push_back(LinkEvent::Closed);
     rig.end_turn();
     rig.end_turn();
-    assert!(wire.borrow().is_closed && rig.engine.replication.replicas.is_empty());
+    assert!(wire.borrow().is_closed && rig.engine.world.replication.replicas.is_empty());
     let wire = subscribe(&mut rig, &log);
     assert_eq!(rig.run(client, &["REPLICAOF 127.0.0.1 7000"]), "+OK\r\n");
     rig.end_turn();
     rig.end_turn();
-    assert!(wire.borrow().is_closed && rig.engine.replication.replicas.is_empty());
+    assert!(wire.borrow().is_closed && rig.engine.world.replication.replicas.is_empty());
     assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Replica));
 }
 

@@ -198,14 +198,18 @@ fn during_migrate_writes_wait_and_reads_continue() {
     );
     rig.advance_ms(100);
     assert_eq!(
-        rig.engine.keyspace.db(dovetail_base::DbIndex(0)).len(),
+        rig.engine
+            .world
+            .keyspace
+            .db(dovetail_base::DbIndex(0))
+            .len(),
         3,
         "what expires is kept"
     );
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n+PONG\r\n");
     assert_eq!(rig.received(two), "+OK\r\n$1\r\nx\r\n");
     assert_eq!(rig.received(three), "*1\r\n+OK\r\n");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 /// The figure in INFO.
@@ -289,6 +293,7 @@ fn a_second_migration_waits_for_the_first() {
     assert_eq!(rig.run(two, &["MIGRATE h 2 b 0 100"]), WAITS);
     assert_eq!(rig.last_outbound_peer(), first);
     assert_eq!(rig.answer(first, "+OK\r\n+OK\r\n", one), "+OK\r\n");
+    rig.end_turn();
     let second = rig.last_outbound_peer();
     assert_ne!(second, first);
     rig.connected(second, Ok(()));
@@ -382,17 +387,11 @@ fn serializing_time_does_not_count_for_the_timeout() {
     rig.connected(other, Ok(()));
     rig.end_turn();
     assert!(rig.received(other).contains("RESTORE"));
-    assert_eq!(
-        rig.engine.next_wait_options(rig.now()).timeout,
-        Some(Micros(0))
-    );
+    assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     // Serializing took a second, longer than the timeout.
     rig.advance_ms(1000);
     assert_eq!(rig.received(one), WAITS);
-    assert_ne!(
-        rig.engine.next_wait_options(rig.now()).timeout,
-        Some(Micros(0))
-    );
+    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     rig.advance_ms(99);
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
 }
@@ -404,8 +403,10 @@ fn a_connection_that_cannot_be_opened_is_reported() {
         op: "socket",
         errno: 24,
     });
-    let answer = rig.run(one, &["MIGRATE h 1 a 0 100", "PING"]);
-    assert_eq!(answer, format!("{LOST_WRITING}+PONG\r\n"));
+    assert_eq!(rig.run(one, &["MIGRATE h 1 a 0 100", "PING"]), WAITS);
+    assert!(rig.engine.is_busy());
+    rig.end_turn();
+    assert_eq!(rig.received(one), format!("{LOST_WRITING}+PONG\r\n"));
 }
 
 #[test]
@@ -418,10 +419,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     let other = begin(&mut rig, one, "MIGRATE h 1 '' 0 100 KEYS a b");
     let first = rig.received(other).len();
     assert!((200_000..400_000).contains(&first), "{first}");
-    assert_eq!(
-        rig.engine.next_wait_options(rig.now()).timeout,
-        Some(Micros(0))
-    );
+    assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     // The target reads nothing for a while.
     rig.peers[other].unread_bytes = Some(0);
     rig.end_turn();
@@ -429,10 +427,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     assert!((200_000..400_000).contains(&taken), "{taken}");
     rig.advance_ms(50);
     assert_eq!(rig.peers[other].unread_bytes, Some(taken));
-    assert_ne!(
-        rig.engine.next_wait_options(rig.now()).timeout,
-        Some(Micros(0))
-    );
+    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
     rig.peers[other].unread_bytes = None;
     rig.event(Event::Drained {
         conn: rig.peers[other].id,
@@ -532,7 +527,7 @@ fn migrate_continues_if_its_client_disconnects_and_ends_if_it_is_unblocked() {
         rig.run(two, &["KEYS *", "SET x y"]),
         "*1\r\n$1\r\nc\r\n+OK\r\n"
     );
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -595,7 +590,7 @@ fn a_half_closed_connection_still_gets_the_reply_of_migrate() {
     rig.end_turn();
     assert_eq!(rig.received(two), "+OK\r\n");
     assert!(rig.is_closed(one) && rig.is_closed(two));
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]

@@ -457,7 +457,7 @@ fn an_expired_key_is_recorded_as_del_before_the_command_that_found_it() {
         ],
     );
     recorded(&mut rig);
-    rig.engine.keyspace.active_expire = false;
+    rig.engine.world.keyspace.active_expire = false;
     rig.advance_ms(10);
     rig.run(conn, &["SUNIONSTORE u s t"]);
     assert_eq!(
@@ -470,7 +470,7 @@ fn an_expired_key_is_recorded_as_del_before_the_command_that_found_it() {
     assert_eq!(recorded(&mut rig), ["MULTI", "DEL l", "SET l w", "EXEC"]);
     rig.run(conn, &["SET m v PX 10"]);
     recorded(&mut rig);
-    rig.engine.keyspace.active_expire = true;
+    rig.engine.world.keyspace.active_expire = true;
     rig.advance_ms(1000);
     assert_eq!(recorded(&mut rig), ["DEL m"]);
 }
@@ -558,7 +558,7 @@ fn expired_keys_that_randomkey_or_scan_finds_are_recorded_one_by_one() {
         ("MGET a b c", true),
     ] {
         let (mut rig, conn) = recording();
-        rig.engine.keyspace.active_expire = false;
+        rig.engine.world.keyspace.active_expire = false;
         rig.run(conn, &["SET a 1 PX 5", "SET b 1 PX 5", "SET c 1 PX 5"]);
         recorded(&mut rig);
         rig.advance_ms(10);

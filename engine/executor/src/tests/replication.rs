@@ -144,7 +144,7 @@ pub(super) fn attach_replica(rig: &mut Rig, port: u16) -> usize {
 
 /// The engine's replication id and offset.
 pub(super) fn stream_position(rig: &Rig) -> (String, u64) {
-    let replication = &rig.engine.replication;
+    let replication = &rig.engine.world.replication;
     (
         replication.history.id.to_string(),
         replication.backlog.end(),
@@ -340,7 +340,7 @@ fn a_replica_is_not_closed_for_idleness_or_memory() {
     }
     assert!(rig.is_closed(idle) && !rig.is_closed(replica));
     let id = rig.peers[replica].id;
-    assert!(!rig.engine.clients.heaviest(false).contains(&id));
+    assert!(!rig.engine.world.clients.heaviest(false).contains(&id));
 }
 
 #[test]
@@ -580,6 +580,7 @@ fn an_acknowledgement_before_the_sync_counts_for_no_write() {
     acknowledge(&mut rig, replica, u64::MAX);
     let row = rig
         .engine
+        .world
         .replication
         .replicas
         .get_mut(rig.peers[replica].id);
@@ -711,7 +712,7 @@ fn changes_that_wait_for_a_replica_are_counted_once_and_not_as_data() {
     let unread = rig.peers[replica].unread_bytes.unwrap() as u64;
     assert!(unread > 1_000_000, "{unread}");
     // The buffers of the connection share their memory with the backlog, which has everything unread.
-    let backlog = &rig.engine.replication.backlog;
+    let backlog = &rig.engine.world.replication.backlog;
     assert!(backlog.len() > 4_900_000, "{}", backlog.len());
     let memory = rig.run(client, &["INFO memory"]);
     let figure = |name: &str| -> u64 {

@@ -80,12 +80,17 @@ fn a_reply_without_end_needs_no_memory_and_closes_its_client() {
         let client = rig.connect();
         let conn = rig.peers[client].id;
         rig.send(client, format!("{request}\r\nSET later 1\r\n").as_bytes());
-        let held = rig.engine.clients.get(conn).map_or(0, |conn| conn.memory());
+        let held = rig
+            .engine
+            .world
+            .clients
+            .get(conn)
+            .map_or(0, |conn| conn.memory());
         assert!(held < 3 << 20, "{held} bytes for {request:.20}");
         rig.end_turn();
         assert!(rig.received(client).is_empty(), "{request:.20}");
         assert_eq!(rig.peers[client].closed, Some(Close::Now), "{request:.20}");
-        assert_eq!(rig.engine.observed.stats.output_limit_closes, 1);
+        assert_eq!(rig.engine.world.observed.stats.output_limit_closes, 1);
         assert_eq!(rig.run(other, &["PING"]), "+PONG\r\n");
     }
 }
@@ -173,5 +178,5 @@ fn clients_that_do_not_read_are_closed_unless_the_dataset_has_what_they_wait_for
     rig.run(deaf, &["LRANGE l 0 -1"]);
     rig.end_turn();
     assert!(rig.is_closed(deaf) && !rig.is_closed(slow) && !rig.is_closed(other));
-    assert_eq!(rig.engine.observed.stats.evicted_clients, 1);
+    assert_eq!(rig.engine.world.observed.stats.evicted_clients, 1);
 }

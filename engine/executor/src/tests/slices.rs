@@ -24,7 +24,7 @@ fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHo
     rig.peers[replica].unread_bytes = Some(0);
     rig.run(replica, &["PSYNC ? -1"]);
     (0..10).for_each(|_| rig.end_turn());
-    let save = rig.engine.persist.running_save();
+    let save = rig.engine.world.persist.running_save();
     assert!(save.is_some_and(|save| save.is_in_slices()));
     (rig, client, replica, host)
 }
@@ -80,7 +80,7 @@ fn a_slow_replica_gets_small_pieces() {
     put(&mut rig, client, b"y");
     let conn = rig.peers[replica].id;
     let mut total = 0;
-    while rig.engine.persist.running_save().is_some() {
+    while rig.engine.world.persist.running_save().is_some() {
         let unread = rig.peers[replica].unread_bytes.replace(0).unwrap_or(0);
         assert!(unread < 3_000_000, "{unread} bytes at once");
         total += unread;

@@ -21,7 +21,7 @@ pub(super) fn snapshot_of(rig: &mut Rig) -> Vec<u8> {
         checksum: WriteChecksum::On,
     };
     let mut writer = Writer::new(Vec::new(), options);
-    let keyspace = &mut rig.engine.keyspace;
+    let keyspace = &mut rig.engine.world.keyspace;
     let format = keyspace.snapshot_format(Format::Redis7);
     writer.begin_format(format).unwrap();
     let count = keyspace.db(DbIndex(0)).len() as u64;

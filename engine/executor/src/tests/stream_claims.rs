@@ -44,14 +44,14 @@ fn a_blocked_consumer_takes_over_an_entry_as_soon_as_it_is_idle_for_long_enough(
     rig.advance_ms(200);
     rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 CLAIM 500 STREAMS s >"]);
     let due = Micros::from_millis(rig.millis + 300);
-    assert_eq!(rig.engine.blocked.next_look(), due);
-    assert!(rig.engine.next_duty(rig.now()) <= due);
+    assert_eq!(rig.engine.world.blocked.next_retry(), due);
+    assert!(rig.engine.next_duty() <= due);
     rig.advance_ms(299);
     assert_eq!(rig.received(two), "");
     rig.advance_ms(1);
     assert_eq!(rig.received(two), claimed("1-1", "1", 500, 1));
     assert_eq!(pending(&mut rig, one), ["1-1 c :0 :2"]);
-    assert_eq!(rig.engine.blocked.next_look(), Micros::NEVER);
+    assert_eq!(rig.engine.world.blocked.next_retry(), Micros::NEVER);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_blocked_consumer_times_out_although_entries_will_be_idle_later() {
     assert_eq!(rig.received(two), "*-1\r\n");
     rig.advance_ms(1000);
     assert_eq!(rig.received(two), "");
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]

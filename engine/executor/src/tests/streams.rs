@@ -56,7 +56,7 @@ fn every_waiting_reader_gets_a_new_entry_but_one_of_each_group() {
     assert_eq!(rig.received(clients[4]), "");
     rig.run(clients[0], &["XADD s 1-3 a next"]);
     assert_eq!(rig.received(clients[4]), entry("1-3", "next"));
-    assert_eq!(rig.engine.clients.blocked, 0);
+    assert_eq!(rig.engine.world.clients.blocked, 0);
 }
 
 #[test]
@@ -222,7 +222,7 @@ pub(super) struct Lines(pub(super) Vec<String>);
 impl Lines {
     /// The commands for the stream `s`.
     pub(super) fn of(rig: &Rig) -> Self {
-        let keyspace = &rig.engine.keyspace;
+        let keyspace = &rig.engine.world.keyspace;
         let key = keyspace.key(b"s");
         let found = keyspace.peek_db(DbIndex(0)).peek(&key).unwrap();
         let mut lines = Self::default();

@@ -188,7 +188,7 @@ fn expired_and_evicted_keys_are_changed_keys() {
     assert_eq!(told.len(), changed(&["a"]).len() * 2);
     assert!(told.contains(&changed(&["a"])) && told.contains(&changed(&["b"])));
     // Found by a command of the client itself: the server has removed it all the same.
-    rig.engine.keyspace.active_expire = false;
+    rig.engine.world.keyspace.active_expire = false;
     rig.run(writer, &["SET a 1 PX 10"]);
     rig.run(client, &["GET a"]);
     rig.advance_ms(11);
@@ -336,13 +336,13 @@ fn reset_and_disconnection_end_the_tracking() {
     let (mut rig, client, writer) = rig_and_clients("on");
     let other = tracking(&mut rig, "on BCAST PREFIX a");
     rig.run(client, &["GET a", "RESET", "HELLO 3"]);
-    assert_eq!(rig.engine.tracking.clients(), 1);
+    assert_eq!(rig.engine.world.tracking.clients(), 1);
     rig.run(writer, &["SET a 1"]);
     assert_eq!(rig.received(client), "");
     rig.run(other, &["QUIT"]);
     rig.end_turn();
-    assert!(!rig.engine.tracking.is_on());
-    assert!(!rig.engine.keyspace.records_removed);
+    assert!(!rig.engine.world.tracking.is_on());
+    assert!(!rig.engine.world.keyspace.records_removed);
 }
 
 #[test]
@@ -350,15 +350,15 @@ fn the_table_never_has_more_keys_than_the_limit() {
     let (mut rig, client, writer) = rig_and_clients("on");
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 3"]);
     let told = rig.run(client, &["MGET a b c d", "GET e"]);
-    assert_eq!(rig.engine.tracking.read_keys.len(), 3);
+    assert_eq!(rig.engine.world.tracking.read_keys.len(), 3);
     assert_eq!(told.matches("invalidate").count(), 2, "{told}");
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 1"]);
     rig.advance_ms(200);
-    assert_eq!(rig.engine.tracking.read_keys.len(), 1);
+    assert_eq!(rig.engine.world.tracking.read_keys.len(), 1);
     assert_eq!(rig.received(client).matches("invalidate").count(), 2);
     rig.run(writer, &["CONFIG SET tracking-table-max-keys 0"]);
     rig.run(client, &["MGET a b c d e"]);
-    assert_eq!(rig.engine.tracking.read_keys.len(), 5);
+    assert_eq!(rig.engine.world.tracking.read_keys.len(), 5);
 }
 
 #[test]

@@ -101,7 +101,15 @@ fn unwatch_and_exec_remove_all_watched_keys() {
     let mut rig = Rig::new();
     let (one, two) = (rig.connect(), rig.connect());
     rig.run(one, &["WATCH k k j", "WATCH k"]);
-    let watched = |rig: &Rig| rig.engine.keyspace.iter().next().unwrap().watched_keys();
+    let watched = |rig: &Rig| {
+        rig.engine
+            .world
+            .keyspace
+            .iter()
+            .next()
+            .unwrap()
+            .watched_keys()
+    };
     assert_eq!(watched(&rig), 2);
     for end in [
         "UNWATCH",

@@ -2,6 +2,7 @@
 
 use super::{InfoFields, View};
 use dovetail_config::ExpiryCycle;
+use dovetail_context::observe::jobs::Job;
 use dovetail_context::pubsub::Topic;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::expire::Overdue;
@@ -57,7 +58,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     );
     out.put(
         "expire_cycle_cpu_milliseconds",
-        ctx.observed.stats.expire_nanos / 1_000_000,
+        ctx.observed.stats.jobs.nanos(Job::Expiry) / 1_000_000,
     );
     out.put("expire_backlog", backlog.keys);
     out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
@@ -84,7 +85,10 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("active_defrag_misses", 0);
     out.put("active_defrag_key_hits", stats.defrag_moved);
     out.put("active_defrag_key_misses", 0);
-    out.put("total_active_defrag_time", stats.defrag_nanos / 1_000_000);
+    out.put(
+        "total_active_defrag_time",
+        stats.jobs.nanos(Job::Defrag) / 1_000_000,
+    );
     out.put("current_active_defrag_time", 0);
     out.put("tracking_total_keys", ctx.tracking.read_keys.len());
     out.put("tracking_total_items", ctx.tracking.read_keys.pairs());
@@ -133,6 +137,9 @@ pub(super) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     out.put("eventloop_duration_aof_sum", stats.log_nanos / 1000);
     out.put("eventloop_duration_cron_sum", stats.cron_nanos / 1000);
+    for (job, name) in Job::ALL {
+        out.put(name, stats.jobs.nanos(job) / 1000);
+    }
     out.put("eventloop_duration_max", stats.turn_us_max);
     out.put("eventloop_cmd_per_cycle_max", stats.turn_commands_max);
 }

@@ -19,7 +19,7 @@ fn fill(rig: &mut Rig, client: usize, key: &str, count: u32) {
 /// The keys of all deadlines in the stream from `offset` on, in order. A replica that comes back continues there.
 fn keys_with_deadlines(rig: &Rig, offset: u64) -> Vec<String> {
     let mut stream = ReplyBuf::default();
-    let backlog = &rig.engine.replication.backlog;
+    let backlog = &rig.engine.world.replication.backlog;
     backlog.read(offset, usize::MAX, &mut stream);
     let stream = String::from_utf8(stream.to_vec()).unwrap();
     let words: Vec<&str> = stream.lines().collect();
@@ -44,7 +44,7 @@ fn a_replica_that_cannot_read_deadlines_gets_each_once_even_after_a_broken_conne
     }
     let replica = attach_replica(&mut rig, 7001);
     let (_, begin) = stream_position(&rig);
-    rig.engine.begin_sending_deadlines();
+    rig.engine.replicator.deadlines().begin_walk();
     rig.end_turn();
     rig.end_turn();
     rig.finish(replica);
@@ -53,7 +53,12 @@ fn a_replica_that_cannot_read_deadlines_gets_each_once_even_after_a_broken_conne
     assert!(!rig.must_continue(), "it waits for the replica");
     attach_replica(&mut rig, 7001);
     let mut turns = 0;
-    while rig.engine.is_sending_deadlines() {
+    while rig
+        .engine
+        .replicator
+        .deadlines()
+        .has_work(&rig.engine.world)
+    {
         rig.end_turn();
         turns += 1;
         assert!(turns < 1000, "it comes to an end");
@@ -108,11 +113,11 @@ fn nothing_has_expired_while_a_log_is_loaded() {
     let (mut other, _) = rig_with(&[]);
     other.millis = 2_000_000;
     other.end_turn();
-    other.engine.keyspace.suspend_expiry(true);
+    other.engine.world.keyspace.suspend_expiry(true);
     load(&mut other, &bytes);
-    assert!(!other.engine.keyspace.has_expired_elements());
-    other.engine.keyspace.suspend_expiry(false);
-    assert!(other.engine.keyspace.has_expired_elements());
+    assert!(!other.engine.world.keyspace.has_expired_elements());
+    other.engine.world.keyspace.suspend_expiry(false);
+    assert!(other.engine.world.keyspace.has_expired_elements());
 }
 
 #[test]
@@ -130,7 +135,7 @@ fn import_mode_keeps_expired_elements_that_no_command_names() {
 #[test]
 fn replicas_store_the_same_results_from_sources_with_expired_elements() {
     let mut pair = Pair::new(&[]);
-    pair.primary.0.engine.keyspace.active_expire = false;
+    pair.primary.0.engine.world.keyspace.active_expire = false;
     let (rig, client) = &mut pair.primary;
     for key in ["h1", "s1", "s-gone"] {
         fill(rig, *client, key, 1000);
@@ -174,12 +179,12 @@ fn replicas_store_the_same_results_from_sources_with_expired_elements() {
 fn only_elements_that_expire_after_watch_abort_a_transaction() {
     for (later, reply) in [("9000000", "*1\r\n+PONG\r\n"), ("1002000", "*-1\r\n")] {
         let (mut rig, client) = rig_with(&[]);
-        rig.engine.keyspace.active_expire = false;
+        rig.engine.world.keyspace.active_expire = false;
         fill(&mut rig, client, "h", 1000);
         rig.run(client, &[&format!("HPEXPIREAT h {later} FIELDS 1 stays")]);
         rig.advance_ms(1000);
         rig.run(client, &["WATCH h", "MULTI", "PING"]);
-        rig.engine.keyspace.active_expire = true;
+        rig.engine.world.keyspace.active_expire = true;
         rig.advance_ms(2000);
         while rig.must_continue() {
             rig.end_turn();
@@ -192,7 +197,7 @@ fn only_elements_that_expire_after_watch_abort_a_transaction() {
 #[test]
 fn keys_are_copied_and_moved_over_expired_ones_of_another_database() {
     let mut pair = Pair::new(&[]);
-    pair.primary.0.engine.keyspace.active_expire = false;
+    pair.primary.0.engine.world.keyspace.active_expire = false;
     let (rig, client) = &mut pair.primary;
     rig.run(*client, &["SELECT 1"]);
     for key in ["h-copy", "s-move"] {

@@ -87,7 +87,10 @@ impl Pair {
 
 /// Loads a snapshot as a primary does when it starts.
 fn load(rig: &mut Rig, bytes: &[u8]) {
-    let (encodings, keyspace) = (&rig.engine.config.encodings, &mut rig.engine.keyspace);
+    let (encodings, keyspace) = (
+        &rig.engine.world.config.encodings,
+        &mut rig.engine.world.keyspace,
+    );
     let options = ReadOptions {
         limits: Limits::of(encodings, keyspace.hasher()),
         verify: VerifyChecksum::Yes,
@@ -158,7 +161,7 @@ fn hidden(rig: &Rig) -> usize {
         db.store().each_in_memory_order(&mut look).unwrap();
         hidden
     };
-    rig.engine.keyspace.iter().map(of_db).sum()
+    rig.engine.world.keyspace.iter().map(of_db).sum()
 }
 
 fn run_random_commands(seed: u64) {
@@ -168,7 +171,7 @@ fn run_random_commands(seed: u64) {
     let mut log = Vec::new();
     for step in 0..400_u32 {
         // Without active expiry, expired elements stay hidden for a long time.
-        pair.primary.0.engine.keyspace.active_expire = rng.below(3) == 0;
+        pair.primary.0.engine.world.keyspace.active_expire = rng.below(3) == 0;
         if rng.below(4) == 0 {
             pair.primary.0.millis += rng.below(30);
         }
@@ -194,7 +197,7 @@ fn run_random_commands(seed: u64) {
         }
     }
     // In the end nothing that has expired is left on either server.
-    pair.primary.0.engine.keyspace.active_expire = true;
+    pair.primary.0.engine.world.keyspace.active_expire = true;
     pair.primary.0.millis += 2_000_000;
     while {
         pair.primary.0.end_turn();

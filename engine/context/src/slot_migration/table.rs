@@ -1,0 +1,159 @@
+//! The table of the hash slots whose keys are stored here although this node does not serve them.
+//!
+//! Clients cannot see these keys. A replica keeps the same table, but gets the deletions from its primary.
+//! Invariant: a slot has one state, and only [`SlotState::after`] changes it.
+
+use dovetail_cluster::SlotSet;
+
+/// The state of the keys that this node stores for a hash slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotState {
+    /// Nothing is left of a move that has ended.
+    Settled,
+    /// The keys belong to another node, and are being deleted.
+    Emptying,
+    /// The keys were arriving at a former primary of this node. They stay until the owner of the slot shows that it has them,
+    /// because the former primary may have taken the slot over before it failed.
+    Orphaned,
+    /// This node has taken the slot over, but `nodes.conf` does not say so yet.
+    Adopted,
+}
+
+/// An event that can change the state of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotEvent {
+    /// This node has given the slot away, or a move to this node has failed.
+    Lost,
+    /// The primary that received the keys was replaced during the move.
+    Interrupted,
+    /// The owner of the slot has all keys: it has claimed the slot again, or begins to send the keys.
+    Superseded,
+    /// The source of a move has given the slot to this node.
+    Granted,
+    /// The saved view of the cluster gives the slot to this node or to its primary.
+    Owned,
+    /// The keys of other nodes are gone.
+    Emptied,
+}
+
+impl SlotState {
+    /// All transitions.
+    #[must_use]
+    pub const fn after(self, event: SlotEvent) -> Self {
+        match (self, event) {
+            (_, SlotEvent::Lost) | (Self::Orphaned, SlotEvent::Superseded) => Self::Emptying,
+            (_, SlotEvent::Interrupted) => Self::Orphaned,
+            (_, SlotEvent::Granted) => Self::Adopted,
+            (Self::Orphaned | Self::Adopted, SlotEvent::Owned)
+            | (Self::Orphaned | Self::Emptying, SlotEvent::Emptied) => Self::Settled,
+            (unchanged, _) => unchanged,
+        }
+    }
+}
+
+/// The state of each hash slot.
+#[derive(Debug, Default)]
+pub struct SlotTable {
+    emptying: SlotSet,
+    orphaned: SlotSet,
+    adopted: SlotSet,
+}
+
+impl SlotTable {
+    /// The state of a slot.
+    #[must_use]
+    pub fn state(&self, slot: u16) -> SlotState {
+        if self.emptying.has(slot) {
+            SlotState::Emptying
+        } else if self.orphaned.has(slot) {
+            SlotState::Orphaned
+        } else if self.adopted.has(slot) {
+            SlotState::Adopted
+        } else {
+            SlotState::Settled
+        }
+    }
+
+    /// Whether the keys of a slot belong to another node.
+    #[must_use]
+    pub fn is_foreign(&self, slot: u16) -> bool {
+        matches!(self.state(slot), SlotState::Emptying | SlotState::Orphaned)
+    }
+
+    /// The slots that are [`SlotState::Emptying`].
+    #[must_use]
+    pub const fn emptying(&self) -> &SlotSet {
+        &self.emptying
+    }
+
+    /// The slots that are [`SlotState::Orphaned`].
+    #[must_use]
+    pub const fn orphaned(&self) -> &SlotSet {
+        &self.orphaned
+    }
+
+    /// The slots that are [`SlotState::Adopted`].
+    #[must_use]
+    pub const fn adopted(&self) -> &SlotSet {
+        &self.adopted
+    }
+
+    /// Applies an event to slots. Returns whether a state has changed.
+    pub fn apply(&mut self, event: SlotEvent, slots: impl IntoIterator<Item = u16>) -> bool {
+        let mut has_changed = false;
+        for slot in slots {
+            let before = self.state(slot);
+            let after = before.after(event);
+            has_changed |= after != before;
+            if let Some(set) = self.set_of(before) {
+                set.remove(slot);
+            }
+            if let Some(set) = self.set_of(after) {
+                set.insert(slot);
+            }
+        }
+        has_changed
+    }
+
+    /// Forgets the keys of other nodes: the primary says anew which there are.
+    pub fn forget_foreign(&mut self) {
+        let foreign: Vec<u16> = self.emptying.iter().chain(self.orphaned.iter()).collect();
+        self.apply(SlotEvent::Emptied, foreign);
+    }
+
+    const fn set_of(&mut self, state: SlotState) -> Option<&mut SlotSet> {
+        match state {
+            SlotState::Settled => None,
+            SlotState::Emptying => Some(&mut self.emptying),
+            SlotState::Orphaned => Some(&mut self.orphaned),
+            SlotState::Adopted => Some(&mut self.adopted),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orphaned_keys_are_deleted_only_when_the_owner_has_them() {
+        let mut table = SlotTable::default();
+        table.apply(SlotEvent::Interrupted, [1, 2, 3]);
+        table.apply(SlotEvent::Superseded, [1, 4]);
+        table.apply(SlotEvent::Owned, [1, 2]);
+        let states = [1, 2, 3, 4].map(|slot| table.state(slot));
+        let (emptying, settled) = (SlotState::Emptying, SlotState::Settled);
+        assert_eq!(states, [emptying, settled, SlotState::Orphaned, settled]);
+    }
+
+    #[test]
+    fn adopted_slot_outlives_a_new_list_of_foreign_keys() {
+        let mut table = SlotTable::default();
+        table.apply(SlotEvent::Lost, [1, 2]);
+        table.apply(SlotEvent::Granted, [2]);
+        table.forget_foreign();
+        assert!(table.emptying().is_empty());
+        assert!(!table.apply(SlotEvent::Emptied, [2]));
+        assert_eq!(table.state(2), SlotState::Adopted);
+    }
+}

@@ -1,0 +1,486 @@
+//! Decides whether a command may run. All callers use this module.
+//!
+//! | check | client | transaction | script | primary | log |
+//! | --- | --- | --- | --- | --- | --- |
+//! | number of arguments | yes | when queued | yes | yes | yes |
+//! | login, MONITOR, subscriptions, a slow script | yes | at EXEC | | | |
+//! | connected in spite of `maxclients` | yes | | | | |
+//! | rules of the user | yes | when queued, at EXEC | yes | | |
+//! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
+//! | kind of command | | when queued | not `noscript` | on data, or a script | on data, or a script |
+//! | persistence | yes | at EXEC | first write | | |
+//! | role of the server, number of replicas | yes | at EXEC | first write | | |
+//! | stale data | yes | at EXEC | as at the start of the script | | |
+//! | pause, long computation | yes | at EXEC | | | |
+//! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
+//!
+//! A transaction or a script is one unit of work: whether it may write is decided once, before its first write.
+//! What happens later, such as the loss of a replica, does not stop it halfway.
+//!
+//! A replica must repeat what its primary did, and a restart what the log contains. So their commands skip
+//! the checks that depend on the state of this server.
+//!
+//! The order of the checks is visible to clients: the first error is the reply.
+
+mod rules;
+mod slots;
+
+pub(crate) use rules::{check_rules, is_allowed_by_rules};
+pub(crate) use slots::{ScriptSlots, check_slots, is_redirection, judge_slots, serves_only_key};
+
+use crate::memory_keeping::{Eviction, OUT_OF_MEMORY};
+use crate::request_info::{
+    ACCESSES_KEYS, RequestFlags, each_key, effective_flags, request_flags, runs_queue, runs_script,
+};
+use dovetail_acl::DeniedIn;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_context::command::keys::find_key;
+use dovetail_context::command::spec::{Flags, Traits};
+use dovetail_context::command::{CmdError, CommandId, Ctx, Group};
+use dovetail_context::conn::{PauseScope, SessionFlags};
+use dovetail_context::persist::PersistRestriction;
+use dovetail_context::replication::ReplicationRestriction;
+use dovetail_resp::{Args, Protocol};
+use rules::{check_rules_at_exec, denial};
+use slots::check_slots_in_script;
+
+/// Flags of commands about the server or the client, which cannot be changes of a dataset.
+const NOT_ABOUT_DATA: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
+
+/// Where a command comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source<'a> {
+    /// A request of a client.
+    Client,
+    /// The queue of a transaction, at EXEC.
+    Transaction,
+    /// A script.
+    Script(ScriptLimits<'a>),
+    /// A blocked client, whose command runs again.
+    Blocked,
+    /// The primary that this server follows.
+    Primary,
+    /// The node that gives hash slots to this one.
+    Import,
+    /// The append-only log, while it is loaded.
+    Log,
+}
+
+/// The limits for the commands of a script.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScriptLimits<'a> {
+    /// The script may call only commands that read.
+    pub(crate) is_read_only: bool,
+    /// The script may not begin to use memory.
+    pub(crate) lacks_memory: bool,
+    /// In a cluster: the hash slots that the script may use.
+    pub(crate) slots: &'a ScriptSlots,
+}
+
+/// Why the request of a client may not run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The reply of the command.
+    Error(CmdError),
+    /// The command must wait until a pause or a long computation ends, or until a script is not debugged any more.
+    Postponed,
+    /// The connection is being closed: there is no reply.
+    Closing,
+}
+
+impl From<CmdError> for Refusal {
+    fn from(error: CmdError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// Whether a command may run that is not the request of a client.
+///
+/// # Errors
+/// Why it may not.
+pub(crate) fn admit(
+    ctx: &mut Ctx<'_>,
+    source: Source<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    match source {
+        Source::Transaction => check_rules_at_exec(ctx, command, args),
+        Source::Script(limits) => admit_script(ctx, limits, command, args),
+        // The rules may have changed since the client was blocked.
+        Source::Blocked | Source::Client => {
+            let flags = ctx.session().flags;
+            check_rules(ctx, flags, command, args)
+        }
+        Source::Primary | Source::Import => check_is_change(ctx, command, args, NOT_ABOUT_DATA),
+        // Logs of Redis 6 and older may contain EVAL.
+        Source::Log => check_is_change(ctx, command, args, Flags::ADMIN),
+    }
+}
+
+/// Whether the state of the server may forbid or postpone the command, so that it needs [`admit_client`].
+#[inline]
+pub(crate) fn has_special_mode(ctx: &Ctx<'_>, command: CommandId) -> bool {
+    let may_write = || {
+        let writes = Flags::WRITE.union(Flags::SKIP_MONITOR);
+        ctx.commands.row(command).flags.intersects(writes)
+    };
+    ctx.replication.may_restrict(may_write)
+        || ctx.clients.may_delay()
+        || !ctx.clients.monitors.is_empty()
+        || ctx.scripts.busy.is_some()
+        || ctx.persist.restriction() != PersistRestriction::None
+}
+
+/// Evicts keys if there is a limit for the memory. Returns the error if that does not help.
+#[inline]
+pub(crate) fn check_maxmemory(
+    ctx: &mut Ctx<'_>,
+    eviction: &mut Eviction,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if ctx.config.memory.maxmemory.bytes == 0 {
+        return Ok(());
+    }
+    let flags = effective_flags(ctx, command, args);
+    eviction.out_of_memory_error(ctx, flags).map_or(Ok(()), Err)
+}
+
+/// All checks for the request of a client whose session has these flags. Evicts keys if the command needs memory.
+///
+/// # Errors
+/// Why the request may not run.
+pub(crate) fn admit_client(
+    ctx: &mut Ctx<'_>,
+    eviction: &mut Eviction,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), Refusal> {
+    if flags.intersects(SessionFlags::CLOSING) {
+        return Err(Refusal::Closing);
+    }
+    check_login(ctx, flags, command)?;
+    if flags.intersects(SessionFlags::OPERATOR) {
+        check_operator(ctx, command)?;
+    }
+    check_rules(ctx, flags, command, args)?;
+    check_slots(ctx, flags, command, args)?;
+    check_modes(ctx, flags, command, args)?;
+    let request = request_flags(ctx, command, args);
+    check_persistence(ctx, command, request)?;
+    check_role(ctx, request)?;
+    // A replica only acknowledges changes that were made before the pause: it need not wait.
+    if !flags.intersects(SessionFlags::REPLICA)
+        && (must_wait_for_pause(ctx, request)
+            || writes_held_slot(ctx, request, command, args)
+            || changes_computed_string(ctx, command, args))
+    {
+        return Err(Refusal::Postponed);
+    }
+    // Check the memory last, because this evicts keys: a command that is refused must not cause
+    // that.
+    Ok(check_memory(ctx, eviction, request)?)
+}
+
+fn check_login(ctx: &mut Ctx<'_>, flags: SessionFlags, command: CommandId) -> Result<(), CmdError> {
+    if !flags.intersects(SessionFlags::UNAUTHENTICATED) {
+        return Ok(());
+    }
+    let row = ctx.commands.row(command);
+    match row.flags.intersects(Flags::NO_AUTH) {
+        true => Ok(()),
+        false => Err(CmdError::NoAuth),
+    }
+}
+
+/// Whether a client may run the command that has connected although `maxclients` was reached. It becomes a usual
+/// client if there is a place for it now. Else it is disconnected, so that an operator can have its place.
+fn check_operator(ctx: &mut Ctx<'_>, command: CommandId) -> Result<(), CmdError> {
+    let group = ctx.commands.row(command).spec.group;
+    if matches!(group, Group::Server | Group::Connection) {
+        return Ok(());
+    }
+    let places = ctx.clients.places(ctx.config.limits.maxclients);
+    if ctx.clients.len() <= places {
+        ctx.session().flags.clear(SessionFlags::OPERATOR);
+        return Ok(());
+    }
+    ctx.clients.close_after_reply(ctx.conn);
+    Err(CmdError::fixed(
+        "ERR max number of clients reached. This connection is for operators: it can use commands such as INFO, \
+             CLIENT and CONFIG only",
+    ))
+}
+
+/// Whether the mode of the connection, or a slow script, allows the command.
+fn check_modes(
+    ctx: &Ctx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), Refusal> {
+    let row = ctx.commands.row(command);
+    if flags.intersects(SessionFlags::MONITOR) && row.flags.intersects(ACCESSES_KEYS) {
+        let text = "ERR Replica can't interact with the keyspace";
+        return Err(CmdError::fixed(text).into());
+    }
+    if flags.intersects(SessionFlags::PUBSUB)
+        && ctx.reply.protocol == Protocol::Resp2
+        && !row.spec.traits.intersects(Traits::FOR_SUBSCRIBERS)
+    {
+        let text = format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context",
+            row.full_name
+        );
+        return Err(CmdError::text(text).into());
+    }
+    match &ctx.scripts.busy {
+        Some(script) if !may_run_during_script(ctx, command, args) => {
+            Err(match script.is_debugged {
+                true => Refusal::Postponed,
+                false => CmdError::fixed(script.error()).into(),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a command may run while a slow script is suspended. A script that has changed only a part of its
+/// keys must not be saved, so SHUTDOWN needs NOSAVE.
+fn may_run_during_script(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let row = ctx.commands.row(command);
+    let mut words = args.iter_from(1);
+    let saves = row.spec.traits.intersects(Traits::SAVES_UNLESS_NOSAVE)
+        && !words.any(|word| word.eq_ignore_ascii_case(b"nosave"));
+    row.flags.intersects(Flags::ALLOW_BUSY) && !saves
+}
+
+/// Whether the dataset is loaded and can be saved, as far as the command needs it.
+fn check_persistence(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    let is_refused = match ctx.persist.restriction() {
+        PersistRestriction::None => false,
+        PersistRestriction::Loading => !request.all.intersects(Flags::LOADING),
+        PersistRestriction::AsyncLoading => request.any.intersects(Flags::NO_ASYNC_LOADING),
+        PersistRestriction::ReadOnly => {
+            let traits = ctx.commands.row(command).spec.traits;
+            let reports = traits.intersects(Traits::REPORTS_DISK_ERRORS);
+            if reports || request.any.intersects(Flags::WRITE) {
+                return Err(CmdError::text(ctx.persist.restriction_error()));
+            }
+            false
+        }
+    };
+    match is_refused {
+        true => Err(CmdError::LOADING),
+        false => Ok(()),
+    }
+}
+
+/// Whether this server's role, and the state of its replicas, allow the command.
+fn check_role(ctx: &Ctx<'_>, request: RequestFlags) -> Result<(), CmdError> {
+    let writes = request.any.intersects(Flags::WRITE);
+    let is_refused = match ctx.replication.restriction() {
+        ReplicationRestriction::None => false,
+        ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
+            !request.all.intersects(Flags::STALE)
+        }
+        _ => writes,
+    };
+    match is_refused {
+        true => {
+            let error = ctx.replication.restriction_error(writes);
+            Err(CmdError::fixed(error))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Whether there is memory for the command. Evicts keys first.
+fn check_memory(
+    ctx: &mut Ctx<'_>,
+    eviction: &mut Eviction,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    if ctx.config.memory.maxmemory.bytes == 0 || ctx.scripts.busy.is_some() {
+        return Ok(());
+    }
+    eviction
+        .out_of_memory_error(ctx, request.any)
+        .map_or(Ok(()), Err)
+}
+
+/// Whether a pause holds this command back. Commands that would only be queued by MULTI wait as well.
+fn must_wait_for_pause(ctx: &Ctx<'_>, request: RequestFlags) -> bool {
+    let now = ctx.now.monotonic;
+    let pause = ctx.clients.pause.filter(|pause| pause.until > now);
+    if pause.is_some_and(|pause| pause.scope == PauseScope::All) {
+        return true;
+    }
+    if pause.is_none() && !ctx.clients.are_writes_paused() {
+        return false;
+    }
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    request.any.intersects(writes)
+}
+
+/// Whether a command may write to a hash slot whose writes are held back.
+fn writes_held_slot(
+    ctx: &Ctx<'_>,
+    request: RequestFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> bool {
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let held = ctx.clients.held_slots();
+    let Some(held) = held.filter(|_| request.any.intersects(writes)) else {
+        return false;
+    };
+    let (mut has_keys, mut is_held) = (false, false);
+    each_key(ctx, command, args, &mut |key| {
+        has_keys = true;
+        is_held |= held.slots.has(slot_of(key));
+    });
+    let writes_all = !has_keys && request.any.intersects(Flags::WRITE);
+    is_held || (held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
+}
+
+fn admit_script(
+    ctx: &mut Ctx<'_>,
+    script: ScriptLimits<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let row = ctx.commands.row(command);
+    if !row.spec.accepts(args) {
+        return Err(CmdError::fixed(
+            "ERR Wrong number of args calling Redis command from script",
+        ));
+    }
+    let flags = row.flags;
+    let is_debug = || ctx.scripts.may_call_debug && row.spec.name == "debug";
+    if flags.intersects(Flags::NOSCRIPT) && !is_debug() {
+        return Err(CmdError::fixed(
+            "ERR This Redis command is not allowed from script",
+        ));
+    }
+    let writes = flags.intersects(Flags::WRITE);
+    if (writes || flags.intersects(Flags::MAY_REPLICATE)) && script.is_read_only {
+        return Err(CmdError::fixed(
+            "ERR Write commands are not allowed from read-only scripts.",
+        ));
+    }
+    if ctx.replays_records() {
+        // The command ran when the script was recorded, so it must run again.
+        return Ok(());
+    }
+    let unit = ctx.session().flags;
+    debug_assert!(
+        unit.intersects(SessionFlags::EXECUTING),
+        "outside of a unit, each command of a script would be admitted on its own"
+    );
+    if let Some((request, denial, user)) = denial(ctx, unit, command, args, DeniedIn::Script) {
+        return Err(request.script_error(denial, &user));
+    }
+    check_slots_in_script(ctx, script.slots, command, args)?;
+    if writes && !unit.intersects(SessionFlags::MAY_WRITE) {
+        check_first_write(ctx)?;
+    }
+    if script.lacks_memory && flags.intersects(Flags::DENYOOM) {
+        return Err(OUT_OF_MEMORY);
+    }
+    if unit.intersects(SessionFlags::DATA_IS_STALE) && !flags.intersects(Flags::STALE) {
+        let error = match ctx.replication.is_replica() {
+            true => "ERR Can not execute the command on a stale replica",
+            false => ctx.replication.restriction_error(false),
+        };
+        return Err(CmdError::fixed(error));
+    }
+    if writes {
+        ctx.session().flags.set(SessionFlags::MAY_WRITE);
+    }
+    Ok(())
+}
+
+/// Whether a script may begin to write. A writable replica that has stale data refuses all commands, not only
+/// writes.
+fn check_first_write(ctx: &Ctx<'_>) -> Result<(), CmdError> {
+    if ctx.persist.restriction() == PersistRestriction::ReadOnly {
+        return Err(CmdError::text(ctx.persist.restriction_error()));
+    }
+    match ctx.replication.restriction() {
+        ReplicationRestriction::None
+        | ReplicationRestriction::Stale {
+            is_read_only: false,
+        } => Ok(()),
+        _ => {
+            let error = ctx.replication.restriction_error(true);
+            Err(CmdError::fixed(error))
+        }
+    }
+}
+
+/// Whether a command of the primary or of the log can be a change of the dataset.
+fn check_is_change(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    refused: Flags,
+) -> Result<(), CmdError> {
+    let row = ctx.commands.row(command);
+    if !row.spec.accepts(args) {
+        return Err(CmdError::Arity(row.full_name.clone()));
+    }
+    // PFDEBUG is for operators, and writes. CLUSTER SETSLOT prepares replicas to replace their primary.
+    let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let refused = match row.flags.intersects(changes) {
+        true => refused.without(Flags::ADMIN),
+        false => refused,
+    };
+    // Old versions send and record the scripts themselves, and not their changes.
+    let is_sent =
+        row.spec.group == Group::Scripting || row.spec.traits.intersects(Traits::CONCERNS_REPLICAS);
+    if row.flags.intersects(refused) && !is_sent {
+        return Err(CmdError::fixed("ERR this command does not change data"));
+    }
+    if runs_queue(ctx, command) {
+        return Err(CmdError::fixed("ERR EXEC without MULTI"));
+    }
+    Ok(())
+}
+
+/// Whether a request wants to change a string that a computation uses. If it changed the string now, it would
+/// first have to copy it, and the computation would begin again.
+fn changes_computed_string(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let Some(computation) = ctx.clients.computation() else {
+        return false;
+    };
+    if computation.client == ctx.conn {
+        return false;
+    }
+    let changes = |command, args: &Args<'_>| {
+        let spec = ctx.commands.row(command).spec;
+        let flags = effective_flags(ctx, command, args);
+        let is_used = |word: usize| {
+            let key = ctx.keyspace.key(args.get(word));
+            computation.reads(ctx.db, key.hash)
+        };
+        flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
+            && find_key(spec, args, |key| is_used(key.index)).is_ok_and(|key| key.is_some())
+    };
+    let conn = ctx.clients.get(ctx.conn);
+    match conn.and_then(|conn| conn.session.multi.as_ref()) {
+        None => changes(command, args),
+        // The other commands of a transaction are only queued.
+        Some(multi) => {
+            let mut queue = multi.queue.iter();
+            runs_queue(ctx, command) && queue.any(|it| changes(it.command, &it.args.args()))
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Whether the rules of a user allow a command.
+
+use dovetail_acl::{DeniedIn, User};
+use dovetail_context::command::rights::{Denial, Request, error_at_exec};
+use dovetail_context::command::spec::Traits;
+use dovetail_context::command::{CmdError, CommandId, Ctx};
+use dovetail_context::conn::SessionFlags;
+use dovetail_resp::Args;
+use std::rc::Rc;
+
+/// Whether the rules of the client's user allow the command.
+pub(crate) fn check_rules(
+    ctx: &mut Ctx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let context = match flags.intersects(SessionFlags::MULTI) {
+        true => DeniedIn::Transaction,
+        false => DeniedIn::Request,
+    };
+    match denial(ctx, flags, command, args, context) {
+        None => Ok(()),
+        Some((request, denial, user)) => Err(request.error(denial, &user)),
+    }
+}
+
+/// Whether the rules still allow a command that MULTI has queued.
+pub(super) fn check_rules_at_exec(
+    ctx: &mut Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let flags = ctx.session().flags;
+    match denial(ctx, flags, command, args, DeniedIn::Transaction) {
+        None => Ok(()),
+        Some((_, denial, _)) => Err(error_at_exec(denial)),
+    }
+}
+
+/// Why the rules of the client's user forbid a command, which is also noted in ACL LOG; `None` if they allow it.
+#[inline]
+pub(super) fn denial<'r, 'c: 'r>(
+    ctx: &mut Ctx<'c>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &'r Args<'r>,
+    context: DeniedIn,
+) -> Option<(Request<'r>, Denial, Rc<User>)> {
+    if !flags.intersects(SessionFlags::RESTRICTED) {
+        return None;
+    }
+    let conn = ctx.clients.get(ctx.conn)?;
+    let user = conn.session.user.as_ref()?;
+    let row = ctx.commands.row(command);
+    // A queued SELECT concerns the commands behind it, but not EXEC, which has not run it yet.
+    let is_queued = !row.spec.traits.intersects(Traits::RUNS_INSIDE_MULTI);
+    let multi = conn.session.multi.as_ref().filter(|_| is_queued);
+    let request = Request {
+        command,
+        row,
+        args,
+        db: multi.and_then(|multi| multi.db).unwrap_or(ctx.db),
+    };
+    let denial = request.denial(user)?;
+    let user = Rc::clone(user);
+    ctx.note_denial(&request, denial, context);
+    Some((request, denial, user))
+}
+
+/// Whether a script may run this command, for `redis.acl_check_cmd`.
+pub(crate) fn is_allowed_by_rules(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let request = Request {
+        command,
+        row: ctx.commands.row(command),
+        args,
+        db: ctx.db,
+    };
+    let user = ctx.user();
+    user.is_none_or(|user| request.denial(user).is_none())
+}

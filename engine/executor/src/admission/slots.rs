@@ -1,0 +1,244 @@
+//! Whether this node of a cluster serves the keys of a request, or which other node does.
+//!
+//! Clients see the first error, so the checks have the order of Redis.
+
+use crate::monitoring::count_if_incompatible;
+use crate::request_info::{each_key, each_word_with_slot, first_slot, request_flags};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_cluster::NodeView;
+use dovetail_context::command::spec::{Flags, Traits};
+use dovetail_context::command::{CmdError, CommandId, Ctx, KeyFlags};
+use dovetail_context::conn::SessionFlags;
+use dovetail_dataset::keyspace::Key;
+use dovetail_resp::Args;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+const DOWN: CmdError = CmdError::fixed("CLUSTERDOWN The cluster is down");
+const READS_ONLY: CmdError =
+    CmdError::fixed("CLUSTERDOWN The cluster is down and only accepts read commands");
+const UNASSIGNED: CmdError = CmdError::fixed("CLUSTERDOWN Hash slot not served");
+const CROSSES_SLOTS: CmdError =
+    CmdError::fixed("CROSSSLOT Keys in request don't hash to the same slot");
+const TRY_AGAIN: CmdError =
+    CmdError::fixed("TRYAGAIN Multiple keys request during rehashing of slot");
+
+/// The hash slots that a script may use.
+#[derive(Debug)]
+pub(crate) enum ScriptSlots {
+    /// All of this node.
+    Any,
+    /// One: that of its first key. `None` until it uses a key.
+    One(Cell<Option<u16>>),
+}
+
+impl ScriptSlots {
+    /// The slot of the first of `keys` keys of EVAL or FCALL; else that of the first key that the script uses.
+    pub(crate) fn one_of(args: &Args<'_>, keys: usize) -> Self {
+        let first = args.try_get(3).filter(|_| keys > 0);
+        Self::One(Cell::new(first.map(slot_of)))
+    }
+
+    fn accept(&self, slot: u16) -> bool {
+        let Self::One(used) = self else {
+            return true;
+        };
+        let slot = Some(slot);
+        used.set(used.get().or(slot));
+        used.get() == slot
+    }
+}
+
+/// How many different keys of a request are stored here, and how many are not.
+#[derive(Clone, Copy, Debug)]
+struct Presence {
+    here: usize,
+    missing: usize,
+}
+
+/// Whether the request has one key, and this node serves its slot without a further look. The hash of the key was
+/// computed with its slot, when the key was prefetched.
+#[inline]
+pub(crate) fn serves_only_key(ctx: &Ctx<'_>, flags: SessionFlags, command: CommandId) -> bool {
+    let (Some(bus), Some((_, hash))) = (ctx.cluster.as_deref(), ctx.first_key_hash) else {
+        return false;
+    };
+    ctx.commands.row(command).only_key > 0
+        && !flags.intersects(SessionFlags::ASKING_STATE)
+        && bus.present_view().serves(Key::slot_in(hash))
+}
+
+/// Whether this node serves the keys of a client's request.
+///
+/// # Errors
+/// With the node that does, or why no node can.
+pub(crate) fn check_slots(
+    ctx: &mut Ctx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if ctx.cluster.is_none() || serves_only_key(ctx, flags, command) {
+        return Ok(());
+    }
+    let is_asking = take_asking(ctx, flags);
+    judge_slots(ctx, flags, is_asking, command, args)
+}
+
+/// Whether a script may use the keys of a command that it calls. It may not have declared them.
+pub(super) fn check_slots_in_script(
+    ctx: &mut Ctx<'_>,
+    slots: &ScriptSlots,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let Some(bus) = ctx.cluster.as_deref() else {
+        count_if_incompatible(ctx, command, args);
+        return Ok(());
+    };
+    let view = bus.present_view();
+    let (mut first, mut are_here) = (None, true);
+    each_key(ctx, command, args, &mut |key| {
+        let slot = slot_of(key);
+        are_here &= *first.get_or_insert(slot) == slot
+            && (view.has_copy_of(slot) || view.importing.contains_key(&slot));
+    });
+    if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
+        // A key that is missing here may be on the target already.
+        are_here &= presence(ctx, command, args).missing == 0;
+    }
+    match first {
+        _ if !are_here => Err(CmdError::fixed(
+            "ERR Script attempted to access a non local key in a cluster node",
+        )),
+        Some(slot) if !slots.accept(slot) => Err(CmdError::fixed(
+            "ERR Script attempted to access keys that do not hash to the same slot",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Whether ASKING applies to this request: it stands before it, or before its transaction.
+fn take_asking(ctx: &mut Ctx<'_>, flags: SessionFlags) -> bool {
+    if !flags.intersects(SessionFlags::ASKING_STATE) {
+        return false;
+    }
+    let session = ctx.session();
+    let is_new = session.flags.take(SessionFlags::ASKING);
+    let applies = is_new || flags.intersects(SessionFlags::MULTI);
+    session.flags.put(SessionFlags::ASKED, applies);
+    applies
+}
+
+#[cold]
+pub(crate) fn judge_slots(
+    ctx: &Ctx<'_>,
+    flags: SessionFlags,
+    is_asking: bool,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let Some(bus) = ctx.cluster.as_deref() else {
+        return Ok(());
+    };
+    let view = bus.present_view();
+    let (first, crosses) = first_slot(ctx, command, args);
+    let Some(slot) = first else {
+        return Ok(());
+    };
+    let owner = view.owner(slot).ok_or(UNASSIGNED)?;
+    if crosses {
+        return Err(CROSSES_SLOTS);
+    }
+    let row = ctx.commands.row(command);
+    let writes = request_flags(ctx, command, args)
+        .any
+        .intersects(Flags::WRITE);
+    if !view.is_ok {
+        check_when_down(ctx, row.flags, writes)?;
+    }
+    let presence = || presence(ctx, command, args);
+    let is_copy = view.me().primary == Some(owner.id);
+    let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
+    if row.flags.intersects(Flags::PUBSUB) {
+        // Its owner keeps a shard channel until it has given the whole slot away.
+        return match view.has_copy_of(slot) {
+            true => Ok(()),
+            false => Err(redirection(ctx, "MOVED", slot, owner)),
+        };
+    }
+    let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
+    if view.is_mine(slot) || is_copy && may_read {
+        let target = view.migrating.get(&slot);
+        let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
+        let Some(target) = target.filter(|_| !moves_keys) else {
+            return Ok(());
+        };
+        return match presence() {
+            Presence { missing: 0, .. } => Ok(()),
+            Presence { here: 0, .. } => Err(redirection(ctx, "ASK", slot, target)),
+            _ => Err(TRY_AGAIN),
+        };
+    }
+    let is_arriving = view.importing.contains_key(&slot);
+    if is_arriving && moves_keys {
+        // `redis-cli --cluster fix` brings the keys of an interrupted move back to the owner.
+        return Ok(());
+    }
+    if is_arriving && (is_asking || row.flags.intersects(Flags::ASKING)) {
+        return match presence() {
+            Presence { here, missing } if here + missing > 1 && missing > 0 => Err(TRY_AGAIN),
+            _ => Ok(()),
+        };
+    }
+    Err(redirection(ctx, "MOVED", slot, owner))
+}
+
+fn check_when_down(ctx: &Ctx<'_>, flags: Flags, writes: bool) -> Result<(), CmdError> {
+    let config = &ctx.config.cluster;
+    if flags.intersects(Flags::PUBSUB) {
+        return match config.cluster_allow_pubsubshard_when_down {
+            true => Ok(()),
+            false => Err(DOWN),
+        };
+    }
+    match (config.cluster_allow_reads_when_down, writes) {
+        (false, _) => Err(DOWN),
+        (true, true) => Err(READS_ONLY),
+        (true, false) => Ok(()),
+    }
+}
+
+fn presence(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> Presence {
+    let (mut here, mut missing) = (BTreeSet::new(), BTreeSet::new());
+    let db = ctx.keyspace.peek_db(ctx.db);
+    each_word_with_slot(ctx, command, args, &mut |word, flags| {
+        let key = ctx.keyspace.key(word);
+        let keys = match db.peek(&key).is_some() {
+            true => &mut here,
+            false => &mut missing,
+        };
+        if !flags.intersects(KeyFlags::NOT_KEY) {
+            keys.insert(word.to_vec());
+        }
+    });
+    Presence {
+        here: here.len(),
+        missing: missing.len(),
+    }
+}
+
+/// The error that sends a client to another node.
+fn redirection(ctx: &Ctx<'_>, kind: &str, slot: u16, node: &NodeView) -> CmdError {
+    let client = ctx.client_side();
+    let host = node.client_host(client).unwrap_or_default();
+    CmdError::text(format!("{kind} {slot} {host}:{}", node.client_port(client)))
+}
+
+/// Whether an error sends a client to another node, or says that no node can serve its keys. Cluster clients look for it at
+/// the beginning of a reply.
+pub(crate) fn is_redirection(error: &CmdError) -> bool {
+    let line = error.line();
+    let codes = ["MOVED ", "ASK ", "CROSSSLOT ", "TRYAGAIN ", "CLUSTERDOWN "];
+    codes.iter().any(|code| line.starts_with(code.as_bytes()))
+}

@@ -1,0 +1,307 @@
+//! The keys of hash slots that this node does not serve: it follows each new view in the `SlotTable`, and deletes the keys that
+//! belong to other nodes.
+
+use super::moves::{TICK, hide_arriving_keys};
+use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
+use crate::NEVER;
+use crate::messages::pass_on_changes;
+use crate::waiting::finish_blocked_command;
+use crate::world::{Pace, Slice, World};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
+use dovetail_context::command::ctx::BlockedOn;
+use dovetail_context::observe::jobs::Job;
+use dovetail_context::pubsub::Topic;
+use dovetail_context::slot_migration::SlotEvent;
+use dovetail_seam::log_event;
+
+/// Keys that are deleted in a turn.
+const KEYS_PER_TURN: u32 = 256;
+
+/// Deletes the keys of other nodes.
+#[derive(Debug, Default)]
+pub(super) struct Leftovers {
+    pace: Pace,
+    /// When this node has replaced its primary. Only later claims of the owners of orphaned slots count.
+    orphaned_since: Micros,
+    /// When those claims are checked next.
+    next_check: Micros,
+}
+
+impl Leftovers {
+    /// Follows a view in which other nodes may have slots of this one, or in which the cluster works no more. `before`: the
+    /// former view, if the node has followed one since its start.
+    pub(super) fn leave_slots(
+        &mut self,
+        world: &mut World,
+        before: Option<&ClusterView>,
+        view: &ClusterView,
+    ) {
+        if world.pubsub.count(Topic::Shard) > 0 {
+            end_shard_subscriptions(world);
+        }
+
+        release_orphaned(world, view);
+        let lost_by = |slots: fn(&ClusterView) -> &SlotSet| {
+            before.map_or_else(SlotSet::default, |it| slots(it).without(slots(view)))
+        };
+        let former = before.map(|before| before.me().primary);
+        // A former primary has the keys still, but does not serve them.
+        let is_unserved = !lost_by(ClusterView::slots_of_me).is_empty();
+        if former == Some(None) && (is_unserved || !view.is_ok) {
+            redirect_blocked_clients(world);
+        }
+        let is_primary = view.me().primary.is_none();
+        if is_primary || former == Some(view.me().primary) {
+            let lost = lost_by(ClusterView::slots_of_shard);
+            let lost = lost.iter().filter(|slot| view.owner(*slot).is_some());
+            world.migrations.slots.apply(SlotEvent::Lost, lost);
+        }
+        let was_replica = former.is_some_and(|primary| primary.is_some());
+        empty_returning_slots(world, was_replica, view);
+        if is_primary && former != Some(None) {
+            self.orphaned_since = world.now.monotonic;
+            note_interrupted_moves(world, view, before.is_none());
+        }
+        hide_arriving_keys(world);
+        if is_primary && former != Some(None) {
+            keep_foreign_keys(world, view);
+        }
+    }
+
+    /// Deletes the orphaned keys whose owners have claimed the slots since this node has noted them. An owner deletes its keys only
+    /// after it has heard that the slots belong to another node, and then it does not claim them any more.
+    pub(super) fn release_superseded(&mut self, world: &mut World) {
+        let orphaned = world.migrations.slots.orphaned();
+        if orphaned.is_empty() || is_replica_node(world) || self.next_check > world.now.monotonic {
+            return;
+        }
+        let Some(bus) = world.cluster.as_deref() else {
+            return;
+        };
+        self.next_check = world.now.monotonic.plus(TICK);
+        let claimed = bus.claimed_since(orphaned, self.orphaned_since);
+        if world
+            .migrations
+            .slots
+            .apply(SlotEvent::Superseded, claimed.iter())
+        {
+            hide_arriving_keys(world);
+        }
+    }
+
+    /// When keys of lost slots must be deleted. After a restart, this node must know that it has lost them.
+    pub(super) fn due(&self, world: &World, is_view_current: bool) -> Micros {
+        match world.migrations.slots.emptying().is_empty()
+            || is_replica_node(world)
+            // This node may own some of these slots by now.
+            || !is_view_current
+            || world.clients.are_writes_paused()
+            || !world.is_cluster_settled()
+        {
+            true => NEVER,
+            false => self.pace.next(),
+        }
+    }
+
+    /// Deletes some keys of lost slots, if it is time.
+    pub(super) fn delete_lost_keys(&mut self, world: &mut World, is_view_current: bool) {
+        let slots = &world.migrations.slots;
+        let has_foreign_keys = !slots.emptying().is_empty() || !slots.orphaned().is_empty();
+        if has_foreign_keys && is_replica_node(world) {
+            return forget_emptied_slots(world);
+        }
+        if self.due(world, is_view_current) > world.now.monotonic {
+            return;
+        }
+        let mut slice = Slice::begin(world, Job::SlotDeletion);
+        delete_some_lost_keys(world, &mut slice);
+        let taken = slice.finish(world);
+        self.pace.rest(world.now, taken);
+    }
+}
+
+/// Slots whose keys were to be deleted, and that this node gets again: deletes these keys now, before others arrive. A
+/// replica has got the deletions from its primary, also if it has just replaced it.
+fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterView) {
+    let waiting = world.migrations.slots.emptying().iter();
+    let returning = |slot: &u16| view.has_copy_of(*slot) || view.importing.contains_key(slot);
+    let returning: Vec<u16> = waiting.filter(returning).collect();
+    if returning.is_empty() {
+        return;
+    }
+    let has_deletions = was_replica || view.me().primary.is_some();
+    for slot in returning {
+        if has_deletions {
+            world.migrations.slots.apply(SlotEvent::Emptied, [slot]);
+        } else {
+            empty_slot_now(world, slot);
+        }
+    }
+    // The changes of this turn are in the log and in the stream already.
+    world.ctx().flush_propagation();
+    hide_arriving_keys(world);
+}
+
+/// Deletes what is left in a slot that waits for that, because other keys will come.
+pub(super) fn empty_slot_now(world: &mut World, slot: u16) {
+    if world.migrations.slots.apply(SlotEvent::Emptied, [slot]) && world.has_keys_in(slot) {
+        delete_slot(world, slot, usize::MAX);
+    }
+}
+
+/// After a start or a promotion, this node may have keys of a move that was interrupted. `nodes.conf` tells which of
+/// them are copies: their owner has sent them as a whole, or has got them so.
+///
+/// After a start they are deleted, because this node would know if it had taken the slots over. A new primary may not
+/// know yet that the former one had done so: then it has the only copies. It keeps them until the owner shows that it
+/// has the keys.
+fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool) {
+    let Some(bus) = world.cluster.as_deref() else {
+        return;
+    };
+    // The others wait for their deletion already.
+    let copied = bus
+        .copied_slots()
+        .without(world.migrations.slots.emptying());
+    let copied = copied.iter();
+    let copied = copied.filter(|slot| !view.is_mine(*slot) && view.owner(*slot).is_some());
+    let copied: SlotSet = copied.filter(|slot| world.has_keys_in(*slot)).collect();
+    if copied.is_empty() {
+        return;
+    }
+    let plan = match is_start {
+        true => "deletes",
+        false => "does not show",
+    };
+    let line = format!(
+        "A move of {} hash slots was interrupted. This node {plan} its copies of their keys, which belong to other \
+             nodes",
+        copied.len()
+    );
+    world.host.log(log_event::FOREIGN_KEYS, &line);
+    let event = match is_start {
+        true => SlotEvent::Lost,
+        false => SlotEvent::Interrupted,
+    };
+    world.migrations.slots.apply(event, copied.iter());
+}
+
+/// Shows the orphaned keys whose slots this node or its primary owns now. Deletes those whose slots arrive by SETSLOT,
+/// because their owner sends the keys.
+fn release_orphaned(world: &mut World, view: &ClusterView) {
+    let slots = &mut world.migrations.slots;
+    let orphaned = slots.orphaned().clone();
+    slots.apply(SlotEvent::Superseded, view.importing.keys().copied());
+    if slots.apply(
+        SlotEvent::Owned,
+        orphaned.iter().filter(|slot| view.has_copy_of(*slot)),
+    ) {
+        hide_arriving_keys(world);
+    }
+}
+
+/// After a start or a promotion, this node may have keys of slots that belong to others. They may exist nowhere else: a
+/// move was interrupted, or the dataset is older than the cluster. So it keeps them, and marks their slots as arriving,
+/// as Redis does. Operators see that in CLUSTER NODES, and `redis-cli --cluster fix` finishes the move.
+fn keep_foreign_keys(world: &mut World, view: &ClusterView) {
+    let is_kept =
+        |slot: &u16| !world.migrations.slots.is_foreign(*slot) && world.has_keys_in(*slot);
+    let foreign = (0..SLOTS).filter(|slot| !view.is_mine(*slot) && is_kept(slot));
+    let foreign = foreign.filter(|slot| !view.importing.contains_key(slot));
+    let foreign: Vec<_> = foreign
+        .filter_map(|slot| Some((slot, view.owner(slot)?.id)))
+        .collect();
+    let Some(bus) = world.cluster.as_deref_mut().filter(|_| !foreign.is_empty()) else {
+        return;
+    };
+    for (slot, owner) in &foreign {
+        // The bus knows the owner, from which it has made the view.
+        let _ignored = bus.set_slot(*slot, SlotChange::Importing(*owner), true);
+    }
+    let line = format!(
+        "This node has keys in {} hash slots that belong to other nodes. It keeps them, and marks the slots as \
+             arriving. redis-cli --cluster fix moves the keys to their owners",
+        foreign.len()
+    );
+    world.host.log(log_event::FOREIGN_KEYS, &line);
+}
+
+/// A replica gets the deletions from its primary. Until the last one, it must know that these keys are only copies: it may
+/// replace the primary before.
+fn forget_emptied_slots(world: &mut World) {
+    let is_empty = |slot: &u16| !world.has_keys_in(*slot);
+    let slots = &world.migrations.slots;
+    let emptying = slots.emptying().iter().take_while(is_empty);
+    let emptied: Vec<u16> = emptying
+        .chain(slots.orphaned().iter().take_while(is_empty))
+        .collect();
+    if world.migrations.slots.apply(SlotEvent::Emptied, emptied) {
+        hide_arriving_keys(world);
+    }
+}
+
+/// Deletes some keys of slots that belong to other nodes: this node has given them away, or a move to it has failed.
+fn delete_some_lost_keys(world: &mut World, slice: &mut Slice) {
+    let mut budget = slice.share_of(KEYS_PER_TURN) as usize;
+    for slot in world.migrations.slots.emptying().iter().collect::<Vec<_>>() {
+        if world.has_keys_in(slot) {
+            let deleted = delete_slot(world, slot, budget);
+            budget -= deleted;
+        }
+        if budget == 0 {
+            return slice.use_up();
+        }
+        world.migrations.slots.apply(SlotEvent::Emptied, [slot]);
+    }
+    hide_arriving_keys(world);
+}
+
+/// When CLUSTER FLUSHSLOT must go on.
+pub(super) fn next_slot_flush(world: &World) -> Micros {
+    match world.migrations.flushes.is_empty() || world.clients.are_writes_paused() {
+        true => NEVER,
+        false => Micros(0),
+    }
+}
+
+/// Removes some keys of a slot that a client empties. Writes to the slot wait, so that it is empty when the client gets
+/// its reply.
+pub(super) fn continue_slot_flush(world: &mut World) {
+    if world.replication.is_replica() {
+        // The clients have got an error when the role changed.
+        world.migrations.flushes.clear();
+    }
+    if let Some(slot) = world.migrations.flushes.front().copied() {
+        let slice = Slice::begin(world, Job::SlotDeletion);
+        delete_slot(world, slot, slice.share_of(KEYS_PER_TURN) as usize);
+        slice.finish(world);
+        if !world.has_keys_in(slot) {
+            world.migrations.flushes.pop_front();
+            let end = world.propagation.last_record_end();
+            for conn in world.blocked.waiting_for(&BlockedOn::SlotFlush { slot }) {
+                finish_blocked_command(world, conn, Ok(()), Some(end));
+            }
+        }
+    }
+}
+
+/// Whether the cluster says that this node is a replica.
+fn is_replica_node(world: &World) -> bool {
+    let me = (world.cluster.as_deref()).and_then(|bus| bus.present_view().nodes.first());
+    me.is_some_and(|me| me.primary.is_some())
+}
+
+/// Deletes up to `most` keys of a slot in all databases. Returns how many there were.
+fn delete_slot(world: &mut World, slot: u16, most: usize) -> usize {
+    let mut deleted = 0;
+    for index in 0..world.keyspace.count() {
+        let Ok(index) = u32::try_from(index) else {
+            break;
+        };
+        let keyspace = &mut world.keyspace;
+        deleted += keyspace.remove_in_slot(DbIndex(index), slot, most - deleted);
+    }
+    pass_on_changes(&mut world.ctx());
+    deleted
+}

@@ -1,0 +1,297 @@
+//! This server as a node of a cluster.
+//!
+//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its turn ends
+//! before the replies of this turn are sent. When it has a new view of the cluster, the engine follows it: it changes its
+//! role, holds back writes for a replica that takes over, and redirects clients.
+//! Invariant: no reply but that of INFO shows anything of the cluster that `nodes.conf` does not have, except for what other
+//! nodes say about themselves, and repeat. While another thread writes the file, replies to CLUSTER commands wait, and the
+//! engine serves all other clients.
+
+mod leftovers;
+mod moves;
+mod redirect;
+
+pub(crate) use moves::on_slot_source_closed;
+
+use crate::NEVER;
+use crate::messages::deliver;
+use crate::outbound::ConnectionEvent;
+use crate::replication::primary_in_cluster;
+use crate::run::as_server;
+use crate::shutdown::shut_down_now;
+use crate::world::{Shutdown, World};
+use dovetail_base::{ConnId, Micros};
+use dovetail_cluster::{ClusterView, NodeId, NodeView, PublishedText, ReplicationStatus};
+use dovetail_config::ShutdownOptions;
+use dovetail_context::command::ctx::Publication;
+use dovetail_context::command::roles;
+use dovetail_context::conn::WritePause;
+use dovetail_context::pubsub::Topic;
+use dovetail_context::replication::Sacrifice;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::{ConnectTicket, Machine as _};
+use dovetail_seam::poller::Event;
+use leftovers::{Leftovers, continue_slot_flush, next_slot_flush};
+use moves::{Moves, fail_overtaken_imports, show_adopted_slots};
+use std::rc::Rc;
+
+/// This server as a node of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Node {
+    /// The view that the engine follows. `None` until the dataset was loaded.
+    view: Option<Rc<ClusterView>>,
+    /// The node that this one is a replica of.
+    primary: Option<NodeId>,
+    moves: Moves,
+    leftovers: Leftovers,
+}
+
+impl Node {
+    /// Handles an event of a connection that a move of hash slots has opened.
+    pub(crate) fn on_event(
+        &mut self,
+        world: &mut World,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        self.moves.on_event(world, ticket, event);
+    }
+
+    /// A node that gives hash slots to this one has sent bytes.
+    pub(crate) fn on_slot_source_received(
+        &mut self,
+        world: &mut World,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        self.moves.on_source_bytes(world, conn, bytes);
+    }
+
+    /// Begins and ends moves of hash slots, and stores the keys that have arrived.
+    pub(crate) fn prepare_moves(&mut self, world: &mut World) {
+        self.moves.prepare_slot_moves(world);
+    }
+
+    /// Continues the moves of hash slots. The log and the replicas have all changes of this turn.
+    pub(crate) fn continue_moves(&mut self, world: &mut World) {
+        self.moves.continue_slot_moves(world);
+    }
+
+    /// When the moves have work next, if no event comes before.
+    pub(crate) fn next_move(&self, world: &World) -> Micros {
+        self.moves.next_slot_move(world)
+    }
+
+    /// Replicas begin to follow this node: tells them about all moves.
+    pub(crate) fn announce_moves_again(&mut self, world: &mut World) {
+        self.moves.imports.announce_again(world);
+    }
+
+    /// Deletes some keys of the slots that this node has lost, and of a slot that a client empties.
+    pub(crate) fn delete_keys(&mut self, world: &mut World) {
+        let is_view_current = self.next_view(world) == NEVER;
+        self.leftovers.delete_lost_keys(world, is_view_current);
+        if next_slot_flush(world) != NEVER {
+            continue_slot_flush(world);
+            self.moves.hold_slots(world);
+        }
+    }
+
+    /// When [`Self::delete_keys`] must run next.
+    pub(crate) fn next_deletion(&self, world: &World) -> Micros {
+        self.leftovers
+            .due(world, self.next_view(world) == NEVER)
+            .min(next_slot_flush(world))
+    }
+
+    /// Ends the turn of the bus.
+    pub(crate) fn run_bus(&mut self, world: &mut World) {
+        let status = replication_status(world);
+        if let Some(bus) = &mut world.cluster {
+            bus.set_replication(status);
+            let saved = bus.saved_version();
+            bus.end_turn(world.now, &mut world.out);
+            if bus.saved_version() != saved {
+                // Moves of slots may wait for the file.
+                self.moves.look_now();
+            }
+            if let Some(why) = bus.failure()
+                && !matches!(world.orders.shutdown, Shutdown::Failed(_))
+            {
+                end_without_bus(world, why);
+            }
+        }
+    }
+
+    /// When the bus has a new view that the engine can follow now.
+    pub(crate) fn next_view(&self, world: &World) -> Micros {
+        let Some(bus) = world.cluster.as_deref().filter(|_| !world.is_loading()) else {
+            return NEVER;
+        };
+        let is_followed = self.view.as_deref();
+        match is_followed.is_some_and(|view| std::ptr::eq(view, bus.present_view())) {
+            true => NEVER,
+            false => Micros(0),
+        }
+    }
+
+    /// Passes on what other nodes have published, and follows the newest view of the cluster.
+    pub(crate) fn follow_cluster(&mut self, world: &mut World) {
+        let Some(bus) = &mut world.cluster else {
+            return;
+        };
+        let texts = bus.take_texts();
+        let view = bus.view();
+        for text in texts {
+            pass_on(world, text);
+        }
+        show_adopted_slots(world, &view);
+        if self.next_view(world) == NEVER {
+            return self.leftovers.release_superseded(world);
+        }
+        let before = self.view.replace(Rc::clone(&view));
+        self.moves.follow_slot_owners(world);
+        self.follow_role(world, before.as_deref(), &view);
+        world
+            .ctx()
+            .set_write_pause(WritePause::Takeover, view.must_pause_writes);
+        fail_overtaken_imports(world, &view);
+        self.leftovers.leave_slots(world, before.as_deref(), &view);
+    }
+
+    /// Becomes what the cluster says: a primary, or the replica of another node.
+    fn follow_role(&mut self, world: &mut World, before: Option<&ClusterView>, view: &ClusterView) {
+        let primary = primary_in_cluster(world);
+        let present = world.replication.primary.as_deref();
+        let was_online = present.is_some_and(|present| present.was_online);
+        let id = view.me().primary;
+        let is_successor = before.is_some_and(|before| {
+            let is_sibling = |node: &&NodeView| node.primary == before.me().primary;
+            before
+                .nodes
+                .iter()
+                .filter(is_sibling)
+                .any(|node| Some(node.id) == id)
+        });
+        let contact = present.filter(|_| is_successor || self.primary == id);
+        let contact = contact.and_then(|present| present.last_contact(world.now.monotonic));
+        let is_known = self.primary.is_none_or(|known| id == Some(known));
+        let line = match (&primary, present) {
+            (Some((host, port)), Some(present)) if is_known && present.is_at(host, *port) => {
+                self.primary = id;
+                return;
+            }
+            (Some((host, port)), _) => {
+                let host = String::from_utf8_lossy(host.as_bytes());
+                format!("The cluster makes this node a replica of {host}:{port}")
+            }
+            // The address of the primary is not known yet.
+            (None, _) if view.me().primary.is_some() => return,
+            (None, None) => return,
+            (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
+        };
+        world.host.log(log_event::ROLE_CHANGED, &line);
+        let has_moved = std::mem::replace(&mut self.primary, id) == id;
+        let had_data = has_moved && was_online;
+        if !has_moved && id.is_some() {
+            world.migrations.leave_imports(world.now.unix_ms());
+        }
+        as_server(world, |ctx| match primary {
+            Some((host, port)) => {
+                // At another address, it may be another process.
+                let sacrifice = match has_moved {
+                    true => Sacrifice::Nothing,
+                    false => Sacrifice::Everything,
+                };
+                roles::become_replica_of(ctx, host, port, sacrifice);
+            }
+            None => roles::become_primary(ctx),
+        });
+        if let Some(primary) = world.replication.primary.as_deref_mut() {
+            // The same node at another address.
+            primary.was_online |= had_data;
+            primary.predecessor_contact = contact;
+        }
+    }
+}
+
+/// Whether an event concerns a connection between nodes.
+pub(crate) fn is_for_bus(world: &World, event: &Event<'_>) -> bool {
+    let Some(bus) = &world.cluster else {
+        return false;
+    };
+    match event {
+        Event::Accepted { listener, .. } | Event::AcceptFailed { listener, .. } => {
+            listener.purpose.is_for_nodes()
+        }
+        Event::Received { conn, .. }
+        | Event::Filled { conn, .. }
+        | Event::EndOfInput { conn }
+        | Event::Stalled { conn, .. }
+        | Event::Drained { conn }
+        | Event::Closed { conn, .. }
+        | Event::Connected { conn, .. } => {
+            world.clients.get(*conn).is_none() && bus.has_connection(*conn)
+        }
+        Event::Woken => false,
+    }
+}
+
+/// The bus cannot keep its state. Saves the data if the configuration asks for that and the disk allows it, and ends
+/// the process.
+fn end_without_bus(world: &mut World, why: String) {
+    let options = ShutdownOptions {
+        now: true,
+        force: true,
+        // A suspended script has made only some of its changes.
+        nosave: world.scripts.busy.is_some(),
+        ..ShutdownOptions::default()
+    };
+    shut_down_now(world, options);
+    world.orders.shutdown = Shutdown::Failed(why);
+}
+
+/// What the other nodes are told about the data of this one.
+fn replication_status(world: &mut World) -> ReplicationStatus {
+    let is_loading = world.is_loading_any();
+    let replication = &mut world.replication;
+    let is_complete = !world.clients.has_write_pause(WritePause::Migration)
+        && world.scripts.busy.is_none()
+        && replication.replica_only.is_empty();
+    if world.clients.has_write_pause(WritePause::Takeover) && is_complete {
+        replication
+            .sealed_offset
+            .get_or_insert(replication.backlog.end());
+    }
+    let primary = replication.primary.as_deref();
+    let last_contact = primary.and_then(|primary| primary.last_contact(world.now.monotonic));
+
+    ReplicationStatus {
+        // Any replica has more than a primary that has lost data.
+        offset: match replication.gives_way() {
+            true => 0,
+            false => replication.backlog.end(),
+        },
+        last_contact,
+        has_keys: !is_loading && world.keyspace.iter().any(|db| !db.is_empty()),
+        may_lack_data: replication.restart_check.is_some(),
+        has_paused_writes: world.clients.has_write_pause(WritePause::Takeover)
+            && replication.sealed_offset.is_some(),
+    }
+}
+
+/// Gives a text from another node to the subscribers of this one.
+fn pass_on(world: &mut World, text: PublishedText) {
+    let topic = match text.is_sharded {
+        true => Topic::Shard,
+        false => Topic::Channel,
+    };
+    deliver(
+        &mut world.ctx(),
+        &Publication {
+            topic,
+            channel: text.channel.into(),
+            message: text.message.into(),
+        },
+    );
+}

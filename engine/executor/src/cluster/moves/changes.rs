@@ -1,0 +1,137 @@
+//! Reads the recorded changes, and gives each target those of the keys that it has.
+
+use super::export::{Export, Exports};
+use super::jobs::fail_move;
+use crate::world::World;
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_u64;
+use dovetail_context::command::Flags;
+use dovetail_context::command::keys::keys_of;
+use dovetail_context::command::spec::{KeyFlags, Traits};
+use dovetail_context::slot_migration::{ChangedKey, Place};
+use dovetail_resp::Args;
+
+/// The changes of this node, as the log and the replicas get them.
+#[derive(Debug)]
+pub(super) struct ChangeFeed {
+    reader: Reader,
+    /// The database of the next change.
+    db: DbIndex,
+}
+
+impl Default for ChangeFeed {
+    fn default() -> Self {
+        Self {
+            reader: Reader::for_stream(0),
+            db: DbIndex(0),
+        }
+    }
+}
+
+impl Exports {
+    /// Begins to collect changes, from this moment on.
+    pub(super) fn begin_slot_feed(&mut self, world: &mut World) {
+        if world.replication.slot_changes.is_some() {
+            return;
+        }
+        self.feed = ChangeFeed::default();
+        world.ctx().flush_propagation();
+        world.replication.slot_changes = Some(Vec::new());
+        world.ctx().update_recording();
+        // The first change must name its database.
+        world.propagation.force_select();
+    }
+
+    /// Passes on the changes since the last call.
+    pub(super) fn pass_on_slot_changes(&mut self, world: &mut World) {
+        let Some(changes) = &mut world.replication.slot_changes else {
+            return;
+        };
+        if changes.is_empty() {
+            return;
+        }
+        let mut feed = std::mem::take(&mut self.feed);
+        feed.reader.push(changes);
+        changes.clear();
+        let mut failure = None;
+        loop {
+            match feed.reader.next_item() {
+                Ok(Some(LogItem::Command { args, .. })) => {
+                    if let Err(why) = self.pass_on_slot_change(world, &mut feed.db, &args) {
+                        failure = Some(why.to_owned());
+                    }
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(error) => {
+                    debug_assert!(false, "this server cannot read its own changes: {error}");
+                    failure = Some(format!("a change cannot be read: {error}"));
+                    break;
+                }
+            }
+        }
+        self.feed = feed;
+        if let Some(why) = failure {
+            // Once the last change was sent, nothing here concerns the target any more.
+            let open = self.all.iter().filter(|it| !it.is_final());
+            let names: Vec<_> = open.map(Export::name).collect();
+            names.iter().for_each(|name| fail_move(world, *name, &why));
+        }
+    }
+
+    /// Gives one change to the targets that need it.
+    ///
+    /// # Errors
+    /// When it concerns all keys.
+    fn pass_on_slot_change(
+        &mut self,
+        world: &mut World,
+        db: &mut DbIndex,
+        args: &Args<'_>,
+    ) -> Result<(), &'static str> {
+        let Ok(command) = world.commands.resolve_record(args) else {
+            debug_assert!(false, "a change is an unknown command");
+            return Err("a change has an unknown command");
+        };
+        let row = world.commands.row(command);
+        if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
+            let index = args.try_get(1).and_then(parse_u64);
+            *db = DbIndex(index.and_then(|it| u32::try_from(it).ok()).unwrap_or(0));
+            return Ok(());
+        }
+        let words = keys_of(row.spec, args).unwrap_or_default();
+        let words = words
+            .iter()
+            .filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
+        let keys = words.map(|word| {
+            let key = world.keyspace.key(args.get(word.index));
+            let place = Place {
+                slot: key.slot(),
+                db: *db,
+                cursor: key.place_in_slot(),
+            };
+            ChangedKey {
+                name: key.bytes,
+                place,
+            }
+        });
+        let keys: Vec<ChangedKey<'_>> = keys.collect();
+        let is_about_all =
+            keys.is_empty() && matches!(row.spec.name, "flushall" | "flushdb" | "swapdb");
+        if is_about_all && row.flags.intersects(Flags::WRITE) {
+            return Err("a client has removed all keys");
+        }
+        for export in &mut self.all {
+            export.on_change(*db, &keys, args, row.is_newer);
+        }
+        Ok(())
+    }
+}
+
+/// Ends that, when no slots leave this node any more.
+pub(super) fn end_slot_feed(world: &mut World) {
+    if world.replication.slot_changes.take().is_some() {
+        world.ctx().update_recording();
+    }
+}

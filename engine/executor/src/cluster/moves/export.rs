@@ -1,0 +1,513 @@
+//! Gives hash slots to another node.
+//!
+//! Shape: keys and changes go into one queue, which is given to the poller whenever it has sent most of what it had. Each
+//! time some keys are read and added, so the copy always advances, however much clients write. When the queue grows too
+//! long, the writers of these slots wait until it is shorter: they are never faster than the target.
+//! Invariant: once the target has the permission to take over, no write to the slots is accepted until it is certain that
+//! it has not used it.
+
+use super::changes::{ChangeFeed, end_slot_feed};
+use super::jobs::{
+    ACK_PERIOD, address_of_node, enter_stage, fail_move, hide_arriving_keys, write_sync,
+};
+use crate::NEVER;
+use crate::outbound::Purpose;
+use crate::world::{Pace, Slice, World};
+use dovetail_aof::write;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_context::conn::WritePause;
+use dovetail_context::observe::jobs::Job;
+use dovetail_context::persist::{StringBatch, write_key_part};
+use dovetail_context::slot_migration::{ChangedKey, GRANT_VALID_FOR, Place, Stage, Step, Transfer};
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::parts::PartStart;
+use dovetail_resp::{Args, ValueReader};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::Close;
+use std::rc::Rc;
+
+/// Bytes of keys that are added to the queue at a time, at least and at most.
+const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
+/// How long that may take in a turn, in nanoseconds. So long other clients wait.
+const SLICE_NANOS: u64 = 200_000;
+/// The maximum number of steps of a slice.
+const STEPS_MAX: u32 = 64;
+/// How many keys are read in a step.
+const KEYS_PER_STEP: usize = 64;
+/// The poller gets more while it has fewer bytes than this.
+const UNSENT_BYTES_MAX: usize = 256 << 10;
+/// Writers wait while more than this many bytes of their changes wait.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// They go on when it is less than this.
+const QUEUE_BYTES_LOW: usize = 256 << 10;
+/// The longest message of the target.
+const MESSAGE_BYTES_MAX: usize = 64 << 10;
+/// How long the target may be busy with the last keys before it is told that these were all.
+const SETTLING_MAX: Micros = Micros::from_millis(1_500);
+/// How long changes may take to become fewer before writes are held back.
+const CATCH_UP_MAX: Micros = Micros::from_secs(1);
+/// How long writes are held back for a target that does not ask for the permission.
+const PAUSE_MAX: Micros = Micros::from_secs(3);
+/// After this time the target cannot use the permission any more. The clocks of the two nodes may differ in speed.
+const GRANT_OVER_AFTER: Micros = GRANT_VALID_FOR.plus(Micros::from_secs(1));
+
+/// Whether the target has processed all keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Settling {
+    /// It still gets some.
+    Copying,
+    /// It was asked at this time.
+    Asked(Micros),
+    /// It has.
+    Done,
+}
+
+/// Slots on their way to another node.
+#[derive(Debug)]
+pub(super) struct Export {
+    pub(super) name: NodeId,
+    pub(super) target: NodeId,
+    pub(super) ticket: ConnectTicket,
+    pub(super) transfer: Transfer,
+    /// The next bytes for the target.
+    pub(super) queue: Vec<u8>,
+    /// The database that is selected at the end of the queue.
+    pub(super) db: Option<DbIndex>,
+    pub(super) reader: ValueReader,
+    /// The number of replies to AUTH and ESTABLISH that are still missing.
+    pub(super) missing_replies: usize,
+    pub(super) heard_at: Micros,
+    pub(super) acked_at: Micros,
+    pub(super) settling: Settling,
+    /// The view of the cluster in which all slots belong to this node.
+    pub(super) view: Option<Rc<ClusterView>>,
+    /// When the target had all keys, and asked for the last changes.
+    pub(super) pause_asked_at: Option<Micros>,
+    /// Too many changes wait.
+    pub(super) is_throttled: bool,
+    pub(super) paused_at: Option<Micros>,
+    pub(super) granted_at: Option<Micros>,
+    /// The target has failed, and this node keeps the slots: the version of `nodes.conf` that has this.
+    kept_in: Option<u64>,
+    /// The target owns the slots.
+    is_over: bool,
+    pace: Pace,
+}
+
+impl Export {
+    pub(super) const fn name(&self) -> NodeId {
+        self.name
+    }
+
+    pub(super) const fn slots(&self) -> &SlotSet {
+        self.transfer.slots()
+    }
+
+    pub(super) const fn holds_writes(&self) -> bool {
+        !self.is_over && (self.is_throttled || self.is_final())
+    }
+
+    /// Whether the target has all changes, so that there may be no others.
+    pub(super) const fn is_final(&self) -> bool {
+        self.paused_at.is_some()
+    }
+
+    /// Adds a change to the queue, if the target needs it. A node of Valkey may not know a new command, and can do without it.
+    pub(super) fn on_change(
+        &mut self,
+        db: DbIndex,
+        keys: &[ChangedKey<'_>],
+        args: &Args<'_>,
+        is_newer: bool,
+    ) {
+        if self.is_final() || !self.transfer.needs_change(keys) {
+            return;
+        }
+        self.select(db);
+        match is_newer {
+            true => write::optional(&mut self.queue, &args.iter_from(0).collect::<Vec<_>>()),
+            false => write::request(&mut self.queue, args),
+        }
+    }
+
+    fn select(&mut self, db: DbIndex) {
+        if self.db.replace(db) != Some(db) {
+            write::select(&mut self.queue, db.0);
+        }
+    }
+
+    /// Adds a key to the queue, until that has `most` bytes. The rest of a large key follows later.
+    fn add_key(&mut self, db: DbIndex, entry: Entry<'_>, mut from: PartStart, most: usize) {
+        self.select(db);
+        while let Some(next) = write_key_part(&mut self.queue, entry, from) {
+            if self.queue.len() >= most {
+                return self
+                    .transfer
+                    .continue_later((db, entry.key().to_vec()), next);
+            }
+            from = next;
+        }
+    }
+
+    pub(super) fn send(&mut self, word: &[u8]) {
+        write_sync(&mut self.queue, &[word]);
+    }
+
+    /// How many bytes of keys may be added now. While clients write much, they get a larger part of the connection, so
+    /// that the copy ends.
+    fn key_budget(&self) -> usize {
+        let [least, most] = PIECE_BYTES;
+        (self.queue.len() / 2).clamp(least, most)
+    }
+}
+
+/// All slots on their way to other nodes.
+#[derive(Debug, Default)]
+pub(super) struct Exports {
+    pub(super) all: Vec<Export>,
+    pub(super) feed: ChangeFeed,
+}
+
+impl Exports {
+    /// Connects to the target.
+    pub(super) fn begin_export(&mut self, world: &mut World, name: NodeId) {
+        let now = world.now;
+        let Some(job) = world.migrations.find_running(name) else {
+            return;
+        };
+        let (target, slots) = (job.target, job.slots.clone());
+        job.enter(Stage::Connecting, now.unix_ms());
+        let Some(to) = address_of_node(world, target) else {
+            return fail_move(world, name, "the address of the target is unknown");
+        };
+        let ticket = world
+            .outbound
+            .open(Purpose::SlotTarget, to, &mut world.out.actions);
+        self.begin_slot_feed(world);
+        self.all.push(Export {
+            name,
+            target,
+            ticket,
+            transfer: Transfer::new(slots),
+            queue: Vec::new(),
+            db: None,
+            reader: ValueReader::new(MESSAGE_BYTES_MAX),
+            missing_replies: 0,
+            heard_at: now.monotonic,
+            acked_at: now.monotonic,
+            settling: Settling::Copying,
+            view: None,
+            pause_asked_at: None,
+            is_throttled: false,
+            paused_at: None,
+            granted_at: None,
+            kept_in: None,
+            is_over: false,
+            pace: Pace::default(),
+        });
+    }
+
+    /// Forgets the exports whose jobs have ended.
+    pub(super) fn end_exports(&mut self, world: &mut World) {
+        self.all.retain(|export| {
+            let is_running = world.migrations.find_running(export.name).is_some();
+            if !is_running {
+                world
+                    .outbound
+                    .close(export.ticket, Close::Now, &mut world.out.actions);
+            }
+            is_running
+        });
+
+        if self.all.is_empty() {
+            end_slot_feed(world);
+        }
+    }
+
+    /// When more can be sent without a new event.
+    pub(super) fn next_export_slice(&self, world: &World) -> Micros {
+        let exports = self.all.iter().map(|export| {
+            let has_keys = export.missing_replies == 0 && !export.transfer.is_complete();
+            let is_free = world.outbound.is_open(export.ticket) && has_room(world, export);
+            if has_new_view(world, export) || (is_free && !export.queue.is_empty()) {
+                Micros(0)
+            } else if is_free && has_keys {
+                export.pace.next()
+            } else {
+                NEVER
+            }
+        });
+        exports.min().unwrap_or(NEVER)
+    }
+
+    /// Sends keys and changes, and lets each export take its next step.
+    pub(super) fn continue_exports(&mut self, world: &mut World) {
+        for export in &mut self.all {
+            if let Err(why) = continue_export(world, export) {
+                fail_move(world, export.name, &why);
+            }
+        }
+    }
+
+    /// Ends the exports whose slots belong to another node in the present view.
+    pub(super) fn complete_exports(&mut self, world: &mut World) {
+        for export in &mut self.all {
+            if let Err(why) = is_over(world, export) {
+                fail_move(world, export.name, &why);
+            }
+        }
+    }
+}
+
+/// Whether the poller can take more, so that the target always has something to do.
+fn has_room(world: &World, export: &Export) -> bool {
+    world.outbound.unsent(export.ticket) < UNSENT_BYTES_MAX
+}
+
+fn has_new_view(world: &World, export: &Export) -> bool {
+    let present = world.cluster.as_deref().map(|bus| bus.present_view());
+    let known = export.view.as_deref();
+    !matches!((present, known), (Some(present), Some(known)) if std::ptr::eq(present, known))
+}
+
+/// Whether a slot does not belong to this node any more.
+fn has_lost_slots(world: &World, export: &mut Export) -> bool {
+    if has_new_view(world, export) {
+        export.view = world.cluster.as_deref().map(|bus| bus.view());
+    }
+    let is_mine = |slot| export.view.as_ref().is_some_and(|view| view.is_mine(slot));
+    !export.slots().iter().all(is_mine)
+}
+
+/// Whether the target owns the slots.
+///
+/// # Errors
+/// When another node owns some of them, or the target without a permission.
+fn is_over(world: &mut World, export: &mut Export) -> Result<bool, String> {
+    if !has_new_view(world, export) || !has_lost_slots(world, export) {
+        return Ok(export.is_over);
+    }
+    if export.granted_at.is_none() {
+        return Err("this node does not own all of them any more".to_owned());
+    }
+    complete_export(world, export);
+    Ok(true)
+}
+
+fn continue_export(world: &mut World, export: &mut Export) -> Result<(), String> {
+    let now = world.now;
+    let Some(stage) = world
+        .migrations
+        .find_running(export.name)
+        .map(|job| job.stage)
+    else {
+        return Ok(());
+    };
+    if is_over(world, export)? {
+        return Ok(());
+    }
+    if export.granted_at.is_some() {
+        give_queue(world, export);
+        return check_grant(world, export);
+    }
+    let timeout = world.repl_timeout();
+    if now.monotonic.minus(export.heard_at) > timeout {
+        return Err("the target does not answer".to_owned());
+    }
+    if matches!(stage, Stage::Copying | Stage::Following) {
+        copy_keys(world, export);
+        pause_if_asked(world, export);
+    }
+    let has_waited = export.paused_at.map(|since| now.monotonic.minus(since));
+    if has_waited.is_some_and(|waited| waited > PAUSE_MAX) {
+        return Err("the target did not take over in time".to_owned());
+    }
+    if stage != Stage::Connecting && now.monotonic.minus(export.acked_at) >= ACK_PERIOD {
+        export.acked_at = now.monotonic;
+        export.send(b"ACK");
+    }
+    give_queue(world, export);
+    if let Some(job) = world.migrations.find_running(export.name) {
+        job.unsent_bytes = export.queue.len() as u64;
+    }
+    Ok(())
+}
+
+/// Adds more keys if the poller has sent most of what it has. After the last key, the target is told that it has all.
+fn copy_keys(world: &mut World, export: &mut Export) {
+    let now = world.now;
+    if !has_room(world, export) || (!export.transfer.is_complete() && !export.pace.is_due(now)) {
+        return;
+    }
+    let most = export.queue.len() + export.key_budget();
+    let mut slice = Slice::begin(world, Job::SlotExport).limited(SLICE_NANOS, STEPS_MAX);
+    while export.queue.len() < most {
+        match export.transfer.next_step() {
+            Step::Nothing => break,
+            Step::Read(place) => copy_keys_at(world, export, place, most),
+            Step::Send {
+                key: (db, key),
+                from,
+                is_old,
+            } => {
+                let entry = world.keyspace.peek_db(db).peek(&world.keyspace.key(&key));
+                // After the first part, the deadline of a key that has expired would be missing.
+                if is_old || from != PartStart::BEGINNING && entry.is_none() {
+                    export.select(db);
+                    write::command(&mut export.queue, [b"DEL".as_slice(), &key]);
+                }
+                if let Some(entry) = entry {
+                    // It has changed while it was sent in parts: so do not try that again.
+                    let most = if is_old { usize::MAX } else { most };
+                    export.add_key(db, entry, from, most);
+                }
+            }
+        }
+        if !slice.goes_on() {
+            break;
+        }
+    }
+    let taken = slice.finish(world);
+    if !export.transfer.is_complete() {
+        return export.pace.rest(now, taken);
+    }
+    let is_copying = world
+        .migrations
+        .find(export.name)
+        .is_some_and(|it| it.stage == Stage::Copying);
+    if !is_copying {
+        return;
+    }
+    // What the target still has to process when it asks for the pause makes the pause longer. So it gets the last
+    // keys first, and only then the question.
+    match export.settling {
+        Settling::Copying => {
+            export.send(b"ACK");
+            export.settling = Settling::Asked(now.monotonic);
+        }
+        Settling::Asked(at) if now.monotonic.minus(at) < SETTLING_MAX => {}
+        Settling::Asked(_) | Settling::Done => {
+            export.send(b"SNAPSHOT-EOF");
+            enter_stage(world, export.name, Stage::Following);
+            hide_arriving_keys(world);
+        }
+    }
+}
+
+/// Adds the next keys of a slot to the queue until it has `most` bytes.
+fn copy_keys_at(world: &World, export: &mut Export, place: Place, most: usize) {
+    let db = world.keyspace.peek_db(place.db);
+    let mut strings = StringBatch::default();
+    let cursor = db.scan_slot(place.slot, place.cursor, KEYS_PER_STEP, &mut |entry| {
+        if export.queue.len() + strings.bytes() >= most {
+            let key = entry.key().to_vec();
+            export.transfer.send_later((place.db, key));
+        } else if !strings.add(entry) {
+            export.add_key(place.db, entry, PartStart::BEGINNING, most);
+        }
+    });
+    if !strings.is_empty() {
+        export.select(place.db);
+        strings.write(&mut export.queue);
+    }
+    export.transfer.advance(cursor, world.keyspace.count());
+}
+
+/// Holds back writes, and sends the last changes, if the target has asked for it.
+fn pause_if_asked(world: &mut World, export: &mut Export) {
+    // MIGRATE removes keys when it ends, and FLUSHSLOT until it ends. After a restart, this node must know that the keys
+    // are copies.
+    let is_ready = is_pause_short(world, export)
+        && export.transfer.is_complete()
+        && world.is_cluster_settled()
+        && !world.clients.has_write_pause(WritePause::Migration)
+        && world.migrations.flushes.is_empty();
+    if is_ready && !export.is_final() {
+        export.send(b"PAUSED");
+        export.paused_at = Some(world.now.monotonic);
+        enter_stage(world, export.name, Stage::Paused);
+    }
+}
+
+/// Whether the target has asked for the last changes, and not too many wait to be sent.
+fn is_pause_short(world: &World, export: &Export) -> bool {
+    let waiting = world.outbound.unsent(export.ticket);
+    let limit = world.config.cluster.slot_migration_max_failover_repl_bytes;
+    let is_short = usize::try_from(limit).is_ok_and(|limit| waiting <= limit) || limit < 0;
+    let asked_at = export.pause_asked_at;
+    asked_at.is_some_and(|at| is_short || world.now.monotonic.minus(at) > CATCH_UP_MAX)
+}
+
+/// Gives the queue to the poller if that has sent most of what it had before, and decides whether writers must wait.
+fn give_queue(world: &mut World, export: &mut Export) {
+    if has_room(world, export)
+        && !export.queue.is_empty()
+        && let Some(output) = world.outbound.output(export.ticket)
+    {
+        output.splice(std::mem::take(&mut export.queue).into());
+    }
+    let limit = match export.is_throttled {
+        true => QUEUE_BYTES_LOW,
+        false => QUEUE_BYTES_MAX,
+    };
+    export.is_throttled = export.queue.len() > limit;
+}
+
+/// The target owns the slots.
+fn complete_export(world: &mut World, export: &mut Export) {
+    export.is_over = true;
+    let pause = export
+        .paused_at
+        .map_or(Micros(0), |since| world.now.monotonic.minus(since));
+    let line = format!(
+        "{} slots have moved to node {}. Writes to them have waited for {} ms",
+        export.slots().len(),
+        export.target,
+        pause.as_millis()
+    );
+    world.host.log(log_event::SLOTS_MOVED, &line);
+    if let Some(job) = world.migrations.find_running(export.name) {
+        job.pause = pause;
+    }
+    world
+        .migrations
+        .end(export.name, Stage::Succeeded, "", world.now.unix_ms());
+}
+
+/// The target may take over, and no node says that it has. Finds out whether it can still do so.
+fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
+    if let Some(version) = export.kept_in {
+        return match world.saved_cluster_version() >= version {
+            true => {
+                Err("the target has failed before any node heard that it has taken over".to_owned())
+            }
+            false => Ok(()),
+        };
+    }
+    let Some(granted_at) = export.granted_at else {
+        return Ok(());
+    };
+    let over_at = granted_at.plus(GRANT_OVER_AFTER);
+    let Some(bus) = world
+        .cluster
+        .as_deref_mut()
+        .filter(|_| world.now.monotonic > over_at)
+    else {
+        return Ok(());
+    };
+    if export.slots().iter().any(|slot| !bus.owns(slot)) {
+        // The target has taken over. The next view shows it.
+        return Ok(());
+    }
+    if bus.has_answered_since(export.target, over_at) {
+        return Err("the target has not taken over".to_owned());
+    }
+    if bus.is_unreachable(export.target) && bus.present_view().is_ok {
+        // Clients may write again when this node cannot forget it.
+        bus.confirm_slots();
+        export.kept_in = Some(bus.next_version());
+    }
+    Ok(())
+}

@@ -1,0 +1,426 @@
+//! Gets hash slots from another node.
+//!
+//! Shape: after `ESTABLISH`, the bytes of the connection are a stream of changes like that of a primary, and the commands in
+//! it run like those of a primary: without the checks for clients, and without replies. Clients cannot see their keys until
+//! this node owns the slots.
+//! Invariant: this node takes over only if it has executed every change, and if the replicas have got them as well. After
+//! any error it takes nothing, and removes what has arrived.
+
+use super::super::leftovers::empty_slot_now;
+use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sync};
+use super::replicas::{announce_end, announce_import};
+use crate::NEVER;
+use crate::admission::{Source, check_maxmemory};
+use crate::monitoring::error_text;
+use crate::run::{ReplayError, Runner, find_command, replay_change};
+use crate::world::{Pace, Slice, World};
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
+use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_context::command::keys::keys_of;
+use dovetail_context::conn::{Conn, IMPORTER, SessionFlags};
+use dovetail_context::observe::jobs::Job;
+use dovetail_context::slot_migration::{GRANT_VALID_FOR, SlotEvent, Stage};
+use dovetail_dataset::keyspace::EventClasses;
+use dovetail_resp::{Args, ReplyBuf};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Reading;
+
+/// The poller stops to read when this many bytes have arrived that were not executed.
+const WAITING_BYTES_MAX: u64 = 1 << 20;
+/// How long the stream is executed in a turn, in nanoseconds. So long other clients wait. The target has more to do than the
+/// source, so the move takes as long as it does.
+const SLICE_NANOS: u64 = 500_000;
+/// So many commands are executed in a step.
+const COMMANDS_PER_STEP: usize = 16;
+/// The maximum number of steps of a slice.
+const STEPS_MAX: u32 = 64;
+/// How long the replicas have for the last changes while the source holds back writes.
+const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
+
+/// The next message to the source. It is sent when the replicas have everything that came before.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    word: &'static [u8],
+    /// The end of the replication stream at that time; `None` until the changes of this turn are in it.
+    offset: Option<u64>,
+}
+
+/// Slots on their way to this node.
+#[derive(Debug)]
+pub(super) struct Import {
+    name: NodeId,
+    conn: ConnId,
+    slots: SlotSet,
+    reader: Reader,
+    /// How many bytes have arrived.
+    received: u64,
+    /// Commands may be left to execute.
+    has_more: bool,
+    /// The poller does not read the connection.
+    is_paused: bool,
+    db: DbIndex,
+    heard_at: Micros,
+    answer: Option<Answer>,
+    /// When the source has paused writes.
+    paused_at: Option<Micros>,
+    /// When the permission to take over was requested.
+    requested_at: Option<Micros>,
+    /// The source gives the slots away.
+    is_granted: bool,
+    /// How many `ACK` are to be answered.
+    acks: usize,
+    pace: Pace,
+}
+
+impl Import {
+    pub(super) const fn name(&self) -> NodeId {
+        self.name
+    }
+}
+
+/// All slots on their way to this node.
+#[derive(Debug, Default)]
+pub(crate) struct Imports {
+    pub(super) all: Vec<Import>,
+}
+
+impl Imports {
+    /// Prepares for the keys of a source.
+    pub(super) fn begin_import(&mut self, world: &mut World, name: NodeId, conn: ConnId) {
+        let now = world.now;
+        let Some(job) = world.migrations.find_running(name) else {
+            return;
+        };
+        job.enter(Stage::Copying, now.unix_ms());
+        let slots = job.slots.clone();
+        announce_import(world, name);
+        // Keys that this node has given away not long ago, or that are left of an interrupted move.
+        for slot in slots.iter() {
+            empty_slot_now(world, slot);
+        }
+        if world.clients.get(IMPORTER).is_none() {
+            let mut importer = Conn::internal(IMPORTER, now.monotonic);
+            // As inside a transaction, its commands must never block.
+            importer.session.flags.set(SessionFlags::EXECUTING);
+            world.clients.add_detached(importer);
+        }
+        self.all.push(Import {
+            name,
+            conn,
+            slots,
+            reader: Reader::for_stream(0),
+            received: 0,
+            has_more: false,
+            is_paused: false,
+            db: DbIndex(0),
+            heard_at: now.monotonic,
+            answer: None,
+            paused_at: None,
+            requested_at: None,
+            is_granted: false,
+            acks: 0,
+            pace: Pace::default(),
+        });
+    }
+
+    /// Forgets the imports whose jobs have ended. The keys of those without success are removed. The others end when this node
+    /// cannot forget any more that it owns the slots.
+    pub(super) fn end_imports(&mut self, world: &mut World) {
+        let imports = std::mem::take(&mut self.all);
+
+        let (kept, ended): (Vec<_>, Vec<_>) = imports.into_iter().partition(|import| {
+            world.migrations.find_running(import.name).is_some()
+                || import
+                    .slots
+                    .iter()
+                    .any(|slot| world.migrations.slots.adopted().has(slot))
+        });
+        self.all = kept;
+        for import in ended {
+            let job = world.migrations.find(import.name);
+            let stage = job.map_or(Stage::Failed, |job| job.stage);
+            let why = job.map_or_else(String::new, |job| job.message.clone());
+            announce_end(world, import.name, stage, &why);
+            if stage == Stage::Succeeded {
+                world.clients.close_after_reply(import.conn);
+            } else {
+                world.clients.close_now(import.conn);
+            }
+        }
+        if self.all.is_empty() && world.clients.get(IMPORTER).is_some() {
+            drop(world.clients.remove(IMPORTER));
+        }
+    }
+
+    /// Keeps the bytes of a source until the end of the turn.
+    pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
+        if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
+            import.heard_at = now.monotonic;
+            import.reader.push(bytes);
+            import.received += bytes.len() as u64;
+            import.has_more = true;
+        }
+    }
+
+    /// Executes what has arrived.
+    pub(super) fn execute_streams(&mut self, world: &mut World) {
+        for import in &mut self.all {
+            if import.has_more && import.pace.is_due(world.now) {
+                execute_stream(world, import);
+            }
+        }
+    }
+
+    /// When more commands can be executed without a new event.
+    pub(super) fn next_import_slice(&self, world: &World) -> Micros {
+        let imports = self.all.iter();
+        let waiting = imports.filter(|import| import.has_more && !import.is_granted);
+        match waiting.map(|import| import.pace.next()).min() {
+            Some(next) if !world.must_stream_wait() => next,
+            _ => NEVER,
+        }
+    }
+
+    /// Answers the sources, and takes over what they have given away.
+    pub(super) fn continue_imports(&mut self, world: &mut World) {
+        for import in &mut self.all {
+            if world.migrations.find_running(import.name).is_none() {
+                continue;
+            }
+            if let Err(why) = continue_import(world, import) {
+                fail_move(world, import.name, &why);
+            }
+        }
+    }
+}
+
+/// The connection of a source was closed.
+pub(crate) fn on_slot_source_closed(world: &mut World, conn: ConnId) {
+    let job = world
+        .migrations
+        .running()
+        .find(|job| job.conn == Some(conn));
+    if let Some(name) = job.map(|job| job.name) {
+        fail_move(world, name, "the connection was lost");
+    }
+}
+
+/// Executes a slice of what has arrived, unless something else must end first.
+fn execute_stream(world: &mut World, import: &mut Import) {
+    if world.migrations.find_running(import.name).is_none() {
+        return;
+    }
+    if !world.must_stream_wait()
+        && let Err(why) = execute_slice(world, import)
+    {
+        return fail_move(world, import.name, &why);
+    }
+    let waiting = import.received - import.reader.offset();
+    let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);
+    if is_paused != import.is_paused {
+        import.is_paused = is_paused;
+        let reading = if is_paused { Reading::Off } else { Reading::On };
+        world.out.actions.push(Action::Pause(import.conn, reading));
+    }
+}
+
+fn execute_slice(world: &mut World, import: &mut Import) -> Result<(), String> {
+    world.keyspace.suspend_expiry(true);
+    let notify = world.keyspace.set_notify(EventClasses::NONE);
+    if let Some(conn) = world.clients.get_mut(IMPORTER) {
+        conn.session.db = import.db;
+    }
+    let mut slice = Slice::begin(world, Job::SlotImport).limited(SLICE_NANOS, STEPS_MAX);
+    let mut replies = ReplyBuf::new();
+    let mut runner = world.runner(IMPORTER, &mut replies);
+    let mut done = execute_imported(&mut runner, import);
+    while done.is_ok() && import.has_more && slice.goes_on() {
+        done = execute_imported(&mut runner, import);
+    }
+    drop(runner);
+    let taken = slice.finish(world);
+    if import.has_more {
+        import.pace.rest(world.now, taken);
+    }
+    world.keyspace.suspend_expiry(false);
+    world.keyspace.set_notify(notify);
+    if let Some(conn) = world.clients.get(IMPORTER) {
+        import.db = conn.session.db;
+    }
+    done
+}
+
+/// Executes the next complete commands.
+///
+/// # Errors
+/// When one of them fails: the keys here would differ from those of the source.
+fn execute_imported(runner: &mut Runner<'_>, import: &mut Import) -> Result<(), String> {
+    for _ in 0..COMMANDS_PER_STEP {
+        let item = import.reader.next_item();
+        let item = item.map_err(|error| format!("the source has sent invalid data: {error}"))?;
+        let Some(item) = item else {
+            import.has_more = false;
+            return Ok(());
+        };
+        let LogItem::Command { args, .. } = item else {
+            continue;
+        };
+        let is = |index: usize, word: &[u8]| {
+            args.try_get(index)
+                .is_some_and(|it| it.eq_ignore_ascii_case(word))
+        };
+        // No client sees the keys, so transactions need not be executed as a whole.
+        if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
+            continue;
+        }
+        if !is(0, b"cluster") {
+            execute_one(runner, &import.slots, &args)?;
+            continue;
+        }
+        let answer = |word| Some(Answer { word, offset: None });
+        if is(2, b"ack") {
+            import.acks += 1;
+        } else if is(2, b"snapshot-eof") {
+            import.answer = answer(b"REQUEST-PAUSE".as_slice());
+        } else if is(2, b"paused") {
+            import.paused_at = Some(runner.ctx.now.monotonic);
+            import.answer = answer(b"REQUEST-FAILOVER".as_slice());
+        } else if is(2, b"failover-granted") && import.requested_at.is_some() {
+            import.is_granted = true;
+        } else {
+            let word = args.try_get(2).unwrap_or_default().escape_ascii();
+            return Err(format!("the source has sent an unexpected message: {word}"));
+        }
+    }
+    Ok(())
+}
+
+fn execute_one(runner: &mut Runner<'_>, slots: &SlotSet, args: &Args<'_>) -> Result<(), String> {
+    let shown = || args.get(0).escape_ascii().to_string();
+    let command = find_command(&runner.ctx, args);
+    let command =
+        command.map_err(|_| format!("this node does not know the command {}", shown()))?;
+    let row = runner.ctx.commands.row(command);
+
+    // Most commands have one key. Its hash is computed once, with its slot.
+    let index = usize::from(row.only_key);
+    let only = args.try_get(index).filter(|_| index > 0);
+    let only = only.map(|word| runner.ctx.keyspace.key(word));
+    runner.ctx.first_key_hash = only.map(|key| (key.bytes.as_ptr(), key.hash));
+    let are_arriving = match only {
+        Some(key) => slots.has(key.slot()),
+        None => {
+            let keys = keys_of(row.spec, args).unwrap_or_default();
+            let mut keys = keys.iter().map(|key| slot_of(args.get(key.index)));
+            keys.all(|slot| slots.has(slot))
+        }
+    };
+    if !are_arriving {
+        return Err(format!(
+            "the source has sent a key of another slot with {}",
+            shown()
+        ));
+    }
+    if check_maxmemory(&mut runner.ctx, runner.eviction, command, args).is_err() {
+        return Err("this node has no memory for them (see maxmemory)".to_owned());
+    }
+    replay_change(runner, Source::Import, command, args).map_err(|error| match error {
+        ReplayError::Refused(error) => format!("{} is refused here: {error}", shown()),
+        ReplayError::Failed(error) => {
+            format!("{} fails here: {}", shown(), error_text(&error.line()))
+        }
+    })
+}
+
+fn continue_import(world: &mut World, import: &mut Import) -> Result<(), String> {
+    let now = world.now;
+    let timeout = world.repl_timeout();
+    if now.monotonic.minus(import.heard_at) > timeout {
+        return Err("the source does not answer".to_owned());
+    }
+    for _ in 0..std::mem::take(&mut import.acks) {
+        answer_source(world, import.conn, b"ACK");
+        note_ack(world, import.name);
+    }
+    if import.is_granted {
+        return take_slots_over(world, import);
+    }
+    let Some(answer) = &mut import.answer else {
+        return Ok(());
+    };
+    let end = world.replication.backlog.end();
+    let offset = *answer.offset.get_or_insert_with(|| {
+        world.replication.wants_acks = true;
+        end
+    });
+    if let Some(replica) = world.replication.lagging(offset).next() {
+        let is_late = |since| now.monotonic.minus(since) > COPY_TIME_MAX;
+        return match import.paused_at.is_some_and(is_late) {
+            true => {
+                let name = world.clients.peer_text(replica.conn);
+                Err(format!(
+                    "the replica {name} of this node has not got all keys in time"
+                ))
+            }
+            false => Ok(()),
+        };
+    }
+    let word = answer.word;
+    import.answer = None;
+    let stage = match import.paused_at {
+        Some(_) => {
+            import.requested_at = Some(now.monotonic);
+            Stage::Paused
+        }
+        None => Stage::Following,
+    };
+    // The answer waits until the log has the changes, if the replies to writes do so.
+    let end = world.propagation.last_record_end();
+    if let Some(conn) = world.clients.get_mut(import.conn) {
+        conn.session.last_write_offset = end;
+    }
+    answer_source(world, import.conn, word);
+    enter_stage(world, import.name, stage);
+    Ok(())
+}
+
+fn answer_source(world: &mut World, conn: ConnId, word: &[u8]) {
+    let mut bytes = Vec::new();
+    write_sync(&mut bytes, &[word]);
+    world.append_output(conn, &bytes);
+}
+
+/// Owns the slots from now on. The bus saves that, and then it tells all nodes, and clients can use the keys.
+fn take_slots_over(world: &mut World, import: &Import) -> Result<(), String> {
+    let requested_at = import.requested_at.unwrap_or_default();
+    if world.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {
+        return Err("the permission of the source has come too late".to_owned());
+    }
+    let Some(bus) = world.cluster.as_deref_mut() else {
+        return Err("this node is in no cluster".to_owned());
+    };
+    bus.adopt_slots(&import.slots)
+        .map_err(|why| why.to_string())?;
+    world
+        .migrations
+        .slots
+        .apply(SlotEvent::Granted, import.slots.iter());
+    let source = world
+        .migrations
+        .find(import.name)
+        .map(|job| job.source.to_string());
+    let line = format!(
+        "{} slots have arrived from node {}",
+        import.slots.len(),
+        source.unwrap_or_default()
+    );
+    world.host.log(log_event::SLOTS_MOVED, &line);
+    world
+        .migrations
+        .end(import.name, Stage::Succeeded, "", world.now.unix_ms());
+    hide_arriving_keys(world);
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! The steps that exports, imports and requests have in common.
+
+use crate::outbound::server_login;
+use crate::world::World;
+use dovetail_aof::write::command;
+use dovetail_base::Micros;
+use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_config::Config;
+use dovetail_context::slot_migration::{self, Operation, Stage};
+use dovetail_seam::log_event;
+use dovetail_seam::outbound::Target;
+use dovetail_seam::poller::Endpoint;
+use std::net::SocketAddr;
+
+/// The time between two looks at the clocks of all moves.
+pub(crate) const TICK: Micros = Micros::from_millis(100);
+/// The time between two `ACK`.
+pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
+
+/// Ends a job without success.
+pub(super) fn fail_move(world: &mut World, name: NodeId, why: &str) {
+    let Some(job) = world.migrations.find_running(name) else {
+        return;
+    };
+    let (slots, other) = match job.operation {
+        Operation::Export => (job.slots.len(), format!("to node {}", job.target)),
+        Operation::Import => (job.slots.len(), format!("from node {}", job.source)),
+    };
+    let line = format!("{slots} slots did not move {other}: {why}");
+    world.host.log(log_event::SLOTS_NOT_MOVED, &line);
+    world
+        .migrations
+        .end(name, Stage::Failed, why, world.now.unix_ms());
+}
+
+pub(super) fn enter_stage(world: &mut World, name: NodeId, stage: Stage) {
+    if let Some(job) = world.migrations.find_running(name) {
+        job.enter(stage, world.now.unix_ms());
+    }
+}
+
+pub(super) fn note_ack(world: &mut World, name: NodeId) {
+    if let Some(job) = world.migrations.find_running(name) {
+        job.acked_ms = world.now.unix_ms();
+    }
+}
+
+/// Hides the keys of slots that belong to other nodes, and lets them expire only when their source says so.
+pub(crate) fn hide_arriving_keys(world: &mut World) {
+    let mut copied = world.migrations.slots.emptying().clone();
+    let arriving = world.migrations.running();
+    let arriving = arriving.filter(|job| job.operation == Operation::Import);
+    arriving.for_each(|job| copied.extend(job.slots.iter()));
+    let mut hidden = copied.clone();
+    hidden.extend(world.migrations.slots.orphaned().iter());
+    hidden.extend(world.migrations.slots.adopted().iter());
+    let bits = (!hidden.is_empty()).then_some(hidden.bits());
+    world.keyspace.hide_slots(bits);
+    note_copied_slots(world, copied);
+    world.keyspace.keeps_expired = world.ctx().keeps_expired();
+}
+
+/// After a crash, this node must know which keys of other nodes it may delete. These are the `copied` ones, and those
+/// that it gives away soon: it notes them before writes are held back, because writing the file takes some time.
+/// Orphaned slots are not among them: no other node may have these keys.
+fn note_copied_slots(world: &mut World, mut copied: SlotSet) {
+    let leaving = world.migrations.running().filter(|job| {
+        let has_all = matches!(job.stage, Stage::Following | Stage::Paused | Stage::Granted);
+        job.operation == Operation::Export && has_all
+    });
+    leaving.for_each(|job| copied.extend(job.slots.iter()));
+    if let Some(bus) = world.cluster.as_deref_mut() {
+        bus.set_copied_slots(copied);
+    }
+}
+
+/// Where a node takes commands.
+pub(super) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
+    let uses_tls = world.config.tls.tls_replication;
+    let view = world.cluster.as_deref()?.present_view();
+    let node = view.nodes.iter().find(|node| node.id == id)?;
+    let ip = node.address.ip?;
+    Some(Target {
+        peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),
+        tls_host: uses_tls.then(|| ip.to_string()),
+    })
+}
+
+/// Writes `CLUSTER SYNCSLOTS` with these words.
+pub(super) fn write_sync(out: &mut Vec<u8>, words: &[&[u8]]) {
+    let name: [&[u8]; 2] = [b"CLUSTER", b"SYNCSLOTS"];
+    command(out, [&name, words].concat());
+}
+
+/// Writes AUTH, if other nodes need it. Returns whether they do.
+pub(super) fn write_login(out: &mut Vec<u8>, config: &Config) -> bool {
+    let login = server_login(config);
+    if !login.is_empty() {
+        let words = login.iter().map(Vec::as_slice);
+        command(
+            out,
+            [b"AUTH".as_slice()]
+                .into_iter()
+                .chain(words)
+                .collect::<Vec<_>>(),
+        );
+    }
+    !login.is_empty()
+}
+
+/// The first and the last slot of each range, as words of a command.
+pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
+    let ends = slots.ranges().into_iter().flat_map(<[u16; 2]>::from);
+    ends.map(|slot| slot.to_string()).collect()
+}
+
+/// Writes the message that begins a move.
+pub(super) fn write_establish(out: &mut Vec<u8>, job: &slot_migration::Job) {
+    let (source, name, ranges) = (
+        job.source.digits(),
+        job.name.digits(),
+        range_words(&job.slots),
+    );
+    let mut words: Vec<&[u8]> = vec![
+        b"ESTABLISH",
+        b"SOURCE",
+        &source,
+        b"NAME",
+        &name,
+        b"SLOTSRANGE",
+    ];
+    words.extend(ranges.iter().map(String::as_bytes));
+    write_sync(out, &words);
+}

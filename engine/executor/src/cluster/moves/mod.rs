@@ -1,0 +1,258 @@
+//! Moves whole hash slots between this node and others. `context::slot_migration` has the jobs and the conversation.
+//!
+//! Shape: a duty at the end of each turn continues all moves. Then every change of the turn is recorded, so what a target
+//! gets is the dataset at one moment. [`export`] gives slots away, and [`import`] takes them. `leftovers` deletes the keys
+//! that are left.
+
+mod changes;
+mod export;
+mod import;
+mod jobs;
+mod replicas;
+mod requests;
+mod target;
+
+pub(crate) use import::on_slot_source_closed;
+pub(crate) use jobs::{TICK, hide_arriving_keys};
+
+use crate::outbound::ConnectionEvent;
+use crate::world::World;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{ConnId, Micros};
+use dovetail_cluster::{ClusterView, SlotSet};
+use dovetail_context::conn::HeldSlots;
+use dovetail_context::slot_migration::{Operation, SlotEvent, Stage};
+use dovetail_seam::machine::ConnectTicket;
+use export::Exports;
+use import::Imports;
+use jobs::fail_move;
+use replicas::announce_end;
+use requests::SlotRequests;
+use target::on_target_event;
+
+/// The moves that are in progress.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    exports: Exports,
+    pub(super) imports: Imports,
+    requests: SlotRequests,
+    next_tick: Micros,
+}
+
+impl Moves {
+    fn has_no_move(&self) -> bool {
+        self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
+    }
+
+    /// Something has happened that moves may have waited for.
+    pub(super) const fn look_now(&mut self) {
+        self.next_tick = AT_ONCE;
+    }
+
+    /// Handles an event of the connection to a target, or to an owner that is asked for its slots.
+    pub(super) fn on_event(
+        &mut self,
+        world: &mut World,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        match self.exports.all.iter_mut().find(|it| it.ticket == ticket) {
+            Some(export) => on_target_event(world, export, event),
+            None => self.requests.on_slot_owner_event(world, ticket, event),
+        }
+    }
+
+    /// A source has sent bytes. They are executed at the end of the turn.
+    pub(super) fn on_source_bytes(&mut self, world: &mut World, conn: ConnId, bytes: &[u8]) {
+        if world.migrations.has_news {
+            self.begin_and_end_moves(world);
+        }
+        self.imports.add_input(world.now, conn, bytes);
+    }
+
+    /// Begins new moves, cleans up after those that have ended, and makes the changes that this needs. The log and the
+    /// replicas get them in this turn.
+    pub(super) fn prepare_slot_moves(&mut self, world: &mut World) {
+        if world.is_loading() {
+            return;
+        }
+        if !world.migrations.is_idle() && !world.replication.is_replica() {
+            self.end_copied_jobs(world);
+        }
+        if world.migrations.has_news {
+            self.begin_and_end_moves(world);
+        }
+        if std::mem::take(&mut world.migrations.has_misled_replicas)
+            && !world.replication.is_replica()
+        {
+            self.imports.announce_again(world);
+        }
+        if !self.imports.all.is_empty() {
+            self.imports.execute_streams(world);
+        }
+    }
+
+    /// Continues all moves, as far as possible now. The log and the replicas have all changes of this turn, and there is no
+    /// other one before the next turn.
+    pub(super) fn continue_slot_moves(&mut self, world: &mut World) {
+        if self.has_no_move() || world.is_loading() {
+            return;
+        }
+        self.next_tick = world.now.monotonic.plus(TICK);
+        self.exports.pass_on_slot_changes(world);
+        self.exports.continue_exports(world);
+        self.imports.continue_imports(world);
+        self.requests.check_requests(world);
+        self.hold_slots(world);
+        if world.migrations.has_news {
+            hide_arriving_keys(world);
+        }
+    }
+
+    /// Follows a new view of the cluster: clients that wait for slots which have moved need not wait any longer.
+    pub(super) fn follow_slot_owners(&mut self, world: &mut World) {
+        if !self.exports.all.is_empty() {
+            self.exports.complete_exports(world);
+            self.hold_slots(world);
+        }
+    }
+
+    /// When [`Self::prepare_slot_moves`] must run next, if no event comes before.
+    pub(super) fn next_slot_move(&self, world: &World) -> Micros {
+        if world.is_loading() {
+            return NEVER;
+        }
+        if world.migrations.has_news || world.migrations.has_misled_replicas {
+            return Micros(0);
+        }
+        if self.has_no_move() {
+            return NEVER;
+        }
+        let next_slice = self
+            .exports
+            .next_export_slice(world)
+            .min(self.imports.next_import_slice(world));
+        next_slice.min(self.next_tick)
+    }
+
+    /// Begins the jobs that commands have added, and cleans up after those that have ended.
+    fn begin_and_end_moves(&mut self, world: &mut World) {
+        while std::mem::take(&mut world.migrations.has_news) {
+            self.exports.end_exports(world);
+            self.imports.end_imports(world);
+            self.requests.end_requests(world);
+            let new = world.migrations.running().filter(|job| !job.is_copy);
+            let new = new.map(|job| (job.name, job.operation, job.stage, job.conn));
+            for (name, operation, stage, conn) in new.collect::<Vec<_>>() {
+                match (operation, stage, conn) {
+                    (Operation::Export, Stage::Requested, _) => {
+                        self.exports.begin_export(world, name)
+                    }
+                    (Operation::Import, Stage::Requested, None) => {
+                        self.requests.begin_request(world, name);
+                    }
+                    (Operation::Import, Stage::Connecting, Some(conn)) => {
+                        self.imports.begin_import(world, name, conn);
+                    }
+                    _ => {}
+                }
+            }
+            hide_arriving_keys(world);
+        }
+        self.hold_slots(world);
+    }
+
+    /// Slots were arriving at the former primary of this node, and this node has replaced it.
+    fn end_copied_jobs(&mut self, world: &mut World) {
+        let copied = world.migrations.running().filter(|job| job.is_copy);
+        let copied = copied.map(|job| (job.name, job.slots.clone()));
+        let copied: Vec<_> = copied.collect();
+        if copied.is_empty() {
+            return;
+        }
+        for (name, slots) in copied {
+            let view = world.cluster.as_deref().map(|bus| bus.view());
+            let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
+            // Other replicas of the former primary may hear from this node that the move had begun.
+            if slots.iter().all(is_mine) {
+                world
+                    .migrations
+                    .end(name, Stage::Succeeded, "", world.now.unix_ms());
+                announce_end(world, name, Stage::Succeeded, "");
+            } else {
+                let why = "the primary of this node has failed";
+                fail_move(world, name, why);
+                announce_end(world, name, Stage::Failed, why);
+            }
+        }
+        // The end of a move says that its keys are deleted. But this node may keep them for now.
+        self.imports.announce_again(world);
+    }
+
+    /// Holds back writes to the slots that need it, and lets the others go on.
+    pub(super) fn hold_slots(&mut self, world: &mut World) {
+        let mut held = HeldSlots::default();
+        for export in &self.exports.all {
+            if export.holds_writes() {
+                match held.slots.is_empty() {
+                    true => held.slots = export.slots().clone(),
+                    false => held.slots.extend(export.slots().iter()),
+                }
+                held.with_unnamed_keys |= export.is_final();
+            } else {
+                held.slots.extend(export.transfer.begun_slot());
+            }
+        }
+        let flushed = world.migrations.flushes.front().copied();
+        held.slots.extend(flushed);
+        let held = Some(held).filter(|held| !held.slots.is_empty());
+
+        world.clients.hold_slots(held);
+    }
+}
+
+/// Shows the keys of slots that this node has taken over, as soon as it cannot forget this any more. The replicas learn it,
+/// too. Deletes those that it has lost again before.
+pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
+    let adopted = world.migrations.slots.adopted();
+    let Some(bus) = world.cluster.as_deref().filter(|_| !adopted.is_empty()) else {
+        return;
+    };
+    let hidden = || adopted.iter().filter(|slot| !view.is_mine(*slot));
+    let waiting: SlotSet = hidden().filter(|slot| bus.owns(*slot)).collect();
+    if waiting == *adopted {
+        return;
+    }
+    let lost: Vec<u16> = hidden().filter(|slot| bus.has_other_owner(*slot)).collect();
+    let decided = adopted.without(&waiting);
+    world
+        .migrations
+        .slots
+        .apply(SlotEvent::Owned, decided.iter());
+    world.migrations.slots.apply(SlotEvent::Lost, lost);
+    world.migrations.has_news = true;
+    hide_arriving_keys(world);
+}
+
+/// Ends imports that cannot succeed in a new view: this node owns the slots although the source has not given them away,
+/// or a replica has replaced the source. If that has lost its power, the connection would not tell it for a long time.
+pub(super) fn fail_overtaken_imports(world: &mut World, view: &ClusterView) {
+    let is_replica = |id| {
+        view.nodes
+            .iter()
+            .any(|it| it.id == id && it.primary.is_some())
+    };
+    let arriving = world.migrations.running().filter(|job| job.conn.is_some());
+    let overtaken = arriving.filter_map(|job| {
+        if job.slots.iter().any(|slot| view.is_mine(slot)) {
+            Some((job.name, "this node owns some of them already"))
+        } else if is_replica(job.source) {
+            Some((job.name, "the source was replaced"))
+        } else {
+            None
+        }
+    });
+    for (name, why) in overtaken.collect::<Vec<_>>() {
+        fail_move(world, name, why);
+    }
+}

@@ -1,0 +1,117 @@
+//! Tells the replicas which keys of this node belong to other nodes. Clients may not see them, and a replica that replaces this
+//! node must know that they are only copies.
+//!
+//! Shape: each change is announced when it happens, with the words of Valkey. A replica that begins to follow hears `MOVES`,
+//! which only Dovetail knows: all that is open or left at this moment.
+
+use super::import::Imports;
+use super::jobs::{write_establish, write_sync};
+use crate::world::World;
+use dovetail_aof::write::command;
+use dovetail_cluster::{NodeId, OpenSlot};
+use dovetail_context::replication::{Replica, Stage as SyncStage};
+use dovetail_context::slot_migration::Stage;
+
+impl Imports {
+    /// Replicas begin to follow this node. They do not know what was announced before, or have forgotten it.
+    pub(crate) fn announce_again(&self, world: &mut World) {
+        if (world.replication.replicas.servers()).all(|it| it.reads_element_deadlines) {
+            announce_former_moves(world);
+        } else {
+            announce_open_slots(world);
+        }
+        // The others hear it twice, which only Dovetail allows.
+        let gets_snapshot = |row: &Replica| {
+            let is_sent = matches!(row.stage, SyncStage::ReceivingSnapshot(_));
+            is_sent || matches!(row.stage, SyncStage::WaitingForFile(_))
+        };
+        let may_hear = |row: &Replica| row.reads_element_deadlines || gets_snapshot(row);
+        if !world.replication.replicas.servers().all(may_hear) {
+            return;
+        }
+        for import in &self.all {
+            announce_import(world, import.name());
+        }
+    }
+}
+
+fn tell_replicas(world: &mut World, words: &[&[u8]]) {
+    if world.replication.streams() {
+        write_sync(&mut world.replication.replica_only, words);
+    }
+}
+
+/// The slots of a job begin to arrive.
+pub(super) fn announce_import(world: &mut World, name: NodeId) {
+    if let Some(job) = world.migrations.find(name)
+        && world.replication.streams()
+    {
+        write_establish(&mut world.replication.replica_only, job);
+    }
+}
+
+/// Slots do not arrive any more.
+pub(super) fn announce_end(world: &mut World, name: NodeId, stage: Stage, why: &str) {
+    let state = match stage {
+        Stage::Succeeded => b"SUCCESS".as_slice(),
+        Stage::Cancelled => b"CANCELLED",
+        _ => b"FAILED",
+    };
+    let (id, why) = (name.digits(), why.as_bytes());
+    let head: [&[u8]; 3] = [b"FINISH", b"STATE", state];
+    let rest: [&[u8]; 4] = [b"NAME", &id, b"MESSAGE", why];
+    tell_replicas(world, &[&head[..], &rest].concat());
+}
+
+/// Tells replicas that run Dovetail which slots are open, and which keys of other nodes are left here. What they have noted
+/// before does not count any more.
+fn announce_former_moves(world: &mut World) {
+    let Some(bus) = world.cluster.as_deref() else {
+        return;
+    };
+    let mut words = vec![b"MOVES".to_vec()];
+    for open in bus.open_slots() {
+        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        words.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
+    }
+    let migrations = &world.migrations;
+    let left: [(&[u8], _); 2] = [
+        (b"DELETED", migrations.slots.emptying()),
+        (b"COPIED", migrations.slots.orphaned()),
+    ];
+    for (word, slots) in left {
+        for (first, last) in slots.ranges() {
+            let range = [first, last].map(|slot| slot.to_string().into_bytes());
+            words.push(word.to_vec());
+            words.extend(range);
+        }
+    }
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    tell_replicas(world, &words);
+}
+
+/// If a replica replaces this node while slots move key by key, clients must find the keys that the other node has.
+fn announce_open_slots(world: &mut World) {
+    let Some(bus) = world.cluster.as_deref() else {
+        return;
+    };
+    let can_follow = (world.replication.replicas.servers()).all(|it| it.follows_slot_changes);
+    if !can_follow || !world.replication.streams() {
+        return;
+    }
+    for open in bus.open_slots() {
+        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        let head: [&[u8]; 3] = [b"CLUSTER", b"SETSLOT", slot.as_bytes()];
+        let rest: [&[u8]; 2] = [open_word(&open), &other];
+        let words = [&head[..], &rest].concat();
+        command(&mut world.replication.replica_only, words);
+    }
+}
+
+/// What SETSLOT calls the state of this slot.
+const fn open_word(open: &OpenSlot) -> &'static [u8] {
+    match open.is_importing {
+        true => b"IMPORTING",
+        false => b"MIGRATING",
+    }
+}

@@ -1,0 +1,126 @@
+//! Asks the owner of hash slots to give them to this node: `CLUSTER MIGRATION IMPORT`.
+//!
+//! Shape: this node sends the owner the command that a client would send, `CLUSTER MIGRATESLOTS`. The owner then connects
+//! to this node, and the job goes on as if a client had asked there.
+
+use super::jobs::{address_of_node, fail_move, range_words, write_login};
+use crate::outbound::{ConnectionEvent, Purpose};
+use crate::world::World;
+use dovetail_aof::write::command;
+use dovetail_base::Micros;
+use dovetail_cluster::NodeId;
+use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::Close;
+
+/// How long the owner has to answer and to connect.
+const ANSWER_TIME_MAX: Micros = Micros::from_secs(10);
+/// The longest reply.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// A request to the owner of slots.
+#[derive(Debug)]
+pub(super) struct SlotRequest {
+    name: NodeId,
+    ticket: ConnectTicket,
+    reader: ValueReader,
+    began_at: Micros,
+}
+
+/// All requests that wait for an answer.
+#[derive(Debug, Default)]
+pub(super) struct SlotRequests {
+    pub(super) all: Vec<SlotRequest>,
+}
+
+impl SlotRequests {
+    /// Connects to the owner, unless that has happened already.
+    pub(super) fn begin_request(&mut self, world: &mut World, name: NodeId) {
+        let is_known = self.all.iter().any(|it| it.name == name);
+        let source = world.migrations.find(name).map(|job| job.source);
+        let Some(source) = source.filter(|_| !is_known) else {
+            return;
+        };
+        let Some(to) = address_of_node(world, source) else {
+            return fail_move(world, name, "the address of the source is unknown");
+        };
+        let ticket = world
+            .outbound
+            .open(Purpose::SlotOwner, to, &mut world.out.actions);
+        self.all.push(SlotRequest {
+            name,
+            ticket,
+            reader: ValueReader::new(REPLY_BYTES_MAX),
+            began_at: world.now.monotonic,
+        });
+    }
+
+    /// Forgets the requests whose slots are arriving, or whose jobs have ended.
+    pub(super) fn end_requests(&mut self, world: &mut World) {
+        self.all.retain(|request| {
+            let is_open = world.migrations.find_running(request.name).is_some();
+            if !is_open {
+                world
+                    .outbound
+                    .close(request.ticket, Close::Now, &mut world.out.actions);
+            }
+            is_open
+        });
+    }
+
+    /// Gives up requests that take too long.
+    pub(super) fn check_requests(&mut self, world: &mut World) {
+        let late = self.all.iter();
+        let late = late.filter(|it| world.now.monotonic.minus(it.began_at) > ANSWER_TIME_MAX);
+        for name in late.map(|it| it.name).collect::<Vec<_>>() {
+            fail_move(world, name, "the source has not begun to send them");
+        }
+    }
+
+    /// Handles an event of the connection to an owner.
+    pub(super) fn on_slot_owner_event(
+        &mut self,
+        world: &mut World,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        let mut requests = self.all.iter_mut();
+        let Some(request) = requests.find(|it| it.ticket == ticket) else {
+            return;
+        };
+        let name = request.name;
+        match event {
+            ConnectionEvent::Open => send_slot_request(world, name, ticket),
+            ConnectionEvent::Drained => {}
+            ConnectionEvent::Ended(error) => {
+                let why = error.map_or_else(String::new, |error| format!(": {error}"));
+                fail_move(world, name, &format!("the source cannot be asked{why}"));
+            }
+            ConnectionEvent::Received(bytes) => {
+                request.reader.push(bytes);
+                while let Ok(Some(value)) = request.reader.pull() {
+                    if let Value::Error(line) = value {
+                        let line = String::from_utf8_lossy(&line).into_owned();
+                        return fail_move(world, name, &format!("the source has refused: {line}"));
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn send_slot_request(world: &mut World, name: NodeId, ticket: ConnectTicket) {
+    let Some(job) = world.migrations.find(name) else {
+        return;
+    };
+    let target = job.target.digits();
+    let ranges = range_words(&job.slots);
+    let Some(output) = world.outbound.output(ticket) else {
+        return;
+    };
+    write_login(output.tail(), &world.config);
+    let mut words: Vec<&[u8]> = vec![b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE"];
+    words.extend(ranges.iter().map(String::as_bytes));
+    words.extend([b"NODE".as_slice(), &target]);
+    command(output.tail(), words);
+}

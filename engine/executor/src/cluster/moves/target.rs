@@ -1,0 +1,99 @@
+//! The conversation with the node that gets hash slots.
+
+use super::export::{Export, Settling};
+use super::jobs::{enter_stage, fail_move, note_ack, write_establish, write_login};
+use crate::outbound::ConnectionEvent;
+use crate::world::World;
+use dovetail_context::slot_migration::Stage;
+use dovetail_resp::Value;
+
+/// Handles an event of the connection to a target.
+pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: ConnectionEvent<'_>) {
+    export.heard_at = world.now.monotonic;
+    let name = export.name;
+    match event {
+        ConnectionEvent::Open => greet_target(world, export),
+        ConnectionEvent::Drained => {}
+        // It has probably taken over. Some servers tell that to all nodes only with the next heartbeat.
+        ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
+            let target = export.target;
+            if let Some(bus) = world.cluster.as_deref_mut() {
+                bus.ask(target);
+            }
+        }
+        ConnectionEvent::Ended(error) => {
+            let why = error.map_or_else(String::new, |error| format!(": {error}"));
+            fail_move(world, name, &format!("the connection was lost{why}"));
+        }
+        ConnectionEvent::Received(bytes) => {
+            export.reader.push(bytes);
+            loop {
+                match export.reader.pull() {
+                    Ok(Some(value)) => on_target_value(world, export, value),
+                    Ok(None) => return,
+                    Err(_) => {
+                        return fail_move(
+                            world,
+                            name,
+                            "the target has sent something that is no reply",
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Logs in, and says what will come.
+fn greet_target(world: &World, export: &mut Export) {
+    if let Some(job) = world.migrations.find(export.name) {
+        export.missing_replies += 1 + usize::from(write_login(&mut export.queue, &world.config));
+        write_establish(&mut export.queue, job);
+    }
+}
+
+fn on_target_value(world: &mut World, export: &mut Export, value: Value) {
+    let name = export.name;
+    if export.missing_replies > 0 {
+        if let Value::Error(line) = value {
+            let line = String::from_utf8_lossy(&line);
+            return fail_move(world, name, &format!("the target has refused them: {line}"));
+        }
+        export.missing_replies -= 1;
+        if export.missing_replies == 0 {
+            export.send(b"ACK");
+            enter_stage(world, name, Stage::Copying);
+        }
+        return;
+    }
+    match word_of(value).as_deref() {
+        Some(b"ACK") => {
+            if matches!(export.settling, Settling::Asked(_)) {
+                export.settling = Settling::Done;
+            }
+            note_ack(world, name);
+        }
+        Some(b"REQUEST-PAUSE") => export.pause_asked_at = Some(world.now.monotonic),
+        Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
+            export.granted_at = Some(world.now.monotonic);
+            export.send(b"FAILOVER-GRANTED");
+            enter_stage(world, name, Stage::Granted);
+        }
+        _ => fail_move(world, name, "the target has sent an unexpected message"),
+    }
+}
+
+/// What the target says.
+fn word_of(value: Value) -> Option<Vec<u8>> {
+    let Value::Array(words) = value else {
+        return None;
+    };
+    match <[Value; 3]>::try_from(words).ok()? {
+        [Value::Bulk(name), Value::Bulk(sub), Value::Bulk(word)]
+            if name.eq_ignore_ascii_case(b"cluster") && sub.eq_ignore_ascii_case(b"syncslots") =>
+        {
+            Some(word.to_ascii_uppercase())
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,143 @@
+//! Clients that connect.
+
+use crate::world::World;
+use dovetail_acl::{Denied, DeniedFor, DeniedIn};
+use dovetail_base::{ConnId, Micros};
+use dovetail_context::conn::{Conn, SessionFlags};
+use dovetail_resp::Reply;
+use dovetail_seam::log_event;
+use dovetail_seam::poller::{CertificateUsers, SocketInfo, SystemError};
+
+/// The error for a client from another machine in protected mode.
+const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode because protected mode is \
+    enabled and no password is set for the default user. In this mode connections are only accepted \
+    from the loopback interface. If you want to connect from external computers, either set a \
+    password with 'requirepass', or turn this protection off with 'protected-mode no'.";
+/// The shortest time between two lines of the log that say that `maxclients` is reached.
+const FULL_WARNING_INTERVAL: Micros = Micros::from_secs(60);
+
+/// Accepts clients.
+#[derive(Debug, Default)]
+pub(crate) struct Acceptor {
+    /// When the log may say again that `maxclients` is reached. Clients could fill the log otherwise.
+    next_warning: Micros,
+}
+
+impl Acceptor {
+    /// A client has connected.
+    pub(crate) fn on_accepted(
+        &mut self,
+        world: &mut World,
+        id: ConnId,
+        socket_info: SocketInfo,
+        is_encrypted: bool,
+        certificate_users: Option<&CertificateUsers>,
+    ) {
+        let client_id = world.clients.take_client_id();
+        let mut conn = Box::new(Conn::new(id, client_id, socket_info, world.now.monotonic));
+        conn.session.log_out(world.acl.default_user());
+        conn.session
+            .flags
+            .put(SessionFlags::ENCRYPTED, is_encrypted);
+        conn.session
+            .flags
+            .put(SessionFlags::IN_CLUSTER, world.cluster.is_some());
+        let most = world.clients.places(world.config.limits.maxclients);
+        let mut is_full = world.clients.len() >= most;
+        if is_full {
+            self.warn_of_maxclients(world);
+            let with_operators = most + world.config.limits.maxclients_reserved as usize;
+            if conn.session.is_local() && world.clients.len() < with_operators {
+                conn.session.flags.set(SessionFlags::OPERATOR);
+                is_full = false;
+            }
+        }
+        let is_stranger = is_refused_by_protected_mode(world, &conn);
+        world.clients.add(conn);
+        if is_full || is_stranger {
+            let text = if is_full {
+                "ERR max number of clients reached"
+            } else {
+                PROTECTED_MODE_ERROR
+            };
+            world.observed.stats.rejected_connections += 1;
+            refuse_connection(world, id, text);
+        } else {
+            world.observed.stats.connections += 1;
+            if let Some(users) = certificate_users {
+                log_in_by_certificate(world, id, users);
+            }
+        }
+    }
+
+    /// Logs that new clients are refused, once a minute at most.
+    fn warn_of_maxclients(&mut self, world: &mut World) {
+        if world.now.monotonic < self.next_warning {
+            return;
+        }
+        self.next_warning = world.now.monotonic.plus(FULL_WARNING_INTERVAL);
+        let (clients, reserved) = (world.clients.len(), world.config.limits.maxclients_reserved);
+        let line = format!(
+            "{clients} clients are connected, as many as maxclients allows. New ones are refused, except for \
+             {reserved} of this machine that may use commands such as INFO, CLIENT and CONFIG \
+             (maxclients-reserved)"
+        );
+        world.host.log(log_event::CLIENTS_LIMIT, &line);
+    }
+}
+
+/// The client becomes the first user in its certificate who may log in. If there is none, it stays the default
+/// user, and may send AUTH.
+fn log_in_by_certificate(world: &mut World, id: ConnId, users: &CertificateUsers) {
+    let known = users.names.iter().filter_map(|name| world.acl.find(name));
+    let user = known.into_iter().find(|user| user.is_on()).cloned();
+    let Some(conn) = world.clients.get_mut(id) else {
+        return;
+    };
+    if let Some(user) = user {
+        return conn.session.log_in(&user);
+    }
+    let peer = conn.session.peer_text();
+    let reason = match users.names.last() {
+        None => "has no field with a user name",
+        Some(name) => {
+            let denied = Denied {
+                reason: DeniedFor::Certificate,
+                context: DeniedIn::Request,
+                object: Box::default(),
+                user: name.clone(),
+            };
+            world.lend(id, None, 0).ctx.log_denial(denied);
+            "names no user who may log in: see ACL LOG"
+        }
+    };
+    let line = format!("The TLS certificate of client addr={peer} {reason}");
+    world.host.log(log_event::CERTIFICATE_WITHOUT_USER, &line);
+}
+
+/// In protected mode a server whose clients need not log in accepts only those of the same machine.
+fn is_refused_by_protected_mode(world: &World, conn: &Conn) -> bool {
+    world.config.network.protected_mode
+        && !world.acl.default_user().needs_login()
+        && !conn.session.is_local()
+}
+
+/// Replies with an error and closes the connection.
+fn refuse_connection(world: &mut World, id: ConnId, text: &str) {
+    world.observed.stats.count_error(text);
+    if let Some(conn) = world.clients.conn_to_write_to(id) {
+        let protocol = conn.session.protocol;
+        Reply {
+            buf: &mut conn.output,
+            protocol,
+        }
+        .error(text.as_bytes());
+    }
+    world.clients.close_after_reply(id);
+}
+
+/// A listener could not accept a connection.
+pub(crate) fn on_accept_failed(world: &mut World, error: SystemError) {
+    let line = format!("Error accepting a client connection: {error}");
+    world.host.log(log_event::ACCEPT_FAILED, &line);
+}

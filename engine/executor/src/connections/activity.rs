@@ -1,0 +1,60 @@
+//! The number of active connections. It decides whether the event loop waits for more events before it handles the first ones.
+
+use dovetail_base::Micros;
+use dovetail_config::Config;
+
+/// Active connections are counted over periods of this length.
+const ACTIVITY_TICK: Micros = Micros(2_000);
+
+/// Counts the different connections that sent something lately.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    /// Turns so far.
+    turns: u64,
+    /// The last turn before the current period.
+    tick_began: u64,
+    ends: Micros,
+    /// Active connections in the current period so far.
+    count: u32,
+    /// Active connections in the period before.
+    last: u32,
+}
+
+impl Activity {
+    /// Counts a connection that sent something, once a period. `last_turn` belongs to the connection and
+    /// keeps the turn in which it was counted.
+    #[inline]
+    pub(super) fn note_activity(&mut self, last_turn: &mut u64) {
+        debug_assert!(
+            *last_turn <= self.turns + 1,
+            "the connection was active in a later turn"
+        );
+        self.count += u32::from(*last_turn <= self.tick_began);
+        *last_turn = self.turns + 1;
+    }
+
+    /// Counts a turn, and begins a new period when the current one is over.
+    pub(super) fn end_turn(&mut self, now: Micros) {
+        self.turns += 1;
+        if now >= self.ends {
+            self.last = self.count;
+            self.count = 0;
+            self.tick_began = self.turns;
+            self.ends = now.plus(ACTIVITY_TICK);
+        }
+    }
+
+    /// For how many events the event loop should wait once the first one is there, and how long.
+    pub(super) fn gather_options(&self, config: &Config) -> (u32, Micros) {
+        let active = self.last.max(self.count);
+        let least = config.network.gather_connections;
+        if least == 0 || active < least {
+            return (0, Micros(0));
+        }
+        // Half of the active connections: while these are served, requests of the others arrive.
+        (
+            active.div_ceil(2).max(2),
+            Micros(u64::from(config.network.gather_grace_us)),
+        )
+    }
+}

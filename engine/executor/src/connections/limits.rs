@@ -1,0 +1,134 @@
+//! The limits on the input, the output and the idle time of one connection.
+
+use crate::world::World;
+use dovetail_base::{ConnId, Micros};
+use dovetail_context::conn::{Partial, SessionFlags};
+use dovetail_context::replication::Replica;
+use dovetail_seam::log_event;
+
+/// The limit on unfinished requests of a connection even if the directive allows more, because the parser
+/// counts offsets in 32 bits.
+const INPUT_BYTES_MAX: u64 = 2 << 30;
+/// Unsent output that an unauthenticated client may have.
+const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
+
+/// The poller could send only a part of a connection's output: `unsent` bytes remain.
+pub(crate) fn on_stalled(world: &mut World, id: ConnId, unsent: usize) {
+    debug_assert!(unsent > 0, "all output of {id:?} was sent");
+    if let Some(conn) = world.clients.get_mut(id) {
+        conn.unsent = unsent;
+    }
+    world.clients.update_memory(id);
+    check_output_limit(world, id);
+}
+
+/// The poller has sent the remaining output of a connection.
+pub(crate) fn on_drained(world: &mut World, id: ConnId) {
+    if let Some(conn) = world.clients.get_mut(id) {
+        conn.unsent = 0;
+        conn.session.last_active = world.now.monotonic;
+        conn.over_soft_limit_since = Micros::NEVER;
+    }
+    world.clients.update_memory(id);
+}
+
+/// Closes a connection whose unfinished requests, with those queued by MULTI, are larger than
+/// `client-query-buffer-limit`.
+pub(super) fn check_input_limit(world: &mut World, id: ConnId) {
+    let limit = world
+        .config
+        .limits
+        .client_query_buffer_limit
+        .min(INPUT_BYTES_MAX);
+    let Some(conn) = world.clients.get(id) else {
+        return;
+    };
+    let multi = conn.session.multi.as_ref();
+    let held = conn.input.len() + multi.map_or(0, |multi| multi.memory());
+    if held as u64 > limit {
+        world.observed.stats.query_limit_closes += 1;
+        let reason =
+            format!("unfinished requests of {held} bytes are over client-query-buffer-limit");
+        world.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+    }
+}
+
+/// Closes a connection whose unsent output is over its `client-output-buffer-limit`.
+pub(crate) fn check_output_limit(world: &mut World, id: ConnId) {
+    let unsent = world.clients.get(id).map_or(0, |conn| conn.output_bytes());
+    let used = unshared_output_bytes(world, id, unsent as u64);
+    let Some(conn) = world.clients.get_mut(id) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+        return;
+    }
+    let unknown = conn.session.flags.intersects(SessionFlags::UNAUTHENTICATED);
+    if unknown && used > UNAUTHENTICATED_OUTPUT_BYTES {
+        let reason = "an unauthenticated client does not read its output";
+        world.log_and_close(id, log_event::CLIENT_DROPPED, reason);
+        return;
+    }
+    let limit = world.config.limits.output_limit(conn.session.class());
+    let over_hard = limit.hard_bytes > 0 && used >= limit.hard_bytes;
+    let over_soft = limit.soft_bytes > 0 && used >= limit.soft_bytes;
+    conn.over_soft_limit_since = match over_soft {
+        true => conn.over_soft_limit_since.min(world.now.monotonic),
+        false => Micros::NEVER,
+    };
+    let soft_time = Micros::from_secs(limit.soft_secs);
+    let too_long = world.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
+    if over_hard || too_long {
+        world.observed.stats.output_limit_closes += 1;
+        let reason = format!("output of {used} bytes is over client-output-buffer-limit");
+        world.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+    }
+}
+
+pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
+    let timeout = u64::from(world.config.network.timeout_secs);
+    let Some(conn) = world.clients.get(id) else {
+        return false;
+    };
+    let exempt = SessionFlags(
+        SessionFlags::WAITING.0
+            | SessionFlags::PUBSUB.0
+            | SessionFlags::MONITOR.0
+            | SessionFlags::REPLICA.0
+            | SessionFlags::CLOSE_ASAP.0,
+    );
+    timeout > 0
+        && !conn.session.flags.intersects(exempt)
+        && world.now.monotonic.minus(conn.session.last_active) > Micros::from_secs(timeout)
+}
+
+/// Bytes of output that are in memory only for this connection: its `unsent` bytes, and the changes that a replica
+/// still lacks, as far as they exceed the usual size of the backlog.
+fn unshared_output_bytes(world: &World, id: ConnId, unsent: u64) -> u64 {
+    let replication = &world.replication;
+    let row = replication.replicas.iter().find(|row| row.conn == id);
+    row.and_then(Replica::needed_offset)
+        .map_or(unsent, |place| {
+            let lacks = replication.backlog.end().saturating_sub(place) + unsent;
+            lacks.saturating_sub(replication.backlog_bytes(&world.config))
+        })
+}
+
+/// Keeps bytes of a blocked connection that has no kept input yet.
+pub(super) fn keep_input(world: &mut World, id: ConnId, bytes: &[u8]) {
+    let partial = Partial {
+        bytes: bytes.to_vec(),
+        ..Partial::default()
+    };
+    store_partial(world, id, Box::new(partial));
+}
+
+pub(super) fn store_partial(world: &mut World, id: ConnId, partial: Box<Partial>) {
+    let stats = &mut world.observed.stats;
+    stats.recent_max_input = stats.recent_max_input.max(partial.bytes.len());
+    if let Some(conn) = world.clients.get_mut(id) {
+        debug_assert!(conn.input.is_empty(), "other input of {id:?} would be lost");
+        conn.input.partial = Some(partial);
+        world.clients.update_memory(id);
+    }
+}

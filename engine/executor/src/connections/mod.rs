@@ -1,0 +1,15 @@
+//! The connections of clients: from accepting them, over their requests and replies, to closing them.
+
+mod accept;
+mod activity;
+mod batch;
+mod close;
+mod coalesce;
+mod limits;
+mod replies;
+mod requests;
+pub(crate) use accept::{Acceptor, on_accept_failed};
+pub(crate) use close::{close_marked_connections, remove_client};
+pub(crate) use limits::{check_output_limit, is_idle, on_drained, on_stalled};
+pub(crate) use replies::send_all_replies;
+pub(crate) use requests::{Origin, Requests};

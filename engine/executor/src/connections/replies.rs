@@ -1,0 +1,236 @@
+//! Sending the replies of a turn. A reply is delayed until the log and the replicas have the changes that it shows.
+
+use super::limits::check_output_limit;
+use crate::world::World;
+use dovetail_base::{ConnId, Micros};
+use dovetail_context::conn::{Conn, OUTPUT_UNCHECKED_BYTES, SessionFlags};
+use dovetail_context::observe::slowlog::RequestTimes;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::machine::Machine as _;
+
+/// The error for a write that too few replicas have acknowledged within `replication-timeout`.
+const TOO_FEW_REPLICAS: &[u8] =
+    b"-NOREPLICAS The write is stored on this server, but too few replicas have acknowledged it \
+    within replication-timeout: it may be lost if this server fails.\r\n";
+
+/// Sends the delayed replies whose changes are safe now, as the configuration asks for.
+fn send_delayed_replies(world: &mut World, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+    let progress = world.persist.progress();
+    let (logged, has_trouble) = (progress.released, progress.failure.is_some());
+    let released = logged.min(world.replication.released());
+    let timeout = u64::from(world.config.replication.replication_timeout_ms);
+    let overdue = world.now.monotonic.minus(Micros::from_millis(timeout));
+    let unlogged = world.persist.error_for_unlogged_writes();
+    let saved = world.saved_cluster_version();
+    let mut delayed_conns = std::mem::take(&mut world.outputs.delayed);
+    delayed_conns.retain(|id| {
+        let Some(conn) = world.clients.get_mut(*id) else {
+            return false;
+        };
+        if world.replication.waits_for_acks()
+            && conn
+                .delayed
+                .time_out(overdue, logged, released, TOO_FEW_REPLICAS)
+        {
+            world.observed.stats.ack_timeouts += 1;
+        }
+        if let Some(error) = &unlogged {
+            conn.delayed.refuse_unlogged(logged, error.as_bytes());
+        }
+        let ready = conn.delayed.release(released, has_trouble, saved);
+        let is_over = conn.delayed.is_empty();
+        let flags = conn.session.flags;
+        world.clients.update_memory(*id);
+        if flags.intersects(SessionFlags::CLOSE_ASAP) {
+            return false;
+        }
+        if !ready.is_empty() {
+            send_replies(world, *id, ready, send);
+        }
+        if is_over && flags.intersects(SessionFlags::CLOSE_AFTER_REPLY) {
+            world.clients.to_close.push(*id);
+        }
+        !is_over
+    });
+    world.outputs.delayed = delayed_conns;
+}
+
+/// Whether replies of this turn may have to wait: for the log, for replicas, or for `nodes.conf`.
+#[inline]
+fn may_delay_replies(world: &World) -> bool {
+    !world.outputs.delayed.is_empty()
+        || world.persist.progress().released < world.propagation.last_record_end()
+        || (world.replication.waits_for_acks()
+            && world.replication.released() < world.propagation.last_record_end())
+        || !world.is_cluster_settled()
+}
+
+/// The offset that the log and replicas must reach before this connection's replies may be sent, or
+/// `None` if they may be sent now. It is 0 for those that wait for something else.
+fn delay_until(world: &World, id: ConnId) -> Option<u64> {
+    let conn = world.clients.get(id)?;
+    let until = match conn.session.flags.intersects(SessionFlags::REPLICA) {
+        true => None,
+        false => required_offset(world, conn),
+    };
+    // Replies keep their order: after a delayed reply the next ones are delayed too.
+    let must_wait =
+        !conn.delayed.is_empty() || conn.delayed.awaits_cluster(world.saved_cluster_version());
+    until.or_else(|| must_wait.then_some(0))
+}
+
+/// The offset up to which changes must be safe that this turn's replies may show.
+fn required_offset(world: &World, conn: &Conn) -> Option<u64> {
+    let end = world.propagation.last_record_end();
+    let is_answered = world.persist.has_log_given_up() && !conn.delayed.has_new_write_replies();
+    let last_write = match is_answered {
+        // The client knows that its last write is not in the log.
+        true => 0,
+        false => conn.session.last_write_offset,
+    };
+    let until = world.persist.delays_until(end, last_write);
+    // Changes that no replica has are lost if this server fails now. So replies that show data wait. Replies
+    // without data do not: a new replica's handshake would wait for that replica itself.
+    let is_alone = world.replication.waits_for_acks()
+        && world.replication.released() < end
+        && !conn.delayed.is_unrelated(conn.output.len());
+    until.max(is_alone.then_some(end))
+}
+
+/// Delays this turn's replies of a connection until its changes are safe up to offset `until`.
+fn delay_replies(world: &mut World, id: ConnId, until: u64) {
+    let now = world.now.monotonic;
+    if let Some(conn) = world.clients.get_mut(id) {
+        let replies = std::mem::take(&mut conn.output);
+        if conn.delayed.is_empty() {
+            world.outputs.delayed.push(id);
+        }
+        let own = conn.session.last_write_offset;
+        conn.delayed.push(now, until, own, replies);
+        world.clients.update_memory(id);
+        world.observed.late.sample(id, RequestTimes::default());
+    }
+}
+
+/// Whether this connection has delayed replies, which must be sent before it is closed.
+pub(super) fn is_close_delayed(world: &World, id: ConnId) -> bool {
+    let conn = world.clients.get(id);
+    conn.is_some_and(|conn| {
+        !conn.delayed.is_empty() || (!conn.output.is_empty() && delay_until(world, id).is_some())
+    })
+}
+
+/// Whether the output of this connection is a snapshot.
+fn is_sending_snapshot_to(world: &World, id: ConnId) -> bool {
+    let mut rows = world.replication.replicas.iter();
+    let row = rows.find(|row| row.conn == id);
+    row.is_some_and(|row| !row.is_follower())
+}
+
+/// Gives the replies of all connections to the poller, except for those that must wait.
+pub(crate) fn send_all_replies(
+    world: &mut World,
+    send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
+) {
+    let may_delay = may_delay_replies(world);
+    if may_delay {
+        world.clients.assign_write_replies();
+    } else {
+        world.clients.forget_write_replies();
+    }
+    world.outbound.send_output(send);
+    if let Some(bus) = &mut world.cluster {
+        bus.drain_replies(send);
+    }
+
+    if !world.outputs.delayed.is_empty() {
+        send_delayed_replies(world, send);
+    }
+    let mut ids = std::mem::take(&mut world.clients.with_replies);
+    for id in ids.drain(..) {
+        let Some(conn) = world.clients.get_mut(id) else {
+            continue;
+        };
+        conn.has_replies = false;
+        if may_delay && let Some(until) = delay_until(world, id) {
+            delay_replies(world, id, until);
+            check_output_limit(world, id);
+            continue;
+        }
+        let Some(conn) = world.clients.get_mut(id) else {
+            continue;
+        };
+        if conn.output.len() > OUTPUT_UNCHECKED_BYTES {
+            check_output_limit(world, id);
+        }
+        let Some(conn) = world.clients.get_mut(id) else {
+            continue;
+        };
+        if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+            continue;
+        }
+        conn.delayed.clear_turn();
+        let output = std::mem::take(&mut conn.output);
+        send_replies(world, id, output, send);
+    }
+    debug_assert!(
+        world.clients.with_replies.is_empty(),
+        "replies that were written meanwhile would never be sent"
+    );
+    world.clients.with_replies = ids;
+    world.clients.forget_replies();
+}
+
+/// Gives the replies of one connection to the poller.
+#[inline]
+fn send_replies(
+    world: &mut World,
+    id: ConnId,
+    mut output: ReplyBuf,
+    send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
+) {
+    let Some(conn) = world.clients.get_mut(id) else {
+        return;
+    };
+    let bytes = output.len();
+    conn.session.bytes_out += bytes as u64;
+    let is_replica = conn.session.flags.intersects(SessionFlags::REPLICA);
+    if is_replica {
+        world.observed.stats.repl_bytes_out += bytes as u64;
+    }
+    world.observed.stats.bytes_out += bytes as u64;
+    world.observed.stats.writes += 1;
+    world.observed.stats.recent_max_output = world.observed.stats.recent_max_output.max(bytes);
+    let (was_unsent, shared) = (conn.unsent, output.spliced());
+    conn.unsent = send(id, &mut output);
+    debug_assert!(
+        conn.unsent <= was_unsent + bytes,
+        "the poller has more unsent bytes of {id:?} than it was given"
+    );
+    if conn.unsent == 0 {
+        if was_unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES {
+            // Shorter output was never compared with the limit.
+            conn.over_soft_limit_since = Micros::NEVER;
+        }
+        if was_unsent > 0 {
+            world.clients.update_memory(id);
+        }
+    } else {
+        let before = if was_unsent > 0 {
+            conn.unsent_shared
+        } else {
+            0
+        };
+        conn.unsent_shared = before + shared;
+        if is_replica
+            && is_sending_snapshot_to(world, id)
+            && let Some(conn) = world.clients.get_mut(id)
+        {
+            // It shares no memory with the dataset.
+            conn.unsent_shared = 0;
+        }
+        world.clients.update_memory(id);
+        check_output_limit(world, id);
+    }
+    world.keep_spare_buffer(output);
+}

@@ -1,0 +1,431 @@
+//! From received bytes to commands: finds the complete requests of a client, and runs them in batches.
+//!
+//! Shape: the requests are parsed in the poller's buffer, without a copy. An unfinished request at the end is copied into the
+//! connection and continued with the next bytes. So is all input of a client that waits.
+
+use super::activity::Activity;
+use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_batch};
+use super::coalesce::CoalescedRequests;
+use super::limits::{check_input_limit, keep_input, store_partial};
+use crate::monitoring::{begin_late_requests, end_late_requests};
+use crate::waiting::drop_unused_result;
+use crate::world::{Shutdown, World};
+use bytes::Bytes;
+use dovetail_base::{ConnId, Micros};
+use dovetail_config::Config;
+use dovetail_context::conn::{Partial, SessionFlags};
+use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+
+/// A buffer of requests.
+enum Chunk<'a> {
+    /// The buffer belongs to the poller.
+    Lent(&'a [u8]),
+    /// The buffer belongs to the connection.
+    Owned(Vec<u8>),
+}
+
+impl Chunk<'_> {
+    fn contents(&self) -> &[u8] {
+        match self {
+            Self::Lent(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
+        }
+    }
+
+    /// The bytes from offset `from` on, to be kept with the connection.
+    fn rest(self, from: usize) -> Vec<u8> {
+        match self {
+            Self::Lent(bytes) => bytes[from..].to_vec(),
+            Self::Owned(mut bytes) => {
+                bytes.drain(..from);
+                bytes
+            }
+        }
+    }
+}
+
+/// Who has sent bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin {
+    /// A client: the bytes were handled.
+    Client,
+    /// A node that gives hash slots to this one.
+    SlotSource,
+    /// A visitor, or a server that the engine has connected to.
+    Other,
+}
+
+/// Runs the requests of clients.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    /// The parsed requests of the batch that runs; kept for its allocations.
+    frames: Vec<Frame>,
+    /// A parser that is not inside a request; kept for its allocations.
+    parser: Parser,
+    /// Small requests of several connections, which run together later in this turn.
+    coalesced: CoalescedRequests,
+    activity: Activity,
+    /// When the log may say again that a client uses TLS on a port without it.
+    next_tls_warning: Micros,
+}
+
+impl Requests {
+    /// Handles received bytes, if they are requests of a client.
+    pub(crate) fn on_received(
+        &mut self,
+        world: &mut World,
+        id: ConnId,
+        bytes: &mut [u8],
+    ) -> Origin {
+        let now = world.now;
+        world.observed.stats.bytes_in += bytes.len() as u64;
+        world.observed.stats.reads += 1;
+        let may_coalesce = self.coalesced.may_take(world, id, bytes);
+        if !may_coalesce {
+            self.run_coalesced(world);
+        }
+        let Some(conn) = world.clients.get_mut(id) else {
+            return Origin::Other;
+        };
+        let session = &mut conn.session;
+        session.last_active = now.monotonic;
+        session.bytes_in += bytes.len() as u64;
+        self.activity.note_activity(&mut session.last_turn);
+        let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
+        if sends_none || matches!(world.orders.shutdown, Shutdown::Requested(_)) {
+            let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
+            return match is_over || world.is_shutting_down() {
+                true => Origin::Client,
+                false => Origin::SlotSource,
+            };
+        }
+        let waits = session.flags.intersects(SessionFlags::WAITING);
+        match conn.input.partial.take() {
+            None if waits => {
+                keep_input(world, id, bytes);
+                check_input_limit(world, id);
+            }
+            None if may_coalesce && self.coalesced.collect_chunk(world, id, bytes) => {}
+            None => {
+                let mut parser = std::mem::take(&mut self.parser);
+                debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
+                let end = self.run_requests(world, id, bytes, &mut parser);
+                self.keep_unfinished(world, id, end, Chunk::Lent(bytes), parser);
+                check_input_limit(world, id);
+            }
+            Some(mut partial) => {
+                debug_assert_eq!(
+                    partial.filling, 0,
+                    "the poller has not put these bytes into the buffer of the large word"
+                );
+                partial.bytes.extend_from_slice(bytes);
+                if waits {
+                    store_partial(world, id, partial);
+                    check_input_limit(world, id);
+                } else {
+                    self.run_partial(world, id, *partial);
+                }
+            }
+        }
+        Origin::Client
+    }
+
+    /// Runs the collected requests of several connections.
+    #[inline]
+    pub(crate) fn run_coalesced(&mut self, world: &mut World) {
+        self.coalesced.run_all(world);
+    }
+
+    /// Counts a turn of the event loop, for [`Self::gather_options`].
+    pub(crate) fn count_turn(&mut self, now: Micros) {
+        self.activity.end_turn(now);
+    }
+
+    /// For how many events the event loop should wait once the first one is there, and how long.
+    pub(crate) fn gather_options(&self, config: &Config) -> (u32, Micros) {
+        self.activity.gather_options(config)
+    }
+
+    /// Asserts that no request of this turn is left for the next one.
+    pub(crate) fn check(&self) {
+        assert!(
+            self.coalesced.has_no_chunk(),
+            "requests were collected and not run"
+        );
+    }
+
+    /// Runs the next requests of the clients that were blocked and have their reply.
+    pub(crate) fn resume_unblocked(&mut self, world: &mut World) {
+        // Requests that run now may serve other blocked clients, which resume as well.
+        while let resumed = world.blocked.take_resumed()
+            && !resumed.is_empty()
+        {
+            for conn in resumed {
+                self.resume_client(world, conn);
+            }
+        }
+    }
+
+    /// Ends a pause that has timed out. If a reason to wait is over, tries the postponed requests again.
+    pub(crate) fn resume_postponed(&mut self, world: &mut World) {
+        let now = world.now.monotonic;
+        let has_timed_out = world
+            .clients
+            .pause
+            .take_if(|pause| pause.until <= now)
+            .is_some();
+        if !has_timed_out && !world.clients.postponed.is_woken() {
+            return;
+        }
+        world.keyspace.keeps_expired = world.ctx().keeps_expired();
+        world.clients.clear_computation_queue();
+        let computation = world.clients.computation();
+        let served = computation.filter(|it| it.is_complete).map(|it| it.client);
+        for conn in world.clients.postponed.take() {
+            begin_late_requests(world, conn);
+            world.clients.unblock(conn, now);
+            self.resume_client(world, conn);
+            drop_unused_result(world, conn);
+            end_late_requests(world, conn);
+        }
+        if let Some(served) = served {
+            // Otherwise one client could begin all long computations.
+            world.clients.postponed.move_to_end(served);
+        }
+    }
+
+    /// A large word of a request has been received completely.
+    pub(crate) fn on_filled(&mut self, world: &mut World, id: ConnId, buffer: Vec<u8>) {
+        world.observed.stats.reads += 1;
+        let Some(conn) = world.clients.get_mut(id) else {
+            return;
+        };
+        conn.session.last_active = world.now.monotonic;
+        let Some(mut partial) = conn.input.partial.take() else {
+            return;
+        };
+        let new_bytes = buffer.len().saturating_sub(partial.early) as u64;
+        world.observed.stats.bytes_in += new_bytes;
+        conn.session.bytes_in += new_bytes;
+        let len = std::mem::take(&mut partial.filling);
+        debug_assert_eq!(
+            buffer.len(),
+            len + 2,
+            "the poller has received another number of bytes than it was asked for"
+        );
+        let mut word = buffer;
+        word.truncate(len);
+        partial.parser.supply(Bytes::from(word));
+        self.run_partial(world, id, *partial);
+    }
+
+    /// Runs the requests that a connection sent while it was blocked.
+    pub(crate) fn resume_client(&mut self, world: &mut World, id: ConnId) {
+        let Some(conn) = world.clients.get_mut(id) else {
+            return;
+        };
+        if conn.closing {
+            return;
+        }
+        if let Some(partial) = conn.input.partial.take() {
+            self.run_partial(world, id, *partial);
+        }
+    }
+
+    fn run_partial(&mut self, world: &mut World, id: ConnId, partial: Partial) {
+        if world.is_shutting_down() {
+            return;
+        }
+        debug_assert_eq!(partial.filling, 0, "a large word is still being received");
+        let Partial {
+            mut bytes,
+            mut parser,
+            ..
+        } = partial;
+        let end = self.run_requests(world, id, &mut bytes, &mut parser);
+        self.keep_unfinished(world, id, end, Chunk::Owned(bytes), parser);
+        // The kept input was consumed: update the connection's memory.
+        world.clients.update_memory(id);
+        check_input_limit(world, id);
+    }
+
+    /// Keeps the part of a buffer that was not run with the connection.
+    fn keep_unfinished(
+        &mut self,
+        world: &mut World,
+        id: ConnId,
+        end: RunEnd,
+        chunk: Chunk<'_>,
+        mut parser: Parser,
+    ) {
+        let len = chunk.contents().len();
+        let (from, parser) = match end {
+            RunEnd::Unfinished(from) => {
+                parser.cut(from);
+                if from == len {
+                    debug_assert!(
+                        parser.is_idle(),
+                        "the next client would continue this request"
+                    );
+                    self.parser = parser;
+                    return;
+                }
+                (from, parser)
+            }
+            RunEnd::Postponed { words, start, end } => {
+                parser.hold(words, start, end);
+                (start, parser)
+            }
+            RunEnd::Halted(from) if from < len => (from, Parser::default()),
+            RunEnd::Large(word) => {
+                return receive_large_word(world, id, chunk.contents(), word, parser);
+            }
+            RunEnd::Halted(_) | RunEnd::Over => return,
+        };
+        let bytes = chunk.rest(from);
+        let partial = Partial {
+            bytes,
+            parser,
+            ..Partial::default()
+        };
+        store_partial(world, id, Box::new(partial));
+    }
+
+    /// Runs every complete request of `bytes`.
+    fn run_requests(
+        &mut self,
+        world: &mut World,
+        id: ConnId,
+        bytes: &mut [u8],
+        parser: &mut Parser,
+    ) -> RunEnd {
+        let mut output = world.take_output(id);
+        let mut frames = std::mem::take(&mut self.frames);
+        // An unfinished request is kept from its beginning: it begins at offset 0.
+        let mut begun = if parser.is_idle() {
+            parser.position()
+        } else {
+            0
+        };
+        let end = loop {
+            frames.clear();
+            let stop = frame_batch(world, id, bytes, parser, &mut begun, &mut frames);
+            if !frames.is_empty() {
+                prefetch_keys(world, id, bytes, parser, &mut frames);
+                if let Some(end) =
+                    run_batch(&mut world.runner(id, &mut output), bytes, parser, &frames)
+                {
+                    break end;
+                }
+                if output.is_cut() {
+                    break RunEnd::Over;
+                }
+                parser.forget();
+            }
+            match stop {
+                Stop::Request | Stop::Inline => {}
+                Stop::NeedMore => break RunEnd::Unfinished(begun),
+                Stop::Large { start, len } => {
+                    break RunEnd::Large(LargeWord {
+                        request: begun,
+                        start,
+                        len,
+                    });
+                }
+                Stop::Bad(error) => {
+                    self.refuse_bytes(world, id, error, &mut output);
+                    break RunEnd::Over;
+                }
+            }
+        };
+        self.frames = frames;
+        world.return_output(id, output);
+        end
+    }
+
+    /// Replies with a protocol error and closes the connection.
+    fn refuse_bytes(
+        &mut self,
+        world: &mut World,
+        id: ConnId,
+        error: ProtocolError,
+        output: &mut ReplyBuf,
+    ) {
+        if !world.clients.has_flag(id, SessionFlags::REPLY_OFF) {
+            let mut reply = dovetail_resp::Reply {
+                buf: output,
+                protocol: Default::default(),
+            };
+            reply.error(&error.line());
+        }
+        world.observed.stats.count_error("ERR");
+        if error == ProtocolError::Encrypted {
+            self.log_tls_client(world, id);
+        }
+        world.clients.close_after_reply(id);
+    }
+
+    /// Logs that a client uses TLS on a port without it; at most once in a second, because clients try again.
+    fn log_tls_client(&mut self, world: &mut World, id: ConnId) {
+        let Some(conn) = world.clients.get(id) else {
+            return;
+        };
+        let now = conn.session.last_active;
+        if now >= self.next_tls_warning {
+            self.next_tls_warning = now.plus(Micros::from_secs(1));
+            let peer = conn.session.peer_text();
+            let line = format!(
+                "Client {peer} uses TLS on a port without it. Let it connect to tls-port, or without TLS"
+            );
+            world.host.log(log_event::CLIENT_USES_TLS, &line);
+        }
+    }
+}
+
+/// Asks the poller to receive a large word directly into its final buffer.
+fn receive_large_word(
+    world: &mut World,
+    id: ConnId,
+    bytes: &[u8],
+    word: LargeWord,
+    mut parser: Parser,
+) {
+    let LargeWord {
+        request,
+        start,
+        len,
+    } = word;
+    let mut buffer = Vec::new();
+    if buffer.try_reserve_exact(len + 2).is_err() {
+        world.log_and_close(
+            id,
+            log_event::CLIENT_DROPPED,
+            "there is not enough memory for a large argument",
+        );
+        return;
+    }
+    buffer.extend_from_slice(&bytes[start..]);
+    debug_assert!(
+        buffer.len() < len + 2,
+        "the word is complete: what follows it would become a part of it"
+    );
+    let (kept, early) = (bytes[request..start].to_vec(), buffer.len());
+    parser.cut(request);
+    world.out.actions.push(Action::Fill {
+        conn: id,
+        buffer,
+        wanted: len + 2,
+    });
+    store_partial(
+        world,
+        id,
+        Box::new(Partial {
+            bytes: kept,
+            parser,
+            filling: len,
+            early,
+        }),
+    );
+}

@@ -1,0 +1,174 @@
+//! The append-only log in a turn: it gets the changes, and CONFIG SET turns it on and off.
+
+use super::saves::start_save;
+use crate::monitoring::{note_disk_time, reply_with_error};
+use crate::world::World;
+use dovetail_config::Changes;
+use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::conn::SessionFlags;
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::SaveKind;
+
+/// Passes the changes of this turn to the log and to the stream for replicas, and lets the log write.
+pub(crate) fn write_log(world: &mut World) {
+    let now = world.now;
+
+    if world.is_loading() {
+        return;
+    }
+    if !world.persist.keeps_log() {
+        world
+            .propagation
+            .flush(&mut world.persist, &mut world.replication, now);
+        return;
+    }
+    if world.persist.flush_delay_us > 0 && !world.propagation.complete_units().is_empty() {
+        world.host.sleep(world.persist.flush_delay_us);
+    }
+    let begun = (world.stopwatch)();
+    let was_syncing = world.persist.progress().pending_syncs > 0;
+    world
+        .propagation
+        .flush(&mut world.persist, &mut world.replication, now);
+    let warning = world.persist.advance(now, &world.config);
+    let taken = (world.stopwatch)().saturating_sub(begun);
+    world.observed.stats.log_nanos += taken;
+    report_log_write(world, taken / 1000, was_syncing);
+    note_disk_time(world, taken / 1000);
+    if let Some((event, line)) = warning {
+        world.host.log(event, &line);
+    }
+}
+
+/// Tells the latency monitor how long writing the append-only file has taken, and what else used the disk.
+fn report_log_write(world: &mut World, micros: u64, was_syncing: bool) {
+    let now = world.now;
+    let meanwhile = match world.persist.running_save() {
+        _ if was_syncing => "aof-write-pending-fsync",
+        Some(_) => "aof-write-active-child",
+        None => "aof-write-alone",
+    };
+    let latency = &mut world.observed.latency;
+    latency.note("aof-write", micros, now.unix_secs());
+    latency.note(meanwhile, micros, now.unix_secs());
+    let sync = std::mem::take(&mut world.persist.slowest_sync);
+    latency.note("aof-fsync-always", sync.0, now.unix_secs());
+}
+
+/// Runs CONFIG SET appendonly, and replies. If the log cannot be switched, undoes all `changes` of that
+/// command.
+pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
+    let session = ctx.session();
+    if session.flags.intersects(SessionFlags::EXECUTING) {
+        // A log must not begin inside a transaction: switch at the end of the turn.
+        ctx.persist.switch_scheduled = true;
+        if ctx.config.persistence.appendonly && !ctx.persist.keeps_log() {
+            let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
+                            when possible.";
+            ctx.host.log(log_event::REWRITE_SCHEDULED, line);
+        }
+        ctx.reply.ok();
+        return;
+    }
+    match try_switch(ctx) {
+        Ok(()) => ctx.reply.ok(),
+        Err(why) => {
+            let on = ctx.config.persistence.appendonly;
+            let has_new_password = changes.contains("requirepass");
+            changes.revert(ctx.config);
+            if has_new_password {
+                ctx.apply_requirepass();
+            }
+            if let Err(refusal) = ctx.host.reconfigure(ctx.config) {
+                let line = format!("Cannot restore the old configuration: {refusal}");
+                ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
+            }
+            ctx.persist.apply(ctx.config);
+            let word = if on { "on" } else { "off" };
+            let text = format!(
+                "ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to \
+                     turn {word} AOF: {why}"
+            );
+            reply_with_error(ctx, &CmdError::text(text));
+        }
+    }
+}
+
+/// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.
+pub(crate) fn restart_log(ctx: &mut Ctx<'_>) {
+    if !ctx.persist.keeps_log() {
+        return;
+    }
+    let end = ctx.propagation.end_offset();
+    let (persist, mut context) = ctx.save_context();
+    persist.kill_rewrite(&mut context);
+    if let Err(error) = persist.switch(context.now, end, context.config) {
+        let line = format!("Can't begin a new AOF after a full resync: {error}");
+        context.host.log(log_event::AOF_SWITCH_FAILED, &line);
+    }
+    persist.rewrite_scheduled = true;
+}
+
+/// Begins or ends the log, as `appendonly` says.
+///
+/// # Errors
+/// Why that is not possible.
+fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
+    let is_on = ctx.config.persistence.appendonly;
+    if is_on == ctx.persist.keeps_log() {
+        return Ok(());
+    }
+    if ctx.persist.load.is_some() {
+        return Err("the dataset is being loaded".to_owned());
+    }
+    ctx.flush_propagation();
+    // A rewrite that is running would become the base of the old log.
+    let (persist, mut context) = ctx.save_context();
+    persist.kill_rewrite(&mut context);
+    let (now, end) = (ctx.now, ctx.propagation.end_offset());
+    match ctx.persist.switch(now, end, ctx.config) {
+        Ok(None) => {}
+        Ok(Some(lost)) => {
+            let line = format!(
+                "The AOF was turned off, but its last changes could not be written: {lost}"
+            );
+            ctx.host.log(log_event::AOF_CHANGES_LOST, &line);
+        }
+        Err(error) => {
+            let word = if is_on { "on" } else { "off" };
+            let line = format!("Can't turn the AOF {word}: {error}");
+            ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
+            return Err(error.to_string());
+        }
+    }
+    ctx.update_recording();
+    ctx.propagation.force_select();
+    if !is_on {
+        return Ok(());
+    }
+    if ctx.persist.running_save().is_some() {
+        let line = "AOF was enabled but there is already another background operation. An AOF \
+                        background was scheduled to start when possible.";
+        ctx.host.log(log_event::REWRITE_SCHEDULED, line);
+        ctx.persist.rewrite_scheduled = true;
+        return Ok(());
+    }
+    start_save(ctx, SaveKind::Base).inspect_err(|_| {
+        // A log without a base cannot be loaded: turn it off again.
+        ctx.config.persistence.appendonly = false;
+        if let Err(error) = ctx.persist.switch(now, end, ctx.config) {
+            let line = format!("Can't turn the AOF off again: {error}");
+            ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
+        }
+        ctx.update_recording();
+        ctx.config.persistence.appendonly = true;
+    })
+}
+
+/// Switches the log at the end of a turn, if a transaction has asked for it.
+pub(crate) fn run_scheduled_log_switch(world: &mut World) {
+    if std::mem::take(&mut world.persist.switch_scheduled) && try_switch(&mut world.ctx()).is_err()
+    {
+        world.config.persistence.appendonly ^= true;
+    }
+}

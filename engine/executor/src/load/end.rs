@@ -1,0 +1,141 @@
+//! The end of loading: the new dataset is served, or the process ends.
+
+use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
+use crate::world::{Shutdown, World};
+use dovetail_base::DbIndex;
+use dovetail_context::command::propagation::RemovalCommand;
+use dovetail_context::conn::LOADER;
+use dovetail_dataset::keyspace::{KeyName, LoadCounts};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{FileRole, LogStart, StoredFile};
+
+/// Serves the dataset that was loaded. `None` if the process must end instead.
+pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Loaded> {
+    end_loading(world, &loading);
+    if loading.reason == LoadReason::Start {
+        return continue_storing(world, loading);
+    }
+    if loading.reason == LoadReason::PrimaryStream {
+        cancel_obsolete_save(world);
+        world.keyspace.finish_async_load();
+        if let Some(functions) = loading.functions {
+            world.scripts.functions = functions;
+        }
+        world.is_loading_beside = false;
+        world.persist.set_async_loading(false, &world.config);
+    }
+    Some(Loaded::Snapshot {
+        db: DbIndex(loading.place.db.unwrap_or(0)),
+        open_slots: loading.open_slots,
+    })
+}
+
+/// After the start: lets the log continue behind the loaded data.
+fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
+    let log_place = world
+        .persist
+        .take_log_position(&loading.parts, &world.config);
+    let log_place = log_place.filter(|_| loading.failed == 0);
+    let begun = world.persist.begin(
+        world.now,
+        world.propagation.end_offset(),
+        LogStart::Loaded(loading.end),
+        world.keyspace.change_count(),
+    );
+    begun
+        .map_err(|error| fail_loading(world, &error.to_string()))
+        .ok()?;
+    // The position that a snapshot names is valid only if no log follows it: the log's changes are not
+    // in that replication stream.
+    let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
+    Some(Loaded::Stored {
+        place: loading
+            .place
+            .place()
+            .filter(|_| is_alone)
+            .or(log_place)
+            .map(Box::new),
+        has_log: !is_alone && !loading.parts.is_empty(),
+        expired: loading.expired_names,
+    })
+}
+
+/// Drops a half-loaded snapshot of the primary. The old dataset stays.
+pub(super) fn drop_second_dataset(world: &mut World) {
+    world.keyspace.abort_async_load();
+    world.is_loading_beside = false;
+    world.persist.set_async_loading(false, &world.config);
+}
+
+/// Ends the process, because its dataset cannot be loaded.
+pub(super) fn fail_loading(world: &mut World, why: &str) {
+    world.orders.shutdown = Shutdown::Failed(format!("Fatal error loading the DB, exiting: {why}"));
+}
+
+/// Logs what was loaded, and returns to normal operation.
+pub(super) fn end_loading(world: &mut World, loading: &Loading) {
+    debug_assert_eq!(
+        loading.index,
+        loading.parts.len(),
+        "a part of the dataset was not loaded"
+    );
+    let secs = seconds(world.now, loading.begun);
+    let mut lines = Vec::new();
+    if loading.failed > 0 {
+        let (failed, commands) = (loading.failed, loading.commands);
+        lines.push((
+                log_event::LOAD_COMMAND_FAILED,
+                format!(
+                    "{failed} of {commands} commands of the append only file ended with an error. They may \
+                     have failed in the same way before, or a script has kept earlier changes out of the \
+                     file (redis.set_repl)"
+                ),
+            ));
+    }
+    if loading.skipped > 0 {
+        let line = format!("empty keys skipped: {}", loading.skipped);
+        lines.push((log_event::LOAD_PART_SKIPPED, line));
+    }
+    let is_log = |part: &StoredFile| part.role != FileRole::Snapshot;
+    if let Some(first) = loading.parts.first()
+        && loading.reason != LoadReason::PrimaryStream
+    {
+        let from = if is_log(first) {
+            "append only file"
+        } else {
+            "disk"
+        };
+        let line = format!("DB loaded from {from}: {secs} seconds");
+        lines.push((log_event::LOADED, line));
+    }
+    for (event, line) in lines {
+        world.host.log(event, &line);
+    }
+    world.persist.last_load = LoadCounts {
+        loaded: loading.keys,
+        expired: loading.expired,
+        ..LoadCounts::default()
+    };
+    reset_after_loading(world, loading);
+}
+
+pub(super) fn reset_after_loading(world: &mut World, loading: &Loading) {
+    if loading.reason == LoadReason::PrimaryStream {
+        return;
+    }
+    drop(world.clients.remove(LOADER));
+    world.keyspace.reset_lookup_counts();
+    world.keyspace.set_notify(loading.notify);
+    world.keyspace.suspend_expiry(false);
+    world.persist.set_loading(None, &world.config);
+}
+
+/// Records a DEL for each expired key that was not loaded. Only now changes are recorded again.
+pub(crate) fn record_expired(world: &mut World, keys: &[KeyName]) {
+    if world.propagation.is_recording() {
+        let by = RemovalCommand::of(world.config.memory.lazyfree_lazy_expire);
+        for (db, key) in keys {
+            world.propagation.record_removal(*db, key, by);
+        }
+    }
+}

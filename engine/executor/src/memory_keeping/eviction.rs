@@ -1,0 +1,325 @@
+//! Eviction: keys are removed when memory is over `maxmemory`.
+//!
+//! A command that may take memory first evicts keys, for a bounded number of steps that `maxmemory-eviction-tenacity`
+//! sets. If that was not enough, the command runs anyway, and every turn continues to evict in the background. The
+//! bound does not hold when memory is over the limit by more than a small tolerance: there a command evicts as much as
+//! was added since. A command is refused only if no key may be evicted.
+
+use super::freeing::free_discarded;
+use crate::messages::pass_on_changes;
+use crate::world::{Slice, World};
+use dovetail_base::Micros;
+use dovetail_context::command::spec::Flags;
+use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::observe::jobs::Job;
+use dovetail_dataset::keyspace::Evicted;
+use dovetail_seam::log_event;
+
+/// Steps of eviction that a command does for each point of tenacity, up to ten points.
+const STEPS_PER_POINT: u32 = 512;
+/// The least number of steps.
+const STEPS_MIN: u32 = 64;
+/// Each further point of tenacity raises the steps by this many percent.
+const PERCENT_PER_POINT: u64 = 15;
+/// From this tenacity on there is no bound.
+const TENACITY_UNBOUNDED: u32 = 100;
+/// The steps that removing a key counts for, in addition to finding it.
+const STEPS_PER_KEY: u32 = 8;
+/// Pieces of deleted values that are freed at a time.
+const PIECES: u32 = 512;
+/// Steps of eviction in the background per turn.
+const STEPS_PER_SLICE: u32 = 2048;
+/// Steps that the policies may use in a cycle to forget deleted keys.
+const TIDY_PER_CYCLE: u32 = 4096;
+/// How many existing keys are registered with a new policy per turn.
+const ANNOUNCED_PER_TURN: u32 = 1024;
+/// The minimum tolerance over the limit, in bytes.
+const TOLERANCE_MIN: u64 = 1 << 20;
+/// The tolerance is the limit divided by this, but at least [`TOLERANCE_MIN`].
+const TOLERANCE_SHARE: u64 = 100;
+/// A limit below this many bytes is probably a mistake: a warning is logged.
+const LIMIT_SMALL: u64 = 1 << 20;
+/// The error of a command that may take memory when there is none.
+pub(crate) const OUT_OF_MEMORY: CmdError =
+    CmdError::fixed("OOM command not allowed when used memory > 'maxmemory'.");
+
+/// What eviction remembers between commands: how far memory is over the limit, and since when.
+#[derive(Debug, Default)]
+pub(crate) struct Eviction {
+    /// The limit when it was last checked; a different `maxmemory` is a new limit.
+    limit: u64,
+    /// Memory is still over the limit: eviction continues in the background.
+    is_pending: bool,
+    /// How many bytes memory was over the limit after the last eviction that was not enough.
+    last_excess_bytes: u64,
+    /// Since when memory has been over the limit.
+    since: Option<Micros>,
+    /// When the last request began, memory was over the limit and no key could be evicted.
+    is_out_of_memory: bool,
+}
+
+impl Eviction {
+    /// Whether the last request has found memory over the limit, and no key to evict.
+    pub(crate) const fn has_found_no_room(&self) -> bool {
+        self.is_out_of_memory
+    }
+
+    /// Asserts that the fields agree.
+    pub(crate) fn check(&self) {
+        assert!(
+            !self.is_pending || self.since.is_some(),
+            "eviction continues, but memory was never over the limit"
+        );
+        assert!(
+            self.last_excess_bytes == 0 || self.since.is_some(),
+            "memory is below the limit and {} bytes over it",
+            self.last_excess_bytes
+        );
+    }
+}
+
+/// Whether there is memory for a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Room {
+    /// There is.
+    Enough,
+    /// Memory is still over the limit, and eviction continues in the background.
+    Pending,
+    /// Memory is over the limit, and no key may be evicted.
+    NothingToEvict,
+}
+
+impl Eviction {
+    /// Evicts keys for a command with these flags, if it may take memory. Returns the error if there is none for it.
+    #[inline]
+    pub(crate) fn out_of_memory_error(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        flags: Flags,
+    ) -> Option<CmdError> {
+        let asks = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
+        self.is_out_of_memory = asks && self.make_room(ctx) == Room::NothingToEvict;
+        (self.is_out_of_memory && flags.intersects(Flags::DENYOOM)).then_some(OUT_OF_MEMORY)
+    }
+
+    /// Evicts keys if memory is over the limit, for as many steps as one command may use.
+    fn make_room(&mut self, ctx: &mut Ctx<'_>) -> Room {
+        ctx.keyspace.register_new_keys(ctx.db);
+        let excess = ctx.excess_memory();
+        if excess == 0 {
+            self.note_below_limit(ctx);
+            return Room::Enough;
+        }
+        if ctx.clients.has_result_for(ctx.conn) {
+            // There was room when the command came, and its result takes no more memory than now.
+            return Room::Pending;
+        }
+        let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
+        self.evict_and_measure(ctx, steps_per_command(tenacity), excess)
+    }
+
+    /// Notes that memory is below the limit.
+    fn note_below_limit(&mut self, ctx: &mut Ctx<'_>) {
+        self.is_pending = false;
+        self.is_out_of_memory = false;
+        self.last_excess_bytes = 0;
+        if let Some(since) = self.since.take() {
+            let over = ctx.now.monotonic.minus(since);
+            ctx.observed.stats.over_limit_us += over.0;
+            ctx.observed.stats.over_limit_since = None;
+        }
+    }
+
+    /// Like [`Self::evict_keys`], and tells the latency monitor how long it took, if the monitor is on.
+    fn evict_and_measure(&mut self, ctx: &mut Ctx<'_>, steps: u32, excess: u64) -> Room {
+        if ctx.observed.latency.threshold_ms() == 0 {
+            return self.evict_keys(ctx, steps, excess);
+        }
+        let begun = (ctx.stopwatch)();
+        let room = self.evict_keys(ctx, steps, excess);
+        let taken = (ctx.stopwatch)().saturating_sub(begun);
+        let now = ctx.now.unix_secs();
+        let latency = &mut ctx.observed.latency;
+        latency.note("eviction-cycle", taken / 1000, now);
+        room
+    }
+
+    /// Evicts keys until memory, which is `excess` bytes over the limit, is below it or the steps are used up.
+    /// Beyond the tolerance it continues without steps until the excess is no larger than after the last
+    /// eviction.
+    fn evict_keys(&mut self, ctx: &mut Ctx<'_>, mut steps: u32, mut excess: u64) -> Room {
+        let limit = ctx.config.memory.maxmemory.bytes;
+        let tolerance = (limit / TOLERANCE_SHARE).max(TOLERANCE_MIN);
+        let is_known = self.limit == limit;
+        let clients = &*ctx.clients;
+        // Commands that a pause holds back, and a suspended script, must find the dataset unchanged.
+        let may_remove = !clients.is_paused() && ctx.scripts.busy.is_none();
+        debug_assert!(
+            excess == 0 || limit > 0,
+            "without a limit no key may be evicted"
+        );
+        loop {
+            if excess == 0 {
+                self.note_below_limit(ctx);
+                return Room::Enough;
+            }
+            if !may_remove {
+                return Room::Pending;
+            }
+            if steps == 0 {
+                // After a change of `maxmemory` there may be much to evict: leave it to the background.
+                if !is_known || excess <= tolerance.max(self.last_excess_bytes) {
+                    return self.note_over_limit(ctx, excess);
+                }
+                steps = STEPS_MIN;
+            }
+            if ctx.keyspace.pending_free() > 0 {
+                free_discarded(ctx.keyspace, ctx.host, PIECES);
+                steps = steps.saturating_sub(PIECES / 4);
+                excess = ctx.excess_memory();
+                continue;
+            }
+            if ctx.keyspace.weigh_flushed(&mut steps) {
+                // These values stay until a snapshot has them, and do not count: evict no other keys for them.
+                excess = ctx.excess_memory();
+                if steps == 0 && excess > 0 {
+                    return self.note_over_limit(ctx, excess);
+                }
+                continue;
+            }
+            if ctx.host.lazy_free_pending() > 0 {
+                // A thread is freeing values: how much memory that gives is known only afterwards.
+                return self.note_over_limit(ctx, excess);
+            }
+            match ctx.keyspace.evict(&mut steps) {
+                Evicted::Key(_) => {
+                    steps = steps.saturating_sub(STEPS_PER_KEY);
+                    if ctx.keyspace.has_changes() {
+                        pass_on_changes(ctx);
+                    }
+                    excess = ctx.excess_memory();
+                }
+                Evicted::OutOfSteps => {
+                    debug_assert_eq!(steps, 0, "this loop would not end");
+                }
+                Evicted::Nothing => {
+                    self.note_over_limit(ctx, excess);
+                    self.is_pending = false;
+                    return Room::NothingToEvict;
+                }
+            }
+        }
+    }
+
+    /// Notes that memory is still over the limit, so that eviction continues in the background.
+    fn note_over_limit(&mut self, ctx: &mut Ctx<'_>, excess: u64) -> Room {
+        let now = ctx.now.monotonic;
+
+        debug_assert!(excess > 0, "keys would be evicted although there is room");
+        self.is_pending = true;
+        self.last_excess_bytes = excess;
+        let since = *self.since.get_or_insert(now);
+        ctx.observed.stats.over_limit_since = Some(since);
+        Room::Pending
+    }
+
+    /// `maxmemory` was changed.
+    #[cold]
+    fn apply_new_limit(&mut self, ctx: &mut Ctx<'_>, limit: u64) {
+        self.limit = limit;
+        let excess = ctx.excess_memory();
+        if excess == 0 {
+            self.note_below_limit(ctx);
+        } else {
+            self.note_over_limit(ctx, excess);
+        }
+        if limit > 0 && limit < LIMIT_SMALL {
+            let line = format!(
+                "WARNING: You specified a maxmemory value that is less than 1MB (current value is \
+                 {limit} bytes). Are you sure this is what you really want?"
+            );
+            ctx.host.log(log_event::MAXMEMORY_LOW, &line);
+        }
+        if excess > 0 {
+            let used = limit + excess;
+            let line = format!(
+                "WARNING: the new maxmemory value ({limit}) is smaller than the current memory \
+                 usage ({used}). This will result in key eviction and/or the inability to accept \
+                 new write commands depending on the maxmemory-policy."
+            );
+            ctx.host.log(log_event::MAXMEMORY_LOW, &line);
+        }
+    }
+}
+
+/// The number of steps that one command may use for eviction.
+fn steps_per_command(tenacity: u32) -> u32 {
+    if tenacity >= TENACITY_UNBOUNDED {
+        return u32::MAX;
+    }
+    let linear = u64::from(STEPS_PER_POINT) * u64::from(tenacity.min(10));
+    let steps = (10..tenacity).fold(linear, |steps, _| steps * (100 + PERCENT_PER_POINT) / 100);
+    u32::try_from(steps).unwrap_or(u32::MAX).max(STEPS_MIN)
+}
+
+/// Continues eviction in the background, and registers existing keys with a new policy.
+pub(crate) fn evict_in_background(world: &mut World) {
+    let limit = world.config.memory.maxmemory.bytes;
+    if limit != world.eviction.limit {
+        let mut server = world.server();
+        server.eviction.apply_new_limit(&mut server.ctx, limit);
+    }
+    world.keyspace.register_keys(ANNOUNCED_PER_TURN);
+    if !world.eviction.is_pending || world.is_loading() {
+        return;
+    }
+    let mut slice = Slice::begin(world, Job::Eviction);
+    let server = world.server();
+    let (eviction, mut ctx) = (server.eviction, server.ctx);
+    let excess = ctx.excess_memory();
+    let room = eviction.evict_and_measure(&mut ctx, slice.share_of(STEPS_PER_SLICE), excess);
+    if room == Room::Pending && !ctx.clients.is_paused() {
+        slice.use_up();
+    }
+    drop(ctx);
+    slice.finish(world);
+}
+
+/// Whether eviction or its policy needs another turn at once.
+pub(crate) fn has_eviction_work(world: &World) -> bool {
+    let may_go_on = !world.clients.is_paused() && !world.is_loading();
+    world.keyspace.has_unregistered_keys() || (world.eviction.is_pending && may_go_on)
+}
+
+/// Checks the limit periodically, because the dataset can also grow without a command that checks it.
+pub(crate) fn check_memory_limit(world: &mut World) {
+    // The access clocks of all keys are aged once in an hour.
+    let cycles_per_hour = world.config.network.hz.clamp(1, 500) * 3600;
+    world.keyspace.refresh_clocks(cycles_per_hour);
+    world.keyspace.tidy_policies(TIDY_PER_CYCLE);
+    if world.config.memory.maxmemory.bytes == 0 {
+        return;
+    }
+    let server = world.server();
+    let (eviction, mut ctx) = (server.eviction, server.ctx);
+    let excess = ctx.excess_memory();
+    if excess == 0 {
+        eviction.note_below_limit(&mut ctx);
+    } else if ctx.keyspace.can_evict() {
+        eviction.note_over_limit(&mut ctx, excess.max(eviction.last_excess_bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_grow_with_tenacity_and_are_unbounded_at_100() {
+        assert_eq!(steps_per_command(0), STEPS_MIN);
+        assert_eq!(steps_per_command(10), 10 * STEPS_PER_POINT);
+        assert_eq!(steps_per_command(11), 10 * STEPS_PER_POINT * 115 / 100);
+        assert!(steps_per_command(99) > 1_000 * STEPS_PER_POINT);
+        assert_eq!(steps_per_command(100), u32::MAX);
+    }
+}

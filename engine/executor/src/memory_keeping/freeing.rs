@@ -1,0 +1,34 @@
+//! Frees deleted values in small steps, and returns empty pages to the system.
+
+use crate::world::World;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_seam::host::Host;
+
+/// Values of more pieces than this are freed by a thread, not by the event loop.
+const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
+/// Pieces of deleted values that are freed in a turn.
+const FREE_PER_TURN: u32 = 512;
+/// Bytes of empty pages that are returned to the system in a turn.
+const RETURNED_BYTES_PER_TURN: usize = 128 << 10;
+
+/// Frees some deleted values, and returns some empty pages to the system.
+pub(crate) fn free_memory(world: &mut World) {
+    if world.keyspace.pending_free() > 0 {
+        free_discarded(&mut world.keyspace, &mut *world.host, FREE_PER_TURN);
+    }
+    world.keyspace.return_pages(RETURNED_BYTES_PER_TURN);
+}
+
+/// Whether [`free_memory`] has work.
+pub(crate) fn has_memory_to_free(world: &World) -> bool {
+    world.keyspace.pending_free() > 0 || world.keyspace.has_pages_to_return()
+}
+
+/// Frees up to `pieces` pieces of deleted values. Hands very large values to the host's thread, if it has
+/// one.
+pub(super) fn free_discarded(keyspace: &mut Keyspace, host: &mut dyn Host, pieces: u32) {
+    if host.has_lazy_free() {
+        keyspace.offload_discarded(FREED_ON_LOOP_PIECES_MAX, &mut |value| host.lazy_free(value));
+    }
+    keyspace.free_some(pieces);
+}

@@ -1,0 +1,189 @@
+//! Messages for subscribers: PUBLISH and keyspace notifications.
+
+use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_context::command::Ctx;
+use dovetail_context::command::ctx::Publication;
+use dovetail_context::conn::{Clients, SessionFlags};
+use dovetail_context::pubsub::{Pubsub, Topic};
+use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
+use dovetail_resp::{Protocol, Reply, ReplyBuf};
+
+/// One message, encoded for each protocol when it is first needed.
+#[derive(Default)]
+pub(super) struct EncodedMessage {
+    resp2: ReplyBuf,
+    resp3: ReplyBuf,
+}
+
+impl EncodedMessage {
+    /// The message in this protocol, as `write` writes it.
+    pub(super) fn in_protocol(
+        &mut self,
+        protocol: Protocol,
+        write: &dyn Fn(&mut Reply<'_>),
+    ) -> &ReplyBuf {
+        let buf = match protocol {
+            Protocol::Resp2 => &mut self.resp2,
+            Protocol::Resp3 => &mut self.resp3,
+        };
+        if buf.is_empty() {
+            write(&mut Reply { buf, protocol });
+        }
+        match protocol {
+            Protocol::Resp2 => &self.resp2,
+            Protocol::Resp3 => &self.resp3,
+        }
+    }
+}
+
+/// Delivers a message to all subscribers of its channel.
+pub(crate) fn deliver(ctx: &mut Ctx<'_>, publication: &Publication) {
+    deliver_about(ctx, publication, None);
+}
+
+/// The same for a message about a key: only clients that may read the key get it.
+fn deliver_about(ctx: &mut Ctx<'_>, publication: &Publication, about: Option<(DbIndex, &[u8])>) {
+    let Publication {
+        topic,
+        channel,
+        message,
+    } = publication;
+    let kind = match topic {
+        Topic::Shard => Bytes::from_static(b"smessage"),
+        Topic::Channel | Topic::Pattern => Bytes::from_static(b"message"),
+    };
+    let direct = ctx.pubsub.subscribers(*topic, channel).to_vec();
+    send_to_all(ctx, &direct, &[&kind, channel, message], about);
+    if *topic != Topic::Channel {
+        return;
+    }
+    let matching: Vec<(Bytes, Vec<ConnId>)> = ctx
+        .pubsub
+        .matching(channel)
+        .map(|(pattern, subscribers)| (pattern.clone(), subscribers.to_vec()))
+        .collect();
+    let kind = Bytes::from_static(b"pmessage");
+    for (pattern, subscribers) in matching {
+        send_to_all(
+            ctx,
+            &subscribers,
+            &[&kind, &pattern, channel, message],
+            about,
+        );
+    }
+}
+
+fn send_to_all(
+    ctx: &mut Ctx<'_>,
+    subscribers: &[ConnId],
+    words: &[&Bytes],
+    about: Option<(DbIndex, &[u8])>,
+) {
+    let write = |reply: &mut Reply<'_>| {
+        reply.push(words.len());
+        for word in words {
+            reply.bulk_shared(word);
+        }
+    };
+    let mut encoded = EncodedMessage::default();
+    for subscriber in subscribers {
+        let Some(conn) = ctx.clients.get(*subscriber) else {
+            continue;
+        };
+        debug_assert!(
+            conn.session.flags.intersects(SessionFlags::PUBSUB),
+            "{subscriber:?} gets a message but has no subscription"
+        );
+        if about.is_some_and(|(db, key)| !conn.session.may_read(db, key)) {
+            continue;
+        }
+        // Not that of the reply: a script may have chosen another one for it.
+        let protocol = conn.session.protocol;
+        send_message(ctx, *subscriber, encoded.in_protocol(protocol, &write));
+    }
+}
+
+/// Sends a message to a connection. The running connection gets it after its reply.
+pub(super) fn send_message(ctx: &mut Ctx<'_>, to: ConnId, message: &ReplyBuf) {
+    // On the fast path, own messages are not looked at. There are none, except by CLIENT TRACKING REDIRECT.
+    if to == ctx.conn && ctx.clients.has_flag(to, SessionFlags::SLOW_PATH) {
+        ctx.own_messages.append_copy(message);
+    } else if let Some(conn) = ctx.clients.conn_to_write_to(to) {
+        // If this is the running connection, the message follows all replies to the present batch.
+        let before = conn.output.capacity();
+        conn.output.append_copy(message);
+        let now = conn.output.capacity();
+        ctx.clients.note_replies(before, now);
+    }
+}
+
+/// Publishes an event of a key, if its class is enabled. Its subscribers learn the name of the key.
+pub(super) fn publish_event(ctx: &mut Ctx<'_>, event: &KeyEvent) {
+    debug_assert!(
+        event.db.index() < ctx.keyspace.count(),
+        "{} happened in database {}, which does not exist",
+        event.event,
+        event.db.0
+    );
+    let wanted = ctx.keyspace.notifies();
+    if !wanted.contains(event.class) {
+        return;
+    }
+    let publish = |prefix: &str, name: &[u8], message: &[u8]| {
+        let mut channel = format!("__{prefix}@{}__:", event.db.0).into_bytes();
+        channel.extend_from_slice(name);
+        let message = Bytes::copy_from_slice(message);
+        Publication {
+            topic: Topic::Channel,
+            channel: channel.into(),
+            message,
+        }
+    };
+    let about = Some((event.db, &*event.key));
+    if wanted.contains(EventClasses::KEYSPACE) {
+        let message = publish("keyspace", &event.key, event.event.as_bytes());
+        deliver_about(ctx, &message, about);
+    }
+    if wanted.contains(EventClasses::KEYEVENT) {
+        let message = publish("keyevent", event.event.as_bytes(), &event.key);
+        deliver_about(ctx, &message, about);
+    }
+}
+
+/// Ends the subscriptions of a connection that is closed or will be.
+pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id: ConnId) {
+    let Some(conn) = clients.get_mut(id) else {
+        return;
+    };
+    let Some(subs) = conn.session.subscriptions.take() else {
+        return;
+    };
+    debug_assert!(
+        conn.session.flags.intersects(SessionFlags::PUBSUB),
+        "{id:?} has subscriptions but was not counted as a subscriber"
+    );
+    conn.session.flags.clear(SessionFlags::PUBSUB);
+    pubsub.subscribers -= 1;
+    clients.update_memory(id);
+    let sets = [
+        (Topic::Channel, subs.channels),
+        (Topic::Pattern, subs.patterns),
+        (Topic::Shard, subs.shard_channels),
+    ];
+    for (topic, names) in sets {
+        let mut names: Vec<_> = names.into_iter().collect();
+        names.sort_unstable();
+        for name in names {
+            pubsub.unsubscribe(topic, &name, id);
+        }
+    }
+}
+
+/// Appends the messages for the running connection to its replies.
+#[inline]
+pub(crate) fn send_own_messages(ctx: &mut Ctx<'_>) {
+    if !ctx.own_messages.is_empty() {
+        ctx.reply.buf.append(&mut ctx.own_messages);
+    }
+}

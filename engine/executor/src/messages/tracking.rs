@@ -1,0 +1,296 @@
+//! Client-side caching: remembers which keys clients read, and tells them when these keys change.
+//!
+//! `pass_on_changes` reports every change here. Clients that have read the key are told at once, and clients in
+//! broadcast mode at the end of the turn.
+//! Invariant: a message names only keys that its receivers may read. If a client may have a copy of another one, which it
+//! could read earlier, it hears that all keys have changed.
+
+use super::deliver::{EncodedMessage, send_message};
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_context::command::keys::keys_of;
+use dovetail_context::command::modes::stop_tracking;
+use dovetail_context::command::options::is;
+use dovetail_context::command::spec::{Find, Traits};
+use dovetail_context::command::{CommandId, Ctx, Flags, KeyFlags, Spec};
+use dovetail_context::conn::{LOADER, SessionFlags};
+use dovetail_context::tracking::{Broadcast, CHANNEL, ChangedKeys, Writer};
+use dovetail_resp::{Args, Protocol, Reply};
+use std::collections::BTreeMap;
+
+/// A key that has changed.
+#[derive(Clone, Copy)]
+struct ChangedKey<'k> {
+    db: DbIndex,
+    name: &'k [u8],
+}
+
+/// A client that keeps copies of keys has sent a request: CLIENT CACHING concerns only the next one. `command` is
+/// `None` if the request is malformed.
+pub(crate) fn begin_tracked_request(ctx: &mut Ctx<'_>, command: Option<CommandId>) {
+    if ctx.session().flags.intersects(SessionFlags::MULTI) {
+        return;
+    }
+    let is_about_client = command.is_some_and(|command| {
+        let row = ctx.commands.row(command);
+        let top = row.container.map_or(row, |id| ctx.commands.row(id));
+        top.spec.traits.intersects(Traits::KEEPS_CACHING_CHOICE)
+    });
+    if let Some(client) = ctx.tracking.get_mut(ctx.conn) {
+        client.begin_request(is_about_client);
+    }
+}
+
+/// Loads the place where a key of this command will be remembered into the processor's cache.
+#[inline]
+pub(crate) fn prefetch_read_key(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) {
+    let first_key = usize::from(ctx.commands.row(command).first_key);
+    if first_key > 0
+        && let Some(word) = args.try_get(first_key)
+    {
+        let key = ctx.key(word);
+        ctx.tracking.read_keys.prefetch(ctx.db, &key);
+    }
+}
+
+/// Remembers the keys of a command that has just run, if the client may have a copy of what they contain. Call
+/// this before another command can change them.
+pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
+    let client = ctx.tracking.get(ctx.conn);
+    let Some(client) = client.filter(|client| client.is_reading()) else {
+        return;
+    };
+    let no_loop = client.options.no_loop;
+    let row = ctx.commands.row(command);
+    if row.flags.intersects(Flags::SKIP_MONITOR) {
+        // It has run a script, whose commands were noted one by one.
+        return;
+    }
+    let only_reads = row.flags.intersects(Flags::READONLY);
+    // With NOLOOP, a client may also keep what it has written itself.
+    let has_all = only_reads || (no_loop && row.flags.intersects(Flags::WRITE));
+    if !has_all && !row.spec.traits.intersects(Traits::MAY_ONLY_READ) {
+        return;
+    }
+    if row.only_key > 0 {
+        return note_read_key(ctx, args.get(usize::from(row.only_key)));
+    }
+    let reads_others = reads_unnamed_keys(row.spec, args);
+    for word in keys_of(row.spec, args).unwrap_or_default() {
+        let shows_data = word.flags.intersects(KeyFlags::ACCESS);
+        if !(has_all || shows_data) || word.flags.intersects(KeyFlags::NOT_KEY) {
+            continue;
+        }
+        let name = args.get(word.index);
+        match reads_others {
+            // The client could not be told when this reply is out of date, so it must not keep it.
+            true => {
+                let key = ChangedKey { db: ctx.db, name };
+                send_changed_keys(ctx, &[ctx.conn], Some(&[key]));
+            }
+            false => note_read_key(ctx, name),
+        }
+    }
+}
+
+fn note_read_key(ctx: &mut Ctx<'_>, word: &[u8]) {
+    let key = ctx.key(word);
+    let (conn, db) = (ctx.conn, ctx.db);
+    ctx.tracking.note_read(conn, db, &key);
+    // One more than was added, so that the table also shrinks after its limit was lowered.
+    limit_read_keys(ctx, 2);
+}
+
+/// Forgets random keys while there are more than `tracking-table-max-keys`, but at most `most`. Clients take a
+/// forgotten key for a changed one.
+pub(crate) fn limit_read_keys(ctx: &mut Ctx<'_>, most: usize) {
+    let limit = ctx.config.limits.tracking_table_max_keys;
+    for _ in 0..most {
+        let tracking = &*ctx.tracking;
+        if limit == 0 || tracking.read_keys.len() as u64 <= limit {
+            return;
+        }
+        let random = ctx.rng.bits();
+        if let Some((db, key)) = tracking.read_keys.sample(random) {
+            tell_readers(ctx, db, &key, None);
+        }
+    }
+}
+
+/// Tells the clients that may have a copy of a key that it has changed. `by` is the client that has changed it;
+/// `None`: the server itself has, because the key has expired or was evicted.
+pub(super) fn announce_change(ctx: &mut Ctx<'_>, db: DbIndex, key: &[u8], by: Option<ConnId>) {
+    // Clients without copies need not know, and before a dataset is loaded, all copies were given up.
+    if !ctx.tracking.is_on() || ctx.conn == LOADER {
+        return;
+    }
+    ctx.tracking.broadcasts.note(db, key, by);
+    if ctx.tracking.broadcasts.has_changes() {
+        ctx.keyspace.collect_until_end_of_turn(true);
+    }
+    tell_readers(ctx, db, key, by);
+}
+
+fn tell_readers(ctx: &mut Ctx<'_>, db: DbIndex, name: &[u8], by: Option<ConnId>) {
+    let hashed = ctx.keyspace.key(name);
+    let readers = ctx.tracking.take_readers(db, &hashed, by);
+    if !readers.is_empty() {
+        send_changed_keys(ctx, &readers, Some(&[ChangedKey { db, name }]));
+    }
+}
+
+/// Tells the clients that may have copies from these databases that all keys there have changed.
+pub(super) fn announce_replaced(ctx: &mut Ctx<'_>, dbs: &[DbIndex]) {
+    let readers = ctx.tracking.take_readers_of_dbs(dbs);
+    send_changed_keys(ctx, &readers, None);
+}
+
+/// A client that keeps copies has disconnected. No more changes are reported for it, so the connection that it has
+/// chosen with REDIRECT must give up its copies.
+pub(crate) fn forget_caching_client(ctx: &mut Ctx<'_>, conn: ConnId) {
+    if ctx.tracking.get(conn).is_some_and(|it| it.has_copies()) {
+        send_changed_keys(ctx, &[conn], None);
+    }
+    stop_tracking(ctx, conn);
+}
+
+/// Tells the clients in broadcast mode which keys have changed in this turn.
+pub(crate) fn send_broadcasts(ctx: &mut Ctx<'_>) {
+    for Broadcast { clients, changed } in ctx.tracking.broadcasts.take() {
+        let (mut all_told, mut others) = (Vec::new(), Vec::new());
+        for client in clients {
+            let caching = ctx.tracking.get(client);
+            let writer = caching.filter(|caching| caching.options.no_loop);
+            let writer = writer.map(|_| Writer::One(client));
+            let mut writers = changed.values().flat_map(BTreeMap::values);
+            let has_written = writer.is_some_and(|writer| writers.any(|by| *by == writer));
+            match has_written || ctx.clients.has_flag(client, SessionFlags::RESTRICTED) {
+                true => others.push((client, writer)),
+                false => all_told.push(client),
+            }
+        }
+        let keys = list_changed(&changed, |_, _| true);
+        send_changed_keys(ctx, &all_told, Some(&keys));
+        for (client, writer) in others {
+            let session = ctx.clients.get(client).map(|conn| &conn.session);
+            let keys = list_changed(&changed, |key, by| {
+                Some(by) != writer && session.is_some_and(|it| it.may_read(key.db, key.name))
+            });
+            if !keys.is_empty() {
+                send_changed_keys(ctx, &[client], Some(&keys));
+            }
+        }
+    }
+    ctx.keyspace.collect_until_end_of_turn(false);
+}
+
+/// Whether the rules allow a client to learn these names.
+fn may_be_told(ctx: &Ctx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
+    let session = ctx.clients.get(conn).map(|conn| &conn.session);
+    let may_read = |key: &ChangedKey<'_>| session.is_some_and(|it| it.may_read(key.db, key.name));
+    !ctx.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
+}
+
+/// Sends clients a message about changed keys; `None` stands for all keys.
+fn send_changed_keys(ctx: &mut Ctx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
+    let (mut named, mut unnamed) = (EncodedMessage::default(), EncodedMessage::default());
+    for client in clients {
+        let Some((receiver, is_redirected)) = receiver_for(ctx, *client) else {
+            continue;
+        };
+        let Some(conn) = ctx.clients.get(receiver) else {
+            continue;
+        };
+        let protocol = conn.session.protocol;
+        let is_subscribed = conn.session.flags.intersects(SessionFlags::PUBSUB);
+        // In RESP2, only a subscriber can tell a message from a reply.
+        if protocol != Protocol::Resp3 && !(is_redirected && is_subscribed) {
+            continue;
+        }
+        let keys = keys.filter(|keys| {
+            may_be_told(ctx, receiver, keys) && (!is_redirected || may_be_told(ctx, *client, keys))
+        });
+        let encoded = match keys {
+            Some(_) => &mut named,
+            None => &mut unnamed,
+        };
+        let message = encoded.in_protocol(protocol, &|reply| write_message(reply, keys));
+        send_message(ctx, receiver, message);
+    }
+}
+
+/// The connection that gets the messages for a client, and whether the client has chosen it with REDIRECT. `None`
+/// if that connection is closed: then the client is told so.
+fn receiver_for(ctx: &mut Ctx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
+    let Some(redirect) = ctx.tracking.get(client)?.options.redirect else {
+        return Some((client, false));
+    };
+    if let Some(receiver) = ctx
+        .clients
+        .find(redirect)
+        .filter(|conn| !ctx.clients.is_closing(*conn))
+    {
+        return Some((receiver, true));
+    }
+    let session = &mut ctx.clients.get_mut(client)?.session;
+    session.flags.set(SessionFlags::TRACKING_REDIRECT_LOST);
+    let protocol = session.protocol;
+    if protocol == Protocol::Resp3 {
+        let mut encoded = EncodedMessage::default();
+        let message = encoded.in_protocol(protocol, &|reply| {
+            reply.push(2);
+            reply.bulk(b"tracking-redir-broken");
+            reply.integer(i64::try_from(redirect).unwrap_or(i64::MAX));
+        });
+        send_message(ctx, client, message);
+    }
+    None
+}
+
+/// The changed keys for which `is_wanted` returns true, by name. Copies do not know their database, so each name stands
+/// there once.
+fn list_changed(
+    changed: &ChangedKeys,
+    is_wanted: impl Fn(ChangedKey<'_>, Writer) -> bool,
+) -> Vec<ChangedKey<'_>> {
+    let mut wanted = Vec::new();
+    for (db, keys) in changed {
+        let keys = keys
+            .iter()
+            .map(|(name, by)| (ChangedKey { db: *db, name }, *by));
+        let keys = keys.filter(|(key, by)| is_wanted(*key, *by));
+        wanted.extend(keys.map(|(key, _)| key));
+    }
+    wanted.sort_by(|one, other| one.name.cmp(other.name));
+    wanted.dedup_by(|one, other| one.name == other.name);
+    wanted
+}
+
+/// Writes a message about changed keys; `None` stands for all keys.
+fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
+    match reply.protocol {
+        Protocol::Resp3 => {
+            reply.push(2);
+            reply.bulk(b"invalidate");
+        }
+        Protocol::Resp2 => {
+            reply.push(3);
+            reply.bulk(b"message");
+            reply.bulk(CHANNEL.as_bytes());
+        }
+    }
+    let Some(keys) = keys else {
+        reply.null();
+        return;
+    };
+    reply.array(keys.len());
+    for key in keys {
+        reply.bulk(key.name);
+    }
+}
+
+/// Whether a command reads keys that are no words of the request: those that BY and GET of SORT name.
+fn reads_unnamed_keys(spec: &Spec, args: &Args<'_>) -> bool {
+    let is_pattern = |word: &[u8]| is(word, "by") || is(word, "get");
+    let mut keys = spec.keys.iter();
+    keys.any(|keys| keys.find == Find::Unknown) && args.iter_from(2).any(is_pattern)
+}

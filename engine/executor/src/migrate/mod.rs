@@ -1,0 +1,576 @@
+//! MIGRATE: sends keys to another server, and removes those that it has accepted.
+//!
+//! Shape: there is one migration at a time. The target server replies to AUTH and SELECT, then it gets one
+//! RESTORE per key. A key is serialized only after the ones before it were sent, so that at most one large
+//! value is in memory twice; such a value is serialized in parts, one in each turn. At the end the accepted
+//! keys are removed, in one transaction for the log. The connection stays open for the next migration; see
+//! `idle`.
+//! Invariant: during a migration nothing else changes the dataset: writing commands wait, and expired keys
+//! are kept.
+
+mod idle;
+
+use crate::AT_ONCE;
+use crate::messages::pass_on_changes;
+use crate::outbound::{ConnectionEvent, Purpose};
+use crate::waiting::finish_blocked_command;
+use crate::world::World;
+use bytes::Bytes;
+use dovetail_aof::write;
+use dovetail_base::number::{Digits, write_i64};
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_context::command::migration::{Migration, OnConflict, SourceKeys};
+use dovetail_context::command::propagation::RemovalCommand;
+use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::conn::WritePause;
+use dovetail_dataset::keyspace::EventClasses;
+use dovetail_dataset::rdb::Compression;
+use dovetail_dataset::rdb::dump::PartialDump;
+use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::outbound::{OutboundConnections, Target};
+use dovetail_seam::poller::Close;
+use idle::IdleConnections;
+use std::collections::VecDeque;
+
+/// Bytes that are given to the poller at a time. The timeout starts again whenever they have been sent.
+const PIECE_BYTES: usize = 256 * 1024;
+/// Shorter pieces of a payload are copied, so that the requests for small keys are in one piece.
+const COPIED_BYTES: usize = 16 << 10;
+/// Longer replies are an error; the expected ones have one line.
+const REPLY_BYTES_MAX: usize = 64 * 1024;
+
+/// When the connection to the target server failed. Decides the text of the error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ConnectionError {
+    /// Before the connection was open.
+    Connecting,
+    /// While sending.
+    Writing,
+    /// While waiting for a reply.
+    Reading,
+}
+
+impl ConnectionError {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Connecting => "IOERR error or timeout connecting to the client",
+            Self::Writing => "IOERR error or timeout writing to target instance",
+            Self::Reading => "IOERR error or timeout reading to target instance",
+        }
+    }
+}
+
+/// A MIGRATE in progress.
+#[derive(Debug)]
+struct Migrating {
+    asked: Migration,
+    /// The client that is blocked until the migration ends.
+    conn: ConnId,
+    ticket: ConnectTicket,
+    is_open: bool,
+    /// The connection was idle before, and the target has sent nothing since. If it ends now, the target has
+    /// probably closed it as idle: a new one is opened.
+    may_reconnect: bool,
+    /// The number of replies to AUTH and SELECT that are still missing.
+    missing_login_replies: usize,
+    /// The target refused AUTH or SELECT, but may have accepted keys. These are in the wrong place, so none is removed
+    /// here.
+    is_refused: bool,
+    /// The index of the next key to serialize.
+    next: usize,
+    /// The beginning of the payload of this key, while several turns serialize it.
+    dump: Option<PartialDump>,
+    /// Serialized data that was not given to the poller yet.
+    outgoing: VecDeque<Bytes>,
+    /// Keys that were sent and have no reply yet.
+    awaited: VecDeque<usize>,
+    /// Keys that the target has accepted.
+    arrived: Vec<usize>,
+    reader: ValueReader,
+    /// The first error that the target replied with.
+    refusal: Option<Vec<u8>>,
+    lost: Option<ConnectionError>,
+    /// When the migration times out; `None` if the timeout starts again in the next turn.
+    deadline: Option<Micros>,
+}
+
+impl Migrating {
+    fn new(asked: Migration, conn: ConnId, ticket: ConnectTicket) -> Self {
+        Self {
+            asked,
+            conn,
+            ticket,
+            is_open: false,
+            may_reconnect: false,
+            missing_login_replies: 0,
+            is_refused: false,
+            next: 0,
+            dump: None,
+            outgoing: VecDeque::new(),
+            awaited: VecDeque::new(),
+            arrived: Vec::new(),
+            reader: ValueReader::new(REPLY_BYTES_MAX),
+            refusal: None,
+            lost: None,
+            deadline: None,
+        }
+    }
+
+    /// Sends AUTH and SELECT on the connection, which is open now.
+    fn greet(&mut self, outbound: &mut OutboundConnections<Purpose>) {
+        self.is_open = true;
+        let login = self.login_and_select();
+        if let Some(output) = outbound.output(self.ticket) {
+            output.tail().extend_from_slice(&login);
+        }
+    }
+
+    /// Whether the connection can serve another migration: the target has replied to everything.
+    fn leaves_clean_connection(&self) -> bool {
+        self.is_over() && self.lost.is_none() && !self.is_refused && self.reader.is_empty()
+    }
+
+    /// Asserts that each key was sent before it was accepted, and that no key in the wrong place is removed.
+    pub(super) fn check(&self) {
+        assert!(
+            self.arrived.len() + self.awaited.len() <= self.next,
+            "the target has accepted keys that were not sent"
+        );
+        assert!(
+            self.next <= self.asked.keys.len(),
+            "there is no key {}",
+            self.next
+        );
+        assert!(
+            !self.is_refused || self.arrived.is_empty(),
+            "the target has refused the login or the database, but keys would be removed here"
+        );
+        assert!(
+            self.is_open || self.next == 0 || self.is_refused,
+            "keys were sent before the connection was open"
+        );
+    }
+
+    /// Whether all keys were sent and have a reply, or the connection has failed.
+    fn is_over(&self) -> bool {
+        let has_all = self.missing_login_replies == 0
+            && self.next == self.asked.keys.len()
+            && self.outgoing.is_empty()
+            && self.awaited.is_empty();
+        self.lost.is_some() || (self.is_open && has_all)
+    }
+
+    /// Whether keys may be sent before the replies to AUTH and SELECT. They may if the target is database 0,
+    /// where every new connection starts, and there is no login.
+    fn may_send_before_login(&self) -> bool {
+        self.asked.auth_args.is_empty() && self.asked.target_db == 0
+    }
+
+    /// Starts the timeout again, because the target has reacted.
+    fn restart_timeout(&mut self, now: Now) {
+        self.deadline = Some(now.monotonic.plus(self.asked.timeout));
+    }
+
+    /// The commands AUTH, if there is a login, and SELECT.
+    fn login_and_select(&mut self) -> Vec<u8> {
+        let mut words = Vec::new();
+        if !self.asked.auth_args.is_empty() {
+            let login = self.asked.auth_args.iter().map(|word| &word[..]);
+            let auth: Vec<&[u8]> = [b"AUTH".as_slice()].into_iter().chain(login).collect();
+            write::command(&mut words, auth);
+            self.missing_login_replies += 1;
+        }
+        let mut db = Vec::new();
+        write_i64(&mut db, self.asked.target_db);
+        write::command(&mut words, [b"SELECT".as_slice(), &db]);
+        self.missing_login_replies += 1;
+        words
+    }
+
+    /// Reads the target's replies. Stops when all expected ones are there.
+    fn read_replies(&mut self, bytes: &[u8]) {
+        self.reader.push(bytes);
+        while !self.is_over() {
+            match self.reader.pull() {
+                // A server that sends push messages or invalid replies here might never stop: give
+                // up.
+                Ok(Some(Value::Push(_))) | Err(_) => self.lost = Some(ConnectionError::Reading),
+                Ok(Some(value)) => self.take_reply(value),
+                Ok(None) => break,
+            }
+        }
+    }
+
+    fn take_reply(&mut self, value: Value) {
+        let error = match value {
+            Value::Error(line) => Some(line),
+            _ => None,
+        };
+        if self.missing_login_replies > 0 {
+            self.missing_login_replies -= 1;
+            if error.is_some() {
+                self.is_refused = true;
+                self.next = self.asked.keys.len();
+            }
+        } else if let Some(key) = self.awaited.pop_front() {
+            if error.is_none() && !self.is_refused {
+                self.arrived.push(key);
+            }
+        } else {
+            self.lost = Some(ConnectionError::Reading);
+            return;
+        }
+        if self.refusal.is_none() {
+            self.refusal = error;
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        if let Some(line) = &self.refusal {
+            let text = "ERR Target instance replied with error: ";
+            return Err(CmdError::quoting(text, line, ""));
+        }
+        match self.lost {
+            Some(lost) => Err(CmdError::fixed(lost.text())),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Runs MIGRATE.
+#[derive(Debug, Default)]
+pub(crate) struct Migrator {
+    running: Option<Box<Migrating>>,
+    idle: IdleConnections,
+}
+
+impl Migrator {
+    /// Begins the migration that a client has asked for in this turn.
+    fn begin_ordered(&mut self, world: &mut World) {
+        let Some((asked, conn)) = world.orders.migration.take() else {
+            return;
+        };
+        debug_assert!(!asked.keys.is_empty(), "there is nothing to migrate");
+        debug_assert!(
+            self.running.is_none(),
+            "the client of another MIGRATE would never get its reply"
+        );
+        let idle = self.idle.take(&asked);
+        let ticket = idle.unwrap_or_else(|| {
+            world
+                .outbound
+                .open(Purpose::Migration, target(&asked), &mut world.out.actions)
+        });
+        let mut migrating = Migrating::new(*asked, conn, ticket);
+        if idle.is_some() {
+            migrating.may_reconnect = true;
+            migrating.greet(&mut world.outbound);
+        }
+        self.running = Some(Box::new(migrating));
+    }
+
+    /// Asserts that writes and the client wait exactly while a migration runs.
+    pub(crate) fn check(&self, world: &World) {
+        let is_running = self.running.is_some() || world.orders.migration.is_some();
+        assert_eq!(
+            world.clients.has_write_pause(WritePause::Migration),
+            is_running,
+            "whether writes are paused for MIGRATE"
+        );
+        if let Some(migrating) = &self.running {
+            migrating.check();
+            let client = migrating.conn;
+            assert!(
+                world.clients.get(client).is_none() || world.blocked.waits_for_migration(client),
+                "{client:?} does not wait for its MIGRATE"
+            );
+        }
+    }
+
+    /// Handles an event of the connection to the target server, or of an idle connection.
+    pub(crate) fn on_event(
+        &mut self,
+        world: &mut World,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        let migrating = self.running.as_deref_mut();
+        let Some(migrating) = migrating.filter(|migrating| migrating.ticket == ticket) else {
+            // The target has sent data that this server did not ask for, or has closed the connection: do not reuse it.
+            if !matches!(event, ConnectionEvent::Drained) && self.idle.remove(ticket) {
+                world
+                    .outbound
+                    .close(ticket, Close::Now, &mut world.out.actions);
+            }
+            return;
+        };
+        migrating.restart_timeout(world.now);
+        match event {
+            ConnectionEvent::Open => migrating.greet(&mut world.outbound),
+            ConnectionEvent::Received(bytes) => {
+                migrating.may_reconnect = false;
+                migrating.read_replies(bytes);
+            }
+            ConnectionEvent::Drained => {}
+            ConnectionEvent::Ended(_) if migrating.may_reconnect => {
+                let (asked, conn) = (migrating.asked.clone(), migrating.conn);
+                let to = target(&asked);
+                let ticket = world
+                    .outbound
+                    .open(Purpose::Migration, to, &mut world.out.actions);
+                *migrating = Migrating::new(asked, conn, ticket);
+            }
+            ConnectionEvent::Ended(error) => {
+                if let Some(error) = error {
+                    let line = format!("MIGRATE to {}: {error}", migrating.asked.peer);
+                    world.host.log(log_event::MIGRATE_FAILED, &line);
+                }
+                let lost = if migrating.is_open {
+                    ConnectionError::Reading
+                } else {
+                    // The connection was refused. Redis notices that only when it writes.
+                    ConnectionError::Writing
+                };
+                if !migrating.is_over() {
+                    migrating.lost = Some(lost);
+                }
+            }
+        }
+    }
+
+    /// When [`Self::turn`] must run next, if no event comes before.
+    pub(crate) fn due(&self, world: &World) -> Micros {
+        if world.orders.migration.is_some() {
+            return AT_ONCE;
+        }
+        let Some(migrating) = &self.running else {
+            return self.idle.deadline();
+        };
+        match migrating.deadline {
+            Some(deadline) if !migrating.is_over() && !may_send(world, migrating) => deadline,
+            _ => Micros(0),
+        }
+    }
+
+    /// Continues the migration, and closes connections that were idle for too long.
+    pub(crate) fn turn(&mut self, world: &mut World) {
+        self.begin_ordered(world);
+        self.advance_migration(world);
+        while let Some(ticket) = self.idle.next_overdue(world.now.monotonic) {
+            world
+                .outbound
+                .close(ticket, Close::Graceful, &mut world.out.actions);
+        }
+        let connections = self.idle.len() + usize::from(self.running.is_some());
+        world.observed.stats.migration_links = connections;
+    }
+
+    /// Sends more keys, checks the timeout, and ends the migration when it is complete or has failed.
+    fn advance_migration(&mut self, world: &mut World) {
+        let Some(mut migrating) = self.running.take() else {
+            return;
+        };
+        if migrating.deadline.is_none() {
+            migrating.restart_timeout(world.now);
+        }
+        let is_late = migrating
+            .deadline
+            .is_some_and(|deadline| deadline <= world.now.monotonic);
+        if is_late && !migrating.is_over() {
+            migrating.lost = Some(if !migrating.is_open {
+                ConnectionError::Connecting
+            } else if world.outbound.unsent(migrating.ticket) > 0 {
+                ConnectionError::Writing
+            } else {
+                ConnectionError::Reading
+            });
+        }
+        if may_send(world, &migrating) && migrating.lost.is_none() {
+            send_keys(world, &mut migrating);
+            // Serializing a large value takes time, which must not count for the target's timeout: start it
+            // in the next turn.
+            migrating.deadline = None;
+        }
+        if !migrating.is_over() {
+            self.running = Some(migrating);
+            return;
+        }
+        let (conn, outcome) = (migrating.conn, migrating.outcome());
+        let written_to = self.end_migration(world, &migrating);
+        finish_blocked_command(world, conn, outcome, written_to);
+    }
+
+    /// Cancels the migration because its client was unblocked.
+    pub(crate) fn cancel(&mut self, world: &mut World) {
+        self.begin_ordered(world);
+        if let Some(migrating) = self.running.take()
+            && let Some(end) = self.end_migration(world, &migrating)
+            && let Some(conn) = world.clients.get_mut(migrating.conn)
+        {
+            conn.session.last_write_offset = end;
+        }
+    }
+
+    /// Removes the keys that have arrived. Returns the offset where that ends in the changes.
+    fn end_migration(&mut self, world: &mut World, migrating: &Migrating) -> Option<u64> {
+        let (ticket, asked) = (migrating.ticket, &migrating.asked);
+        if migrating.leaves_clean_connection() && world.outbound.is_open(ticket) {
+            self.idle.keep(world.now.monotonic, ticket, asked);
+        } else {
+            let how = match migrating.lost {
+                None => Close::Graceful,
+                Some(_) => Close::Now,
+            };
+            world.outbound.close(ticket, how, &mut world.out.actions);
+        }
+        // A node that has become a replica meanwhile must keep what its primary has.
+        let is_replica = world.cluster.is_some() && world.replication.is_replica();
+        let removes = asked.source_keys == SourceKeys::Remove && !is_replica;
+        let written_to =
+            (removes && !migrating.arrived.is_empty()).then(|| remove_migrated(world, migrating));
+        world.ctx().resume_writes(WritePause::Migration);
+        written_to.flatten()
+    }
+}
+
+/// Removes the keys that the target has accepted, like one DEL, and records that as one transaction. Returns
+/// the offset where that ends, or `None` if nothing is recorded.
+fn remove_migrated(world: &mut World, migrating: &Migrating) -> Option<u64> {
+    debug_assert!(
+        world.clients.are_writes_paused(),
+        "a client may have changed the keys after they were sent"
+    );
+    let asked = &migrating.asked;
+    let db = asked.db;
+    let is_recorded = world.propagation.is_recording();
+    if is_recorded {
+        world.propagation.begin_unit();
+    }
+    for index in &migrating.arrived {
+        let key = world.keyspace.key(&asked.keys[*index]);
+        if !world.keyspace.db(db).remove(&key) {
+            continue;
+        }
+        let (class, event) = (EventClasses::GENERIC, "del");
+        world.keyspace.notify(class, event, db, key.bytes);
+        if is_recorded {
+            let by = RemovalCommand::Del;
+            world.propagation.record_removal(db, key.bytes, by);
+        }
+    }
+    if is_recorded {
+        world.propagation.end_unit();
+    }
+    pass_on_changes(&mut world.ctx());
+    is_recorded.then(|| world.propagation.end_offset())
+}
+
+/// Whether more data can be given to the poller now.
+fn may_send(world: &World, migrating: &Migrating) -> bool {
+    let has_more = migrating.next < migrating.asked.keys.len() || !migrating.outgoing.is_empty();
+    has_more
+        && migrating.is_open
+        && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())
+        && world.outbound.unsent(migrating.ticket) == 0
+}
+
+/// Gives the next piece of data to the poller.
+fn send_keys(world: &mut World, migrating: &mut Migrating) {
+    let mut len = 0;
+    while len < PIECE_BYTES {
+        if migrating.outgoing.is_empty() && !dump_next(world, migrating) {
+            break;
+        }
+        let Some(output) = world.outbound.output(migrating.ticket) else {
+            return;
+        };
+        if let Some(piece) = migrating.outgoing.pop_front() {
+            len += piece.len();
+            output.splice(piece);
+        }
+    }
+}
+
+/// Serializes the next key that still exists. Returns false if there is none, or if it needs another turn.
+fn dump_next(world: &World, migrating: &mut Migrating) -> bool {
+    let asked = &migrating.asked;
+    let compression = if world.config.persistence.rdbcompression {
+        Compression::On
+    } else {
+        Compression::Off
+    };
+    while let Some(name) = asked.keys.get(migrating.next) {
+        let key = world.keyspace.key(name);
+        let dump = migrating.dump.take();
+        let Some(entry) = world.keyspace.peek_db(asked.db).peek(&key) else {
+            // The key has expired since MIGRATE was called.
+            migrating.next += 1;
+            continue;
+        };
+        let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression));
+        if !dump.advance(entry) {
+            migrating.dump = Some(dump);
+            return false;
+        }
+        let now_ms = world.keyspace.now().unix_ms();
+        let ttl = entry
+            .deadline()
+            .map_or(0, |at| at.saturating_sub(now_ms).max(1));
+        let request = restore_request(world, asked, name, ttl, dump.finish());
+        migrating.outgoing.extend(request);
+        debug_assert!(
+            (migrating.awaited.back()).is_none_or(|last| *last < migrating.next),
+            "a reply would count for another key"
+        );
+        migrating.awaited.push_back(migrating.next);
+        migrating.next += 1;
+        return true;
+    }
+    false
+}
+
+/// The command that creates a key on the target, in pieces.
+fn restore_request(
+    world: &World,
+    asked: &Migration,
+    name: &[u8],
+    ttl: u64,
+    payload: Vec<Bytes>,
+) -> VecDeque<Bytes> {
+    // The target has the slot of the key only when all its keys have arrived.
+    let command: &[u8] = match world.cluster.is_some() {
+        true => b"RESTORE-ASKING",
+        false => b"RESTORE",
+    };
+    let replaces = asked.on_conflict == OnConflict::Replace;
+    let mut request = Vec::new();
+    write::header(&mut request, 4 + usize::from(replaces));
+    for word in [command, name, Digits::of_u64(ttl).as_bytes()] {
+        write::bulk(&mut request, word);
+    }
+    write::bulk_header(&mut request, payload.iter().map(Bytes::len).sum());
+    let mut pieces = VecDeque::new();
+    for piece in payload {
+        if piece.len() < COPIED_BYTES {
+            request.extend_from_slice(&piece);
+        } else {
+            pieces.extend([std::mem::take(&mut request).into(), piece]);
+        }
+    }
+    request.extend_from_slice(b"\r\n");
+    if replaces {
+        write::bulk(&mut request, b"REPLACE");
+    }
+    pieces.push_back(request.into());
+    pieces
+}
+
+/// The server to which a migration connects.
+fn target(asked: &Migration) -> Target {
+    Target {
+        peer: asked.peer.clone(),
+        tls_host: asked.tls_host.clone(),
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds out why replies are late: what their clients have waited for. See `observe::late`.
+
+use crate::world::World;
+use dovetail_base::{ConnId, Now};
+use dovetail_context::conn::SessionFlags;
+use dovetail_context::observe::late::Watched;
+use dovetail_context::observe::slowlog::{
+    EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry,
+};
+use dovetail_resp::OwnedArgs;
+
+/// A paused client is about to be resumed: its requests have waited since it sent them.
+pub(crate) fn begin_late_requests(world: &mut World, client: ConnId) {
+    let conn = world.clients.get(client);
+    let since = conn.map_or(world.now.monotonic, |conn| conn.session.last_active);
+    world.observed.late.paused = world.now.monotonic.minus(since).0;
+}
+
+/// The requests of a paused client have run, unless the client must wait again.
+pub(crate) fn end_late_requests(world: &mut World, client: ConnId) {
+    let queue = std::mem::take(&mut world.observed.late.paused);
+    let conn = world.clients.get(client);
+    let has_run = conn.is_some_and(|it| !it.session.flags.intersects(SessionFlags::PAUSED));
+    if has_run && world.observed.late.is_late(queue) {
+        let times = RequestTimes {
+            queue,
+            ..RequestTimes::default()
+        };
+        world.observed.late.sample(client, times);
+    }
+}
+
+/// The event loop has written to the append-only file for this many microseconds. The replies of this turn have
+/// waited for that.
+pub(crate) fn note_disk_time(world: &mut World, micros: u64) {
+    let late = &mut world.observed.late;
+    if late.is_late(micros)
+        && let Some(writer) = world.clients.first_writer()
+    {
+        late.sample(writer, RequestTimes::default());
+    }
+    if late.is_watching() {
+        late.add_disk_time(micros);
+    }
+}
+
+/// Adds requests to the log of late replies: those whose replies were late in the turn that has just ended.
+#[cold]
+pub(crate) fn log_late_replies(world: &mut World, now: Now) {
+    let end = world.propagation.last_record_end();
+    let logged = match world.persist.keeps_log() {
+        true => world.persist.progress().released,
+        false => u64::MAX,
+    };
+    let clients = &world.clients;
+    let is_delayed = |client| {
+        let conn = clients.get(client);
+        conn.is_some_and(|conn| !conn.delayed.is_empty())
+    };
+    let reached = (logged, logged.min(world.replication.released()));
+    let late = &mut world.observed.late;
+    for Watched {
+        client,
+        entry,
+        times,
+        ..
+    } in late.take_answered(now.monotonic, end, reached, &is_delayed)
+    {
+        let Some(mut entry) = entry.or_else(|| last_request(world, client)) else {
+            continue;
+        };
+        (entry.amount, entry.times) = (times.total(), times);
+        world.observed.late.log.add(entry);
+    }
+}
+
+/// An entry for the last request of a client: the name of its command, because nothing else of it is left.
+fn last_request(world: &World, client: ConnId) -> Option<SlowEntry> {
+    let session = &world.clients.get(client)?.session;
+    let command = session.last_command;
+    if usize::from(command) >= world.commands.len() {
+        return None;
+    }
+    let name = &world.commands.row(command).full_name;
+    let words = OwnedArgs::from_words(&[name.as_bytes()]);
+    let request = LoggedRun {
+        args: &words.args(),
+        limits: EntryLimits::of(&world.config),
+        cost: RunCost {
+            nanos: 0,
+            request_bytes: 0,
+            reply_bytes: 0,
+        },
+        unix_secs: world.now.unix_secs(),
+        client: session.peer_text(),
+        name: &session.name,
+        is_fast: false,
+        stalled_ns: 0,
+    };
+    Some(SlowEntry::new(&request, 0))
+}

@@ -1,0 +1,137 @@
+//! The statistics of each command and of its errors, and the slow log.
+
+use super::hot_keys::count_keys;
+use super::redact::redacted;
+use crate::request_info::ACCESSES_KEYS;
+use dovetail_base::DbIndex;
+use dovetail_context::command::spec::Flags;
+use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome};
+use dovetail_context::observe::slowlog::{EntryLimits, LoggedRun, RunCost};
+use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::log_event::{self, LogValue};
+
+/// Log lines show at most this many bytes of an error.
+const ERROR_LOGGED_MAX: usize = 256;
+
+/// The state before a command runs, which its statistics are compared with afterwards.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommandStart {
+    /// The stopwatch, in nanoseconds.
+    pub(crate) began_ns: u64,
+    /// The length of the connection's replies, in bytes.
+    pub(crate) reply_bytes: usize,
+    /// The selected database.
+    pub(crate) db: DbIndex,
+}
+
+impl CommandStart {
+    /// The state of a connection whose next command begins now.
+    #[inline]
+    pub(crate) fn now(ctx: &Ctx<'_>) -> Self {
+        Self {
+            began_ns: ctx.measured_ns,
+            reply_bytes: ctx.reply.buf.len(),
+            db: ctx.db,
+        }
+    }
+}
+
+/// Ends a command after its handler: statistics, the error reply, and the slow log.
+#[inline]
+pub(crate) fn finish_command(
+    ctx: &mut Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    result: Outcome,
+    start: CommandStart,
+) {
+    let spec = ctx.commands.row(command).spec;
+    let measured_ns = (ctx.stopwatch)();
+    let nanos = measured_ns.saturating_sub(start.began_ns);
+    ctx.measured_ns = measured_ns;
+    let observed = &mut *ctx.observed;
+    observed.stats.commands += 1;
+    observed.record(command, nanos);
+    if let Err(error) = result {
+        ctx.observed.commands[usize::from(command)].failed += 1;
+        reply_with_error(ctx, &error);
+    }
+    debug_assert!(
+        !spec.flags.intersects(ACCESSES_KEYS)
+            || ctx.effects.any
+            || ctx.reply.buf.is_cut()
+            || ctx.reply.buf.len() > start.reply_bytes,
+        "{} has no reply: the client would take the next one for it",
+        spec.name
+    );
+    let cost = RunCost {
+        nanos,
+        request_bytes: args.extent(),
+        reply_bytes: ctx.reply.buf.len().saturating_sub(start.reply_bytes),
+    };
+    let observed = &*ctx.observed;
+    if observed.hot_keys.is_counted(observed.stats.commands) {
+        count_keys(ctx, command, args, cost);
+    }
+    if ctx.observed.exceeds_threshold(cost) && !spec.flags.intersects(Flags::SKIP_SLOWLOG) {
+        report_run(ctx, command, args, cost);
+    }
+}
+
+/// Replies with an error and counts it.
+#[cold]
+pub(crate) fn reply_with_error(ctx: &mut Ctx<'_>, error: &CmdError) {
+    let line = error.line();
+    ctx.observed
+        .stats
+        .count_error(&String::from_utf8_lossy(&line));
+    ctx.reply.error(&line);
+}
+
+/// Reports a call that has exceeded a threshold: to the slow log and its kin, and to the log of the server if the
+/// watchdog is on.
+#[cold]
+fn report_run(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>, cost: RunCost) {
+    let Some(conn) = ctx.clients.get(ctx.conn) else {
+        return;
+    };
+    let redacted = redacted(ctx.commands.row(command), args);
+    let request = LoggedRun {
+        args: &redacted.as_ref().map_or(*args, OwnedArgs::args),
+        limits: EntryLimits::of(ctx.config),
+        cost: RunCost {
+            request_bytes: args.wire_bytes(),
+            ..cost
+        },
+        unix_secs: ctx.now.unix_secs(),
+        client: conn.session.peer_text(),
+        name: &conn.session.name,
+        is_fast: ctx.commands.row(command).flags.intersects(Flags::FAST),
+        stalled_ns: cost.nanos.saturating_sub(ctx.effects.computed_ns),
+    };
+    let client = (!ctx.replays_records()).then_some(ctx.conn);
+    ctx.observed.note(&request, client);
+    let period = u64::from(ctx.config.test_aids.watchdog_period_ms);
+    let millis = request.stalled_ns / 1_000_000;
+    if period > 0 && millis >= period {
+        let name = &ctx.commands.row(command).full_name;
+        let client = &request.client;
+        let line = format!(
+            "WATCHDOG TIMER EXPIRED: the command '{name}' of the client {client} has blocked the server for \
+                 {millis} ms"
+        );
+        let fields = [
+            ("command", LogValue::Text(name)),
+            ("client", LogValue::Text(client)),
+            ("millis", LogValue::Number(millis)),
+        ];
+        ctx.host.log_with(log_event::SERVER_BLOCKED, &line, &fields);
+    }
+}
+
+/// The line of an error for the log: shortened, and without the generic prefix `ERR`.
+pub(crate) fn error_text(line: &[u8]) -> String {
+    let line = line.strip_prefix(b"ERR ").unwrap_or(line);
+    let line = line[..line.len().min(ERROR_LOGGED_MAX)].trim_ascii_end();
+    String::from_utf8_lossy(line).into_owned()
+}

@@ -1,0 +1,57 @@
+//! A replica loses the connection to its primary.
+
+use super::failover::on_promotion_link_lost;
+use crate::run::as_server;
+use crate::world::World;
+use dovetail_context::replication::{FailureKind, ReplicationId};
+use dovetail_seam::log_event::{self, LogLevel};
+
+/// Why the connection to the primary was lost.
+pub(super) struct LinkFailure {
+    pub(super) line: String,
+    /// Whether the dataset still belongs to the offset that it had, so that a partial resync is possible.
+    pub(super) keeps_place: bool,
+    pub(super) kind: FailureKind,
+}
+
+impl LinkFailure {
+    pub(super) fn new(line: impl Into<String>) -> Self {
+        Self {
+            line: line.into(),
+            keeps_place: true,
+            kind: FailureKind::Transient,
+        }
+    }
+}
+
+pub(super) fn disconnect_replicas(world: &mut World) {
+    let rows = world.replication.replicas.iter();
+    for id in rows.map(|row| row.conn).collect::<Vec<_>>() {
+        world.clients.close_now(id);
+    }
+}
+
+/// The connection to the primary was lost: logs why, and plans the next attempt.
+pub(super) fn on_primary_lost(world: &mut World, lost: &LinkFailure) {
+    let now = world.now;
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return;
+    };
+    let (wait, is_news) = primary.note_failure(now.monotonic, lost.kind, &lost.line);
+    let link = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
+    as_server(world, |ctx| ctx.effects().close_links.push(link));
+    if !lost.keeps_place {
+        // This server's own replicas have received changes that are not continued: they need a full resync.
+        disconnect_replicas(world);
+        let id = ReplicationId::draw(&mut world.rng);
+        world.replication.end_stream(id);
+    }
+    let event = if is_news {
+        log_event::PRIMARY_LOST
+    } else {
+        log_event::PRIMARY_LOST.at(LogLevel::Verbose)
+    };
+    world.host.log(event, &lost.line);
+    world.update_restriction();
+    on_promotion_link_lost(world);
+}

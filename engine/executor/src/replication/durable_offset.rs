@@ -1,0 +1,56 @@
+//! Which changes of the primary are on the disk of this replica.
+
+use std::collections::VecDeque;
+
+/// The maximum number of pairs of offsets that are kept. When they are full, the newest pair is replaced.
+const MARKS_MAX: usize = 256;
+
+/// Maps offsets in a replica's log to offsets in the primary's stream, to report which changes are on disk.
+#[derive(Debug, Default)]
+pub(super) struct LoggedOffsets {
+    marks: VecDeque<(u64, u64)>,
+    durable: u64,
+    /// The primary asked for an acknowledgement at this offset. It gets another one when all changes before
+    /// that are on disk.
+    pub(super) awaited: Option<u64>,
+}
+
+impl LoggedOffsets {
+    /// The log up to `end` contains the stream up to `place`.
+    pub(super) fn add(&mut self, end: u64, place: u64) {
+        let last = self.marks.back().copied().unwrap_or_default();
+        debug_assert!(
+            last.0 <= end && last.1 <= place,
+            "offsets went back from {last:?} to {:?}: changes would count as being on disk too early",
+            (end, place)
+        );
+        if self.marks.len() >= MARKS_MAX {
+            self.marks.pop_back();
+        }
+        self.marks.push_back((end, place));
+    }
+
+    /// The offset up to which the stream is on disk, if the log is on disk up to `durable`.
+    pub(super) fn durable(&mut self, durable: u64) -> u64 {
+        while let Some((end, place)) = self.marks.front()
+            && *end <= durable
+        {
+            debug_assert!(
+                self.durable <= *place,
+                "changes that were on disk are no longer there"
+            );
+            self.durable = *place;
+            self.marks.pop_front();
+        }
+        self.awaited = self.awaited.filter(|place| self.durable < *place);
+        self.durable
+    }
+
+    /// Whether the changes that the primary asked for have just reached the disk.
+    pub(super) fn has_awaited(&mut self, durable: u64) -> bool {
+        self.awaited.is_some() && {
+            self.durable(durable);
+            self.awaited.is_none()
+        }
+    }
+}

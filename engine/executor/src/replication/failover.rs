@@ -1,0 +1,144 @@
+//! FAILOVER on a primary: it stops writes, waits until a replica has all changes, and then follows that replica.
+//!
+//! Invariant: while it is unclear whether this server or the target of a failover is the primary, this
+//! server accepts no writes.
+
+use crate::NEVER;
+use crate::run::as_server;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_config::Text;
+use dovetail_context::command::roles::{self, replica_address};
+use dovetail_context::conn::WritePause;
+use dovetail_context::replication::{Promotion, Replica, Sacrifice};
+use dovetail_seam::log_event;
+
+/// How often it is checked whether delayed replies were sent.
+const CHECK_PERIOD: Micros = Micros::from_millis(1);
+
+/// Notes the offset at which the stream ends, now that writes are stopped, and asks the replicas once to
+/// acknowledge it.
+pub(super) fn note_final_offset(world: &mut World) {
+    debug_assert!(
+        world.clients.are_writes_paused(),
+        "the stream has no end while clients write"
+    );
+    // A running MIGRATE will still remove keys: the stream has not ended.
+    let is_first = world.replication.sealed_offset.is_none()
+        && !world.clients.has_write_pause(WritePause::Migration);
+    if is_first {
+        world.replication.sealed_offset = Some(world.replication.backlog.end());
+    }
+    world.replication.wants_acks = is_first;
+}
+
+/// Fails over if a suitable replica has all changes. Aborts, or forces it, if the time is up.
+pub(super) fn continue_failover(world: &mut World) {
+    let Some(handover) = world.replication.handover.clone() else {
+        return;
+    };
+    let (heir, is_late) = (
+        synced_failover_target(world),
+        handover.deadline <= world.now.monotonic,
+    );
+    let (line, heir) = match (heir, handover.target) {
+        (Some(_), _) if !world.outputs.delayed.is_empty() && !is_late => {
+            // First send the delayed replies: those writes are acknowledged now.
+
+            return;
+        }
+        (Some((address, port)), _) => (
+            format!("Failover target {address}:{port} is synced, failing over."),
+            (address, port),
+        ),
+        (None, Some((address, port))) if is_late && handover.is_forced => (
+            format!("Failover target {address}:{port} time out exceeded, failing over."),
+            (address, port),
+        ),
+        (None, _) if is_late => {
+            let line = "FAILOVER aborted: no replica has caught up before the timeout";
+            world.host.log(log_event::FAILOVER_ABORTED, line);
+            return as_server(world, |ctx| ctx.effects().abort_failover = true);
+        }
+        (None, _) => return,
+    };
+    world.host.log(log_event::FAILOVER_STARTED, &line);
+    fail_over_to(world, heir);
+}
+
+/// A replica that has all changes and may become the primary: its address and port.
+fn synced_failover_target(world: &World) -> Option<(String, u16)> {
+    let handover = world.replication.handover.as_ref()?;
+    let offset = world.replication.sealed_offset?;
+    let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
+    let rows = world.replication.replicas.servers().filter(has_all);
+    let mut rows = rows.filter_map(|row| Some((replica_address(row, &world.clients)?, row.port)));
+    rows.find(|row| handover.target.as_ref().is_none_or(|heir| heir == row))
+}
+
+fn fail_over_to(world: &mut World, (address, port): (String, u16)) {
+    world.replication.handover = None;
+    let address = Text::from(address.as_str());
+    as_server(world, |ctx| {
+        roles::become_replica_of(ctx, address, port, Sacrifice::Everything)
+    });
+    debug_assert!(
+        world.replication.is_replica(),
+        "writes would stay stopped: there is no new primary"
+    );
+    if let Some(primary) = &mut world.replication.primary {
+        primary.promotion = Promotion::Pending;
+    }
+    world.update_restriction();
+}
+
+/// The target replies as a primary: the failover is complete, and clients get READONLY errors here.
+pub(super) fn end_promotion(world: &mut World) {
+    if let Some(primary) = &mut world.replication.primary
+        && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
+    {
+        world.update_restriction();
+        world.ctx().resume_writes(WritePause::Failover);
+    }
+}
+
+/// The target has refused to become the primary.
+pub(super) fn on_promotion_refused(world: &mut World) {
+    match &mut world.replication.primary {
+        Some(primary) if primary.promotion == Promotion::Requested => {
+            primary.promotion = Promotion::Pending;
+        }
+        // It was asked before the connection was lost. It refuses because it is the primary already.
+        _ => end_promotion(world),
+    }
+}
+
+/// The connection to the target of a failover was lost. If it was not asked to become the primary yet,
+/// this server stays the primary.
+pub(super) fn on_promotion_link_lost(world: &mut World) {
+    let timeout = world.repl_timeout();
+    let Some(primary) = &mut world.replication.primary else {
+        return;
+    };
+    match primary.promotion {
+        // The target cannot be reached: an operator or Sentinel must decide which server is the primary.
+        Promotion::Unknown if world.now.monotonic.minus(primary.down_since) > timeout => {
+            end_promotion(world);
+        }
+        Promotion::NotNeeded | Promotion::Unknown => {}
+        Promotion::Requested => primary.promotion = Promotion::Unknown,
+        Promotion::Pending => as_server(world, |ctx| ctx.effects().abort_failover = true),
+    }
+}
+
+/// When [`continue_failover`] must run next, if no event comes before.
+pub(super) fn next_failover_step(world: &World) -> Micros {
+    match &world.replication.handover {
+        // The last delayed replies may have been sent after the failover has looked.
+        Some(handover) if synced_failover_target(world).is_some() => handover
+            .deadline
+            .min(world.now.monotonic.plus(CHECK_PERIOD)),
+        Some(handover) => handover.deadline,
+        None => NEVER,
+    }
+}

@@ -1,0 +1,223 @@
+//! Connections between the engine and replication links in the same process.
+//!
+//! Shape: such a connection has no socket. This module gives the engine the events that a poller would report for
+//! it, and takes the output and the requests that a poller would get. So a link is served as a replica, or followed as
+//! a primary, by the same code as another server.
+//! Invariant: `Closed` is the last event of a connection, and each has one.
+
+use crate::NEVER;
+use crate::connections::send_all_replies;
+use crate::outbound::Purpose;
+use crate::world::World;
+use dovetail_base::{ConnId, Micros};
+use dovetail_context::conn::{Conn, no_socket};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::machine::{Action, ConnectTicket};
+use dovetail_seam::poller::{Close, Event, Reading};
+use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
+
+/// Events that are handled in a turn. Clients wait for the end of the turn.
+const EVENTS_PER_TURN: usize = 64;
+
+/// An open connection.
+#[derive(Debug)]
+struct Open {
+    id: ConnId,
+    connection: Box<dyn LinkConnection>,
+    /// The engine takes no bytes if this is off.
+    reading: Reading,
+    /// What the engine was told about unsent output.
+    unsent: usize,
+    /// Where the output of this turn ends in the replication stream, if that is between two changes.
+    boundary: Option<Boundary>,
+}
+
+/// All connections with links.
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    open: Vec<Open>,
+    /// How many connections there have been.
+    count: u32,
+    /// The role that the links know. `None` before the dataset is loaded.
+    role: Option<LinkRole>,
+    /// How many events were handled in this turn.
+    handled: usize,
+    /// What the engine has asked for in the last turn.
+    actions: Vec<Action>,
+}
+
+impl Links {
+    fn add(&mut self, connection: Box<dyn LinkConnection>) -> ConnId {
+        self.count = self.count.wrapping_add(1);
+        let id = ConnId::of_link(self.count);
+        self.open.push(Open {
+            id,
+            connection,
+            reading: Reading::On,
+            unsent: 0,
+            boundary: None,
+        });
+        id
+    }
+
+    fn find_open(&mut self, id: ConnId) -> Option<&mut Open> {
+        self.open.iter_mut().find(|open| open.id == id)
+    }
+
+    /// Tells the links the role of this server. Returns false if they are not served yet, because the dataset is being loaded.
+    pub(crate) fn begin_turn(&mut self, world: &mut World) -> bool {
+        if world.is_loading() && self.role.is_none() {
+            return false;
+        }
+        self.report_role_to_links(world);
+        self.handled = 0;
+        true
+    }
+
+    /// Takes the requests that concern links out of those for the event loop. They are carried out when the next turn
+    /// ends, after the output of this one was sent.
+    pub(crate) fn keep_actions(&mut self, actions: &mut Vec<Action>) {
+        let is_for_link = |action: &mut Action| match action {
+            Action::Pause(conn, _) | Action::Close(conn, _) => conn.is_link(),
+            _ => false,
+        };
+        self.actions.extend(actions.extract_if(.., is_for_link));
+    }
+
+    /// Carries out the requests of the last turn. Returns the connections that are closed now.
+    pub(crate) fn close_requested(&mut self) -> Vec<ConnId> {
+        let mut closed = Vec::new();
+        for action in std::mem::take(&mut self.actions) {
+            match action {
+                Action::Pause(conn, reading) => {
+                    if let Some(open) = self.find_open(conn) {
+                        open.reading = reading;
+                    }
+                }
+                Action::Close(conn, _) => {
+                    closed.extend(self.open.extract_if(.., |it| it.id == conn).map(|it| it.id))
+                }
+                _ => {}
+            }
+        }
+        closed
+    }
+
+    /// Logs the notices of the links, and accepts the links that ask for the changes of this server.
+    pub(crate) fn accept_new(&mut self, world: &mut World) {
+        for link in &mut world.replication.added_links {
+            while let Some(notice) = link.take_notice() {
+                let level = match notice.is_problem {
+                    true => LogLevel::Warning,
+                    false => LogLevel::Notice,
+                };
+                world
+                    .host
+                    .log(log_event::REPLICATION_LOG.at(level), &notice.text);
+            }
+            // A link needs no password, because it is a part of the process.
+            while let Some(connection) = link.accept() {
+                let (id, client_id) = (self.add(connection), world.clients.take_client_id());
+                let conn = Conn::new(id, client_id, no_socket(LINK_HOST), world.now.monotonic);
+                world.clients.add_detached(Box::new(conn));
+            }
+        }
+    }
+
+    /// The next bytes of a connection that the engine reads from. Without bytes, the link only shows that it is alive.
+    pub(crate) fn next_input(&mut self) -> Option<(ConnId, Option<Vec<u8>>)> {
+        while self.handled < EVENTS_PER_TURN {
+            let mut reading = self.open.iter_mut().filter(|it| it.reading == Reading::On);
+            let (id, event) =
+                reading.find_map(|open| Some((open.id, open.connection.next_event()?)))?;
+            self.handled += 1;
+            match event {
+                LinkEvent::Received(bytes) => return Some((id, Some(bytes))),
+                LinkEvent::Alive => return Some((id, None)),
+                // The bytes before it are executed in this turn.
+                LinkEvent::Closed => self.actions.push(Action::Close(id, Close::Now)),
+            }
+        }
+        None
+    }
+
+    /// Sends all replies: those for links to them, and the others with `send`.
+    pub(crate) fn send_all_replies(
+        &mut self,
+        world: &mut World,
+        send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
+    ) {
+        for open in &mut self.open {
+            open.boundary = world.replication.boundary_for(open.id);
+        }
+        send_all_replies(world, &mut |conn, output| match conn.is_link() {
+            true => {
+                let unsent = self.send(conn, output);
+                output.clear(usize::MAX);
+                unsent
+            }
+            false => send(conn, output),
+        });
+    }
+
+    /// The event for a connection whose unsent output has another length than the engine knows.
+    pub(crate) fn next_unsent(&mut self) -> Option<Event<'static>> {
+        self.open.iter_mut().find_map(|open| {
+            let unsent = open.connection.unsent();
+            let before = std::mem::replace(&mut open.unsent, unsent);
+            let conn = open.id;
+            (before != unsent).then_some(match unsent {
+                0 => Event::Drained { conn },
+                _ => Event::Stalled { conn, unsent },
+            })
+        })
+    }
+
+    /// Gives output to a connection. Returns how much of all output the link may still need.
+    fn send(&mut self, id: ConnId, output: &mut ReplyBuf) -> usize {
+        let Some(open) = self.find_open(id) else {
+            return 0;
+        };
+        open.connection.send(output, open.boundary);
+        open.unsent = open.connection.unsent();
+        open.unsent
+    }
+
+    /// When the rest of the events must be handled.
+    pub(crate) fn due(&self) -> Micros {
+        match self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
+            true => Micros(0),
+            false => NEVER,
+        }
+    }
+
+    /// A replica does not send changes to a log from which it may have got them: its links lose their connections.
+    fn report_role_to_links(&mut self, world: &mut World) {
+        let role = match world.replication.is_replica() {
+            true => LinkRole::Replica,
+            false if world.replication.must_compare => LinkRole::ReturnedPrimary,
+            false => LinkRole::Primary,
+        };
+        if self.role.replace(role) == Some(role) {
+            return;
+        }
+        for link in &mut world.replication.added_links {
+            link.set_role(role);
+        }
+        let is_replica = role == LinkRole::Replica;
+        let rows = world.replication.replicas.iter().map(|row| row.conn);
+        let links: Vec<_> = rows.filter(|conn| conn.is_link() && is_replica).collect();
+        for conn in links {
+            world.clients.close_now(conn);
+        }
+    }
+
+    /// Connects to a link as to a primary. `None` if no link can be followed.
+    pub(super) fn connect_to_link(&mut self, world: &mut World) -> Option<(ConnectTicket, ConnId)> {
+        let mut links = world.replication.added_links.iter_mut();
+        let connection = links.find_map(|link| link.connect())?;
+        let id = self.add(connection);
+        Some((world.outbound.open_internal(Purpose::Primary, id), id))
+    }
+}

@@ -1,0 +1,321 @@
+//! A replica receives the snapshot of a full resync.
+//!
+//! Shape: the old dataset is kept until the snapshot was received without an error, and was found to be readable. The snapshot
+//! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
+//! `repl-diskless-load swapdb` keeps it in service. While loading, the replica reads no changes: the primary buffers them.
+
+use super::disconnect::{LinkFailure, disconnect_replicas, on_primary_lost};
+use super::durable_offset::LoggedOffsets;
+use super::follow::{Follower, begin_streaming};
+use super::keep_data::refusal;
+use crate::NEVER;
+use crate::durability::restart_log;
+use crate::load::{Loader, check_snapshot, receiving_options};
+use crate::world::World;
+use bytes::Bytes;
+use dovetail_base::DbIndex;
+use dovetail_cluster::OpenSlot;
+use dovetail_config::DisklessLoad;
+use dovetail_context::conn::PRIMARY;
+use dovetail_context::replication::{
+    Backlog, FailureKind, History, Link, ReceiveState, ReceivedFile, Receiving, ReplicationId,
+    SnapshotEnd, SnapshotReceiver,
+};
+use dovetail_dataset::keyspace::Db;
+use dovetail_dataset::rdb::PushReader;
+use dovetail_seam::disk::{DiskError, FileId, Open};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::SharedDisk;
+use dovetail_seam::poller::Reading;
+
+/// The log line when the data in a snapshot begins to become the dataset, and the one when it cannot.
+const LOADING_BEGINS: &str = "MASTER <-> REPLICA sync: Loading DB in memory";
+const CANNOT_LOAD: &str = "Failed trying to load the MASTER synchronization DB";
+
+impl Follower {
+    /// Takes the snapshot's part from `bytes`, and loads the snapshot when it is complete.
+    pub(super) fn on_snapshot_bytes(
+        &mut self,
+        world: &mut World,
+        loader: &mut Loader,
+        bytes: &mut &[u8],
+    ) -> Result<(), LinkFailure> {
+        let primary = world.replication.primary.as_deref_mut();
+        let Some(Link::Receiving(_, receiving)) = primary.map(|primary| &mut primary.link) else {
+            return Ok(());
+        };
+        let disk = world.persist.disk();
+        let Receiving { receiver, file, .. } = &mut **receiving;
+        let mut write = |part: &[u8]| {
+            if let Some(file) = file {
+                file.check.push(Bytes::copy_from_slice(part));
+                return write_all(&disk, file.id, part);
+            }
+            loader.add_bytes(part);
+            Ok(())
+        };
+        let arrived = receiver.receive(bytes, &mut write);
+        let state = arrived.map_err(|error| LinkFailure::new(cannot_write(&error)))?;
+        if state == ReceiveState::Damaged {
+            let line = "The snapshot from MASTER is damaged: its checksum is wrong. The old dataset is kept, \
+                        and another snapshot is requested";
+            return Err(LinkFailure::new(line));
+        }
+        let is_complete = state == ReceiveState::Complete;
+        let mut keys = u64::MAX;
+        if let Some(file) = file {
+            if is_complete {
+                file.check.finish();
+            }
+            let checked = check_snapshot(&mut file.check, world.keyspace.count());
+            file.keys += checked.map_err(|why| LinkFailure {
+                line: format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"),
+                keeps_place: true,
+                kind: FailureKind::Unsupported,
+            })?;
+            keys = file.keys;
+        }
+        if is_complete && keys < snapshot_keys_min(world) {
+            let reason = format!("it has only {keys} keys");
+            return Err(refusal(&reason, world.cluster.is_some()));
+        }
+        if is_complete {
+            self.end_snapshot_transfer(world, loader);
+        }
+        Ok(())
+    }
+
+    /// The snapshot was received completely. It replaces the old dataset at the end of the turn.
+    fn end_snapshot_transfer(&mut self, world: &mut World, loader: &mut Loader) {
+        let Some(primary) = world.replication.primary.as_deref_mut() else {
+            return;
+        };
+        let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
+        debug_assert!(
+            matches!(link, Link::Receiving(..)),
+            "there is no snapshot to load"
+        );
+        let Link::Receiving(ticket, receiving) = link else {
+            return;
+        };
+        primary.link = Link::Loading(ticket, receiving.place);
+        (primary.was_online, primary.predecessor_contact) = (false, None);
+        world
+            .outbound
+            .read(ticket, Reading::Off, &mut world.out.actions);
+        disconnect_replicas(world);
+        let Some(ReceivedFile { id, path, .. }) = receiving.file else {
+            return loader.add_bytes(&[]);
+        };
+        world.persist.disk().borrow_mut().close(id);
+        let len = receiving.receiver.received;
+        self.received_file = Some((path, len));
+    }
+
+    /// Begins to load the snapshot that was received into a file, if there is one. Not while a script is
+    /// suspended: it would find the old dataset gone.
+    pub(super) fn load_received_file(&mut self, world: &mut World, loader: &mut Loader) {
+        let Some((path, len)) = self.received_file.take() else {
+            return;
+        };
+        debug_assert!(
+            world.scripts.busy.is_none(),
+            "the dataset of a suspended script must not change"
+        );
+        let link = world.replication.primary.as_deref().map(|it| &it.link);
+        let Some(&Link::Loading(_, place)) = link else {
+            // The connection was lost before the old dataset was deleted: the next one continues from there.
+            world.persist.disk().borrow_mut().start_removal(&path);
+            return;
+        };
+        let line = "MASTER <-> REPLICA sync: Flushing old data";
+        world.host.log(log_event::PRIMARY_SNAPSHOT, line);
+        world.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
+        loader.begin_loading_from_primary(world, &path, len);
+        // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
+        self.adopt_position(world, place);
+    }
+
+    /// Takes over the primary's replication id and offset, which the new dataset belongs to. If the primary
+    /// did not name them, a random id makes sure that no partial resync follows.
+    fn adopt_position(&mut self, world: &mut World, place: Option<(ReplicationId, u64)>) {
+        let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut world.rng), 0));
+        world.replication.history = History::new(id);
+        let primary = world.replication.primary.as_deref();
+        world.replication.ancestors = primary.map(|it| it.ancestors).unwrap_or_default();
+        world.replication.backlog = Backlog::new(offset);
+        world.replication.last_change = place.map(|(_, offset)| offset);
+        world.replication.is_streaming = true;
+        // The log on disk belongs to the old replication id.
+        self.logged = LoggedOffsets::default();
+    }
+
+    /// The primary's snapshot was loaded, which names these slots as open. The changes that follow it begin in database `db`.
+    pub(super) fn end_loading_from_primary(
+        &mut self,
+        world: &mut World,
+        db: DbIndex,
+        open_slots: &[OpenSlot],
+    ) {
+        world.replication.db = db;
+        if let Some(conn) = world.clients.get_mut(PRIMARY) {
+            conn.session.db = db;
+        }
+        let link = world.replication.primary.as_deref().map(|it| &it.link);
+        // If the connection was lost while loading, the next one continues from the snapshot's offset.
+        if let Some(&Link::Loading(ticket, place)) = link {
+            self.adopt_position(world, place);
+            begin_streaming(world, ticket);
+            world
+                .outbound
+                .read(ticket, Reading::On, &mut world.out.actions);
+            self.send_ack(world, world.replication.backlog.end());
+            let line = "MASTER <-> REPLICA sync: Finished with success";
+            world.host.log(log_event::PRIMARY_SYNCED, line);
+        }
+        if let Some(bus) = &mut world.cluster {
+            // What this node has noted before may be over. Valkey names them in the snapshot, and Dovetail in the changes after it.
+            bus.follow_open_slots(open_slots);
+            world.migrations.forget_copied(world.now.unix_ms());
+        }
+        world.ctx().update_recording();
+        restart_log(&mut world.ctx());
+    }
+}
+
+pub(super) fn expect_snapshot(world: &mut World, place: Option<(ReplicationId, u64)>) {
+    if let Some(primary) = world.replication.primary.as_deref_mut() {
+        let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
+        primary.link = match link {
+            Link::Handshaking(ticket, handshake) => {
+                Link::SnapshotAnnounced(ticket, handshake, place)
+            }
+            other => other,
+        };
+    }
+}
+
+/// Begins to receive a snapshot: the next byte from the primary is its first.
+pub(super) fn receive_snapshot(
+    world: &mut World,
+    loader: &mut Loader,
+    ends: SnapshotEnd,
+) -> Result<(), LinkFailure> {
+    let receiver = SnapshotReceiver::new(ends);
+    let file = prepare_snapshot_target(world, loader, receiver.total().unwrap_or(0))?;
+    let is_loaded_now = file.is_none();
+    let whereto = if is_loaded_now { "parser" } else { "disk" };
+    let line = match receiver.total() {
+        Some(bytes) => {
+            format!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {whereto}")
+        }
+        None => format!(
+            "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {whereto}"
+        ),
+    };
+    world.host.log(log_event::PRIMARY_SNAPSHOT, &line);
+    if is_loaded_now {
+        world.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
+    }
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return Ok(());
+    };
+    let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
+    debug_assert!(
+        link.ticket().is_some(),
+        "without a connection, this server would never connect again"
+    );
+    let (Some(ticket), place) = (
+        link.ticket(),
+        match &link {
+            Link::SnapshotAnnounced(_, _, place) => *place,
+            _ => None,
+        },
+    ) else {
+        return Ok(());
+    };
+    let receiving = Receiving {
+        receiver,
+        file,
+        place,
+    };
+    primary.link = Link::Receiving(ticket, Box::new(receiving));
+    Ok(())
+}
+
+/// Opens a file for a snapshot of `len` bytes. Returns `None` if the snapshot is loaded while it is
+/// received, because the old dataset is empty or stays in service.
+fn prepare_snapshot_target(
+    world: &mut World,
+    loader: &mut Loader,
+    len: u64,
+) -> Result<Option<ReceivedFile>, LinkFailure> {
+    let is_swapped = world.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
+    let is_empty = world.keyspace.iter().all(Db::is_empty);
+    let keys_min = snapshot_keys_min(world);
+    let is_direct = is_empty || is_swapped && keys_min == 0;
+    if is_direct && loader.begin_async_loading(world, len) {
+        world.persist.set_async_loading(is_swapped, &world.config);
+        return Ok(None);
+    }
+    let check = PushReader::for_check(receiving_options(world));
+    let no_memory = || LinkFailure::new("There is no memory for checking a snapshot");
+    let check = check.ok_or_else(no_memory)?;
+    let path = world.persist.temporary(world.now, &world.config);
+    let id = world.persist.disk().borrow_mut().open(&path, Open::Create);
+    let id = id.map_err(|error| LinkFailure::new(cannot_write(&error)))?;
+    Ok(Some(ReceivedFile {
+        id,
+        path,
+        check,
+        keys: 0,
+    }))
+}
+
+/// How many keys the announced snapshot must have to replace the data of this server. Any number, if the
+/// snapshot continues the history of these data.
+fn snapshot_keys_min(world: &World) -> u64 {
+    let primary = world.replication.primary.as_deref();
+    let place = match primary.map(|it| &it.link) {
+        Some(Link::SnapshotAnnounced(_, _, place)) => *place,
+        Some(Link::Receiving(_, receiving)) => receiving.place,
+        _ => None,
+    };
+    let is_continued =
+        place.is_some_and(|(id, offset)| world.replication.history.continues(id, offset));
+    match primary {
+        Some(primary) if !is_continued => primary.keys_min,
+        _ => 0,
+    }
+}
+
+/// The primary's snapshot cannot be loaded.
+pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_place: bool) {
+    // If it was being loaded beside the old dataset, that is still there. Otherwise this server has no
+    // data, and must not wait for long.
+
+    let lost = LinkFailure {
+        line: format!("{CANNOT_LOAD}: {why}"),
+        keeps_place,
+        kind: match keeps_place {
+            true => FailureKind::Unsupported,
+            false => FailureKind::Transient,
+        },
+    };
+    on_primary_lost(world, &lost);
+}
+
+fn write_all(disk: &SharedDisk, file: FileId, mut part: &[u8]) -> Result<(), DiskError> {
+    while !part.is_empty() {
+        let taken = disk.borrow_mut().write(file, part)?;
+        debug_assert!(taken > 0, "the disk takes nothing: this loop would not end");
+        part = &part[taken..];
+    }
+    Ok(())
+}
+
+fn cannot_write(error: &DiskError) -> String {
+    format!(
+        "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {error}"
+    )
+}

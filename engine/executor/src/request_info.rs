@@ -1,0 +1,179 @@
+//! The flags and the keys of a request: those of its command, of the script that it runs, or of its whole transaction.
+
+use dovetail_base::hash_slot::slot_of;
+use dovetail_context::command::keys::keys_of;
+use dovetail_context::command::spec::{Flags, Traits};
+use dovetail_context::command::{CommandId, Ctx, Group, KeyFlags};
+use dovetail_context::conn::QueuedCommand;
+use dovetail_context::script::shebang;
+use dovetail_resp::Args;
+
+/// Flags of commands on keys, which a MONITOR connection may not run.
+pub(crate) const ACCESSES_KEYS: Flags = Flags::READONLY
+    .union(Flags::WRITE)
+    .union(Flags::MAY_REPLICATE);
+/// The flags of EVAL that the script itself decides with its `#!lua flags=` line.
+const DECLARED: Flags = Flags::WRITE
+    .union(Flags::MAY_REPLICATE)
+    .union(Flags::DENYOOM)
+    .union(Flags::STALE);
+
+/// The flags of a request. EXEC has those of all commands that it runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestFlags {
+    /// What at least one of the commands has.
+    pub(crate) any: Flags,
+    /// What all of the commands have.
+    pub(super) all: Flags,
+}
+
+impl RequestFlags {
+    const fn of_one(flags: Flags) -> Self {
+        Self {
+            any: flags,
+            all: flags,
+        }
+    }
+
+    const fn join(self, other: Self) -> Self {
+        Self {
+            any: self.any.union(other.any),
+            all: self.all.common(other.all),
+        }
+    }
+}
+
+pub(crate) fn request_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> RequestFlags {
+    let own = RequestFlags::of_one(effective_flags(ctx, command, args));
+    let conn = ctx.clients.get(ctx.conn);
+    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
+    match multi {
+        Some(multi) if runs_queue(ctx, command) => own.join(flags_of_all(ctx, &multi.queue)),
+        _ => own,
+    }
+}
+
+/// The flags of queued commands together.
+pub(crate) fn flags_of_all(ctx: &Ctx<'_>, queue: &[QueuedCommand]) -> RequestFlags {
+    let flags = queue.iter().map(|queued| {
+        let flags = effective_flags(ctx, queued.command, &queued.args.args());
+        RequestFlags::of_one(flags)
+    });
+    let neutral = RequestFlags {
+        any: Flags::none(),
+        all: Flags(u32::MAX),
+    };
+    flags.fold(neutral, RequestFlags::join)
+}
+
+/// Whether a request runs a script, itself or as a part of its transaction.
+pub(crate) fn runs_script(ctx: &Ctx<'_>, command: CommandId) -> bool {
+    let is_script = |id| ctx.commands.row(id).spec.group == Group::Scripting;
+    let conn = ctx.clients.get(ctx.conn);
+    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
+    let mut queue = multi.iter().flat_map(|multi| &multi.queue);
+    is_script(command) || (runs_queue(ctx, command) && queue.any(|it| is_script(it.command)))
+}
+
+/// Whether the command is EXEC.
+pub(crate) fn runs_queue(ctx: &Ctx<'_>, command: CommandId) -> bool {
+    let spec = ctx.commands.row(command).spec;
+    spec.traits.intersects(Traits::RUNS_QUEUE)
+}
+
+/// The flags that apply to a command. For EVAL, FCALL and their variants they depend on what the script
+/// declares.
+#[inline]
+pub(crate) fn effective_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
+    let flags = ctx.commands.row(command).flags;
+    // SKIP_MONITOR marks exactly the commands that run scripts.
+    if flags.intersects(Flags::SKIP_MONITOR) {
+        declared_flags(ctx, command, args)
+    } else {
+        flags
+    }
+}
+
+#[cold]
+fn declared_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
+    let row = ctx.commands.row(command);
+    let word = args.get(1);
+    let declared = if row.spec.traits.intersects(Traits::RUNS_FUNCTION) {
+        let Some(function) = ctx.scripts.functions.find(word) else {
+            // FCALL itself reports that there is no such function.
+            return row.flags;
+        };
+        Some(function.flags)
+    } else if row.spec.traits.intersects(Traits::RUNS_CACHED_SCRIPT) {
+        let script = ctx.scripts.find(word);
+        script.map(|script| ctx.scripts.declared(script))
+    } else {
+        // EVAL itself reports errors in the declaration.
+        shebang::read(word).ok().map(|(declared, _)| declared)
+    };
+    let Some(declared) = declared.filter(|declared| declared.any) else {
+        // A script without a declaration may call any command.
+        return row.flags.without(Flags::STALE);
+    };
+    let mut flags = row.flags.without(DECLARED);
+    if !declared.no_writes {
+        flags = flags | Flags::WRITE | Flags::MAY_REPLICATE;
+        if !declared.allow_oom {
+            flags = flags | Flags::DENYOOM;
+        }
+    }
+    if declared.allow_stale {
+        flags = flags | Flags::STALE;
+    }
+    flags
+}
+
+/// The slot of the first key of a request, and whether other keys are in other slots.
+pub(crate) fn first_slot(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> (Option<u16>, bool) {
+    let (mut first, mut crosses) = (None, false);
+    each_key(ctx, command, args, &mut |key| {
+        let slot = slot_of(key);
+        crosses |= *first.get_or_insert(slot) != slot;
+    });
+    (first, crosses)
+}
+
+/// Calls `visit` with each key of a request; for EXEC, also with those of all queued commands. Shard channels count
+/// as keys.
+pub(crate) fn each_key(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(&[u8]),
+) {
+    each_word_with_slot(ctx, command, args, &mut |word, _| visit(word));
+}
+
+/// The same, with the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
+pub(crate) fn each_word_with_slot(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(&[u8], KeyFlags),
+) {
+    let mut visit_all = |command, args: &Args<'_>| {
+        // A command with an invalid number of keys replies with its own error.
+        let keys = keys_of(ctx.commands.row(command).spec, args).unwrap_or_default();
+        for key in keys {
+            visit(args.get(key.index), key.flags);
+        }
+    };
+    visit_all(command, args);
+    if !runs_queue(ctx, command) {
+        return;
+    }
+    let conn = ctx.clients.get(ctx.conn);
+    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
+    for queued in multi.iter().flat_map(|multi| &multi.queue) {
+        visit_all(queued.command, &queued.args.args());
+    }
+}

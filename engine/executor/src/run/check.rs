@@ -1,0 +1,51 @@
+//! Checks that replies are well-formed. Only builds with debug assertions do this.
+
+use dovetail_base::number::parse_i64;
+use dovetail_resp::ReplyBuf;
+
+/// Longer replies are not checked: tests would take much longer.
+const CHECKED_REPLY_BYTES: usize = 4096;
+
+/// Whether the replies from position `from` on are complete values of RESP, unless they are cut. If an array has fewer or more elements
+/// than it announces, the client takes a part of one reply for another.
+pub(crate) fn are_replies_whole(replies: &ReplyBuf, from: usize) -> bool {
+    let Some(all) = replies.as_contiguous().filter(|_| !replies.is_cut()) else {
+        return true;
+    };
+    let Some(mut rest) = all.get(from..) else {
+        return false;
+    };
+    if rest.len() > CHECKED_REPLY_BYTES {
+        return true;
+    }
+    // How many values must follow, because collections have announced them.
+    let mut missing = 0_i64;
+    while !rest.is_empty() {
+        let Some(end) = rest.windows(2).position(|two| two == b"\r\n") else {
+            return false;
+        };
+        let (line, behind) = (&rest[..end], &rest[end + 2..]);
+        let Some((kind, number)) = line.split_first() else {
+            return false;
+        };
+        let (elements, text_bytes) = match (*kind, parse_i64(number)) {
+            (b'+' | b'-' | b':' | b'_' | b'#' | b',' | b'(', _) => (0, 0),
+            (b'*' | b'~' | b'>' | b'$', Some(-1)) => (0, 0),
+            (b'*' | b'~' | b'>', Some(count @ 0..)) => (count, 0),
+            (b'%', Some(pairs @ 0..)) => (2 * pairs, 0),
+            // The value that has these attributes follows as well.
+            (b'|', Some(pairs @ 0..)) => (2 * pairs + 1, 0),
+            (b'$' | b'=' | b'!', Some(len @ 0..)) => (0, usize::try_from(len).unwrap_or(0) + 2),
+            _ => return false,
+        };
+        let Some((text, behind)) = behind.split_at_checked(text_bytes) else {
+            return false;
+        };
+        if !text.is_empty() && !text.ends_with(b"\r\n") {
+            return false;
+        }
+        missing = (missing - 1).max(0) + elements;
+        rest = behind;
+    }
+    missing == 0
+}

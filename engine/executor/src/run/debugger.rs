@@ -1,0 +1,249 @@
+//! The conversation with the client of a debugged script: SCRIPT DEBUG, then EVAL.
+//!
+//! Shape: a debugged script is a suspended script. It continues when its client has sent a command for the debugger,
+//! which runs in the VM of the script (`context::script`). With SCRIPT DEBUG SYNC this happens in the server, and the
+//! other clients wait. With SCRIPT DEBUG YES it happens in a forked copy of the server, so other clients are served
+//! and the changes of the script are lost with the copy. The server then only passes on what the client and the copy
+//! send to each other.
+//! Invariant: the copy never returns to the event loop.
+
+use super::script::{RunningScript, SuspendedScript, time_of_slice};
+use crate::NEVER;
+use crate::world::World;
+use dovetail_base::{ConnId, Micros};
+use dovetail_context::command::Ctx;
+use dovetail_context::conn::{Partial, SessionFlags};
+use dovetail_context::script::{KillReason, Resume, ScriptRun, Words};
+use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, Stop};
+use dovetail_seam::host::CopyOutput;
+use dovetail_seam::log_event;
+
+/// The longest command for the debugger, in bytes.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// After this time, input is offered again to a copy that has not read it.
+const RELAY_AGAIN: Micros = Micros::from_millis(1);
+/// How long a script may run without a stop if `busy-reply-threshold` is 0, in milliseconds.
+const DEFAULT_LIMIT_MS: u64 = 5000;
+
+/// How far the debugger of a script is.
+#[derive(Debug, Default)]
+pub(super) struct Debugging {
+    /// The script has stopped at a line.
+    is_stopped: bool,
+    /// The client has not sent the next command yet.
+    waits: bool,
+    /// The client has gone: the script runs to its end without the debugger.
+    is_detached: bool,
+    /// How long the script has run since it was stopped, in nanoseconds.
+    ran: u64,
+}
+
+impl SuspendedScript {
+    /// Whether the script can only go on when its client sends something.
+    pub(super) fn waits_for_client(&self) -> bool {
+        let debugging = self.running.debugging.as_ref();
+        debugging.is_some_and(|debugging| debugging.waits)
+    }
+
+    /// Lets a debugged script run to its end.
+    pub(crate) fn detach_debugger(&mut self) {
+        if let Some(debugging) = &mut self.running.debugging {
+            debugging.is_detached = true;
+        }
+    }
+}
+
+/// Whether the client wants to debug this script.
+pub(super) fn is_debugged(ctx: &mut Ctx<'_>, run: &ScriptRun) -> bool {
+    let flags = ctx.session().flags;
+    flags.intersects(SessionFlags::DEBUGGER) && run.is_script() && !ctx.replays_records()
+}
+
+pub(super) fn add_input(ctx: &mut Ctx<'_>, bytes: &[u8]) {
+    if let Some(conn) = ctx.clients.get_mut(ctx.conn) {
+        let partial = conn.input.partial.get_or_insert_default();
+        partial.bytes.extend_from_slice(bytes);
+    }
+}
+
+/// What a debugged script goes on with; `None` if its client has not sent the next command yet.
+pub(super) fn next_debugger_step(
+    ctx: &mut Ctx<'_>,
+    script: &mut SuspendedScript,
+) -> Option<Resume> {
+    let SuspendedScript {
+        running, is_closed, ..
+    } = script;
+    let debugging = running.debugging.as_mut()?;
+    debugging.waits = false;
+    if !debugging.is_stopped {
+        let limit = match ctx.config.limits.busy_reply_threshold_ms {
+            0 => DEFAULT_LIMIT_MS,
+            limit => limit,
+        };
+        let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
+        // In a copy without a client, nobody else could end the script.
+        let is_abandoned = debugging.is_detached && ctx.persist.is_copy();
+        return Some(match (is_over, is_abandoned) {
+            (true, true) => Resume::Kill(KillReason::ByUser),
+            (true, false) => Resume::TimeUp,
+            (false, _) => Resume::Continue,
+        });
+    }
+    let step = match take_debugger_command(ctx, &mut running.vm.buffers().words.borrow_mut()) {
+        _ if debugging.is_detached || *is_closed => Resume::Detach,
+        Ok(true) => Resume::Command,
+        Err(()) => Resume::Kill(KillReason::BadInput),
+        Ok(false) if has_input_ended(ctx) => Resume::Detach,
+        Ok(false) => {
+            debugging.waits = true;
+            return None;
+        }
+    };
+    if step == Resume::Detach && !debugging.is_detached && !ctx.persist.is_copy() {
+        let line = "The client that has debugged a script is gone. All other clients wait until the script ends. \
+                        SCRIPT KILL ends it at once.";
+        ctx.host.log(log_event::SCRIPT_BLOCKS, line);
+    }
+    debugging.is_detached |= step == Resume::Detach;
+    (debugging.is_stopped, debugging.ran) = (false, 0);
+    Some(step)
+}
+
+/// Whether the client will send nothing more.
+fn has_input_ended(ctx: &mut Ctx<'_>) -> bool {
+    let flags = ctx.session().flags;
+    flags.intersects(SessionFlags::HALF_CLOSED)
+}
+
+/// Moves the next command that the client has sent for the debugger to `words`. Returns false if there is none,
+/// and an error if the input is no command.
+fn take_debugger_command(ctx: &mut Ctx<'_>, words: &mut Words) -> Result<bool, ()> {
+    let Some(conn) = ctx.clients.get_mut(ctx.conn) else {
+        return Ok(false);
+    };
+    let Some(mut partial) = conn.input.partial.take() else {
+        return Ok(false);
+    };
+    let limits = Limits {
+        word_bytes_max: LARGE_WORD_BYTES as u64 - 1,
+        authenticated: true,
+    };
+    let Partial { bytes, parser, .. } = &mut *partial;
+    let is_complete = match parser.advance(bytes, &limits) {
+        Stop::Request => true,
+        Stop::NeedMore if bytes.len() <= COMMAND_BYTES_MAX => false,
+        _ => return Err(()),
+    };
+    if is_complete {
+        let range = parser.finish();
+        let (spans, large) = parser.words();
+        words.clear();
+        for word in Args::new(bytes, &spans[range], large).iter_from(0) {
+            if !words.push(word) {
+                return Err(());
+            }
+        }
+        let end = parser.position();
+        parser.cut(end);
+        bytes.drain(..end);
+    }
+    if !bytes.is_empty() {
+        conn.input.partial = Some(partial);
+    }
+    ctx.clients.update_memory(ctx.conn);
+    Ok(is_complete)
+}
+
+/// The script has stopped at a line: sends its client what has happened since the last stop.
+pub(super) fn show_stop(ctx: &mut Ctx<'_>, running: &mut RunningScript) {
+    if let Some(debugging) = &mut running.debugging {
+        debugging.is_stopped = true;
+    }
+    let buffers = running.vm.buffers();
+    buffers.transcript.borrow_mut().send(&mut ctx.reply);
+}
+
+/// The script is paused until the next turn.
+pub(super) fn note_pause(ctx: &Ctx<'_>, running: &mut RunningScript) {
+    let passed = time_of_slice(ctx, running);
+    if let Some(debugging) = &mut running.debugging {
+        debugging.ran = debugging.ran.saturating_add(passed);
+    }
+}
+
+/// The script has ended: its reply follows the last lines of the debugger, and then the connection is closed.
+pub(super) fn end_debugging(ctx: &mut Ctx<'_>, running: &RunningScript) {
+    let mut transcript = running.vm.buffers().transcript.borrow_mut();
+    transcript.push("<endsession>");
+    transcript.send(&mut ctx.reply);
+    ctx.clients.close_after_reply(ctx.conn);
+    // The other clients have waited.
+    ctx.clients.postponed.wake();
+}
+
+/// Passes on what clients and the copies that debug their scripts send to each other.
+pub(crate) fn relay_to_children(world: &mut World) {
+    for id in world.debug_children.clone() {
+        relay_input(world, id);
+        relay_output(world, id);
+    }
+}
+
+fn relay_input(world: &mut World, id: ConnId) {
+    let Some(conn) = world.clients.get_mut(id) else {
+        return;
+    };
+    if let Some(mut partial) = conn.input.partial.take() {
+        let taken = world.host.send_to_copy(id, &partial.bytes);
+        partial.bytes.drain(..taken);
+        conn.input.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
+    }
+    let is_over = conn.session.flags.intersects(SessionFlags::HALF_CLOSED);
+    if is_over && conn.input.is_empty() {
+        world.host.end_input_of_copy(id);
+    }
+    world.clients.update_memory(id);
+}
+
+/// When to try again to pass on input that a copy does not read yet.
+pub(crate) fn next_relay(world: &World) -> Micros {
+    let mut clients = world.debug_children.iter();
+    let has_input = |id| {
+        world
+            .clients
+            .get(id)
+            .is_some_and(|conn| !conn.input.is_empty())
+    };
+    match clients.any(|id| has_input(*id)) {
+        true => world.now.monotonic.plus(RELAY_AGAIN),
+        false => NEVER,
+    }
+}
+
+fn relay_output(world: &mut World, id: ConnId) {
+    loop {
+        match world.host.take_from_copy(id) {
+            CopyOutput::Nothing => return,
+            CopyOutput::Bytes(bytes) => {
+                let mut output = world.take_output(id);
+                output.tail().extend_from_slice(&bytes);
+                world.return_output(id, output);
+            }
+            CopyOutput::Ended => {
+                world.debug_children.retain(|client| *client != id);
+                world.clients.unblock(id, world.now.monotonic);
+                world.clients.close_after_reply(id);
+                return;
+            }
+        }
+    }
+}
+
+/// Ends the copy that debugs a script of this client, if there is one.
+pub(crate) fn end_debug_child(world: &mut World, id: ConnId) {
+    if world.debug_children.contains(&id) {
+        world.debug_children.retain(|client| *client != id);
+        world.host.end_copy(id);
+    }
+}

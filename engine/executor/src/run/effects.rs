@@ -1,0 +1,231 @@
+//! Applying the effects of a command: what its handler requests from the engine, because it cannot
+//! do it itself.
+
+use super::postpone::wait_for_computation;
+use super::role::{abort_shutdown, apply_role_change};
+use super::{Flow, Runner};
+use crate::admission::Source;
+use crate::durability::{begin_background, prepare_shutdown, switch_log};
+use crate::messages::{deliver, drop_subscriptions};
+use crate::monitoring::reply_with_error;
+use crate::world::Shutdown;
+use dovetail_config::ShutdownOptions;
+use dovetail_context::command::ctx::{
+    BlockedOn, HostError, RESTART_FAILED, Reload, SHUTDOWN_FAILED,
+};
+use dovetail_context::command::{CmdError, CommandId, Effects, roles};
+use dovetail_context::conn::{PRIMARY, SessionFlags, WritePause};
+use dovetail_context::replication::Link;
+use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Close;
+
+impl Runner<'_> {
+    /// Applies the effects of the command that has just run, and serves the clients that are blocked on keys it has changed.
+    #[cold]
+    pub(super) fn apply_effects(
+        &mut self,
+        source: Source<'_>,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let mut effects = std::mem::take(self.ctx.effects);
+        debug_assert!(!effects.run_script, "the script of this command never runs");
+        debug_assert_eq!(
+            effects.migrate.is_some(),
+            matches!(effects.block, Some((BlockedOn::Migration, _))),
+            "a client waits for a migration exactly while there is one"
+        );
+        self.carry_out(&mut effects);
+        let flow = if let Some(computation) = effects.compute {
+            wait_for_computation(&mut self.ctx, computation);
+            Flow::Postponed
+        } else if let Some((on, deadline)) = effects.block
+            && self.ctx.may_block()
+        {
+            let retry = effects.retry_as.as_ref().map(OwnedArgs::args);
+            self.blocked.block(
+                &mut self.ctx,
+                on,
+                deadline,
+                command,
+                retry.as_ref().unwrap_or(args),
+            );
+            Flow::Blocked
+        } else {
+            let halting = SessionFlags(SessionFlags::CLOSING.0 | SessionFlags::BLOCKED.0);
+            let conn = self.ctx.clients.get(self.ctx.conn);
+            let is_halted = conn.is_none_or(|conn| conn.session.flags.intersects(halting));
+            match is_halted || matches!(self.orders.shutdown, Shutdown::Requested(_)) {
+                true => Flow::Halt,
+                false => Flow::Continue,
+            }
+        };
+        debug_assert!(
+            !self.ctx.effects.any,
+            "an effect has effects of its own, which belong to no command"
+        );
+        // No other command may run inside a transaction or a script, even if the script is suspended.
+        let is_outermost = matches!(source, Source::Client | Source::Primary | Source::Import);
+        if is_outermost && self.ctx.scripts.busy.is_none() {
+            self.serve_ready_keys();
+        }
+        flow
+    }
+
+    /// Applies effects that the server itself has caused.
+    pub(super) fn apply_own_effects(&mut self) {
+        let mut effects = std::mem::take(self.ctx.effects);
+        debug_assert!(!effects.is_unfinished(), "the server itself cannot wait");
+        self.carry_out(&mut effects);
+    }
+
+    /// Carries out all effects except the waits.
+    fn carry_out(&mut self, effects: &mut Effects) {
+        for publication in &effects.publish {
+            deliver(&mut self.ctx, publication);
+        }
+        if effects.run_transaction {
+            self.run_transaction();
+        }
+        if let Some(what) = effects.background_save {
+            begin_background(&mut self.ctx, what);
+        }
+        if let Some(changes) = effects.switch_log.take() {
+            switch_log(&mut self.ctx, changes);
+        }
+        if let Some(reload) = effects.reload {
+            self.request_reload(reload);
+        }
+        for left in effects.close_links.drain(..) {
+            self.close_primary_link(left);
+        }
+        if effects.role_changed {
+            apply_role_change(&mut self.ctx, self.blocked);
+        }
+        if effects.abort_failover {
+            self.abort_failover();
+        }
+        self.apply_effects_on_clients(effects);
+        self.apply_effects_on_loop(effects);
+        if let Some(asked) = effects.migrate.take() {
+            self.ctx.pause_writes(WritePause::Migration);
+            self.orders.migration = Some((asked, self.ctx.conn));
+        }
+    }
+
+    /// Closes the connection to a former primary, and removes a half-received snapshot.
+    fn close_primary_link(&mut self, left: Link) {
+        if let Some(conn) = self.ctx.clients.get_mut(PRIMARY) {
+            conn.session.client_id = 0;
+        }
+        if let Some(ticket) = left.ticket() {
+            self.outbound
+                .close(ticket, Close::Now, &mut self.out.actions);
+        }
+        if let Link::Receiving(_, receiving) = left
+            && let Some(file) = receiving.file
+        {
+            let disk = self.ctx.persist.disk();
+            disk.borrow_mut().close(file.id);
+            disk.borrow_mut().start_removal(&file.path);
+        }
+    }
+
+    /// Closes the connection to the primary. The server reconnects.
+    fn disconnect_primary(&mut self) {
+        let primary = self.ctx.replication.primary.as_deref();
+        if let Some(ticket) = primary.and_then(|primary| primary.link.ticket()) {
+            self.outbound.disconnect(ticket, &mut self.out.actions);
+        }
+    }
+
+    fn apply_effects_on_clients(&mut self, effects: &Effects) {
+        for (conn, how) in &effects.unblock {
+            self.blocked.unblock(*conn, *how);
+        }
+        for conn in &effects.kill {
+            // A client that kills itself still gets the reply.
+            if *conn == self.ctx.conn {
+                self.ctx.clients.close_after_reply(*conn);
+            } else if *conn == PRIMARY {
+                self.disconnect_primary();
+            } else {
+                self.ctx.clients.close_now(*conn);
+                drop_subscriptions(self.ctx.clients, self.ctx.pubsub, *conn);
+            }
+        }
+        if let Some(pause) = effects.pause {
+            self.ctx.clients.pause = pause;
+            self.ctx.keyspace.keeps_expired = self.ctx.keeps_expired();
+            if pause.is_none() {
+                self.ctx.clients.postponed.wake();
+            }
+        }
+    }
+
+    fn apply_effects_on_loop(&mut self, effects: &Effects) {
+        if let Some(name) = effects.switch_poller {
+            // Naming the current poller cancels a switch that was asked for earlier in this turn.
+            self.out.switch_to = Some(name).filter(|name| *name != self.ctx.observed.stats.poller);
+        }
+        if let Some(closed) = &effects.close_listeners {
+            self.out
+                .actions
+                .extend(closed.iter().map(|listener| Action::Unlisten(*listener)));
+            self.out.listeners_changed = true;
+        }
+        if effects.apply_socket_options {
+            self.out.actions.push(Action::Options(
+                self.ctx.host.socket_options(self.ctx.config),
+            ));
+        }
+        if let Some(paused) = effects.pause_cron {
+            self.orders.is_cron_paused = paused;
+        }
+        if effects.abort_shutdown {
+            let line = "Shutdown manually aborted.";
+            self.ctx.host.log(log_event::STOP_ABORTED, line);
+            abort_shutdown(&mut self.ctx, self.blocked);
+        }
+        if let Some(request) = effects.shutdown {
+            match prepare_shutdown(&mut self.ctx, request) {
+                Ok(()) => self.orders.shutdown = Shutdown::Requested(request),
+                Err(()) => reply_with_error(&mut self.ctx, &CmdError::fixed(SHUTDOWN_FAILED)),
+            }
+        }
+        if let Some(pause) = effects.restart {
+            if prepare_shutdown(&mut self.ctx, ShutdownOptions::default()).is_ok() {
+                let HostError(why) = self.ctx.host.restart(pause);
+                let line = format!("Can't restart: {why}");
+                self.ctx.host.log(log_event::RESTART_FAILED, &line);
+            }
+            reply_with_error(&mut self.ctx, &CmdError::fixed(RESTART_FAILED));
+        }
+    }
+
+    /// Blocks the client until the dataset was loaded again, at the end of this turn.
+    fn request_reload(&mut self, reload: Reload) {
+        if self.orders.reload.is_some() || !self.ctx.may_block() {
+            let text = "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once";
+            reply_with_error(&mut self.ctx, &CmdError::fixed(text));
+            return;
+        }
+        self.ctx
+            .clients
+            .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+        self.orders.reload = Some((reload, self.ctx.conn));
+    }
+
+    /// Aborts a failover: this server stays the primary, or becomes it again.
+    fn abort_failover(&mut self) {
+        if self.ctx.replication.handover.take().is_none() {
+            let line = "MASTER MODE enabled (failover aborted)";
+            self.ctx.host.log(log_event::FAILOVER_ABORTED, line);
+            roles::become_primary(&mut self.ctx);
+            self.apply_own_effects();
+        }
+        self.ctx.resume_writes(WritePause::Failover);
+    }
+}

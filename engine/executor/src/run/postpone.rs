@@ -1,0 +1,37 @@
+//! A request that cannot run yet waits, while other clients go on, and then runs again in one piece.
+
+use super::Flow;
+use dovetail_context::command::Ctx;
+use dovetail_context::conn::computation::Computation;
+use dovetail_context::conn::{PRIMARY, SessionFlags};
+
+/// Lets the running request wait until `Postponed::wake`. The request has changed nothing.
+pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
+    ctx.clients.begin_wait(ctx.conn, SessionFlags::PAUSED);
+    let session = ctx.session();
+    if session.flags.take(SessionFlags::ASKED) {
+        session.flags.set(SessionFlags::ASKING);
+    }
+    session.commands -= 1;
+    if let Some(client) = ctx.tracking.get_mut(ctx.conn) {
+        client.postpone_request();
+    }
+    ctx.clients.postponed.push(ctx.conn);
+    Flow::Postponed
+}
+
+/// Begins the computation that the running command needs, or puts it off while others come first. The client waits,
+/// and its request runs again.
+pub(super) fn wait_for_computation(ctx: &mut Ctx<'_>, computation: Box<Computation>) {
+    let has_begun = ctx.clients.begin_computation(computation);
+    if ctx.conn == PRIMARY {
+        // The change stays in its stream.
+        debug_assert!(has_begun, "the change would never be executed");
+        return;
+    }
+    if !has_begun && ctx.clients.computation().is_none() {
+        // No end of another computation will resume this client.
+        ctx.clients.postponed.wake();
+    }
+    postpone_request(ctx);
+}

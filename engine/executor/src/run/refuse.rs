@@ -1,0 +1,170 @@
+//! Refusing a request of a client: the error, and what becomes of its transaction.
+
+use super::Flow;
+use crate::admission::is_redirection;
+use crate::messages::begin_tracked_request;
+use crate::monitoring::{error_text, reply_with_error};
+use crate::request_info::runs_queue;
+use dovetail_context::command::modes::unwatch_all;
+use dovetail_context::command::table::LookupError;
+use dovetail_context::command::{CmdError, CommandId, Ctx};
+use dovetail_context::conn::SessionFlags;
+use dovetail_resp::{Args, HTTP_WARNING, is_http};
+use dovetail_seam::log_event;
+
+/// The error for an unknown command repeats at most this much of its arguments.
+const UNKNOWN_WORDS_BYTES: usize = 128;
+
+/// Disconnects a replica that sent a command with a reply. The reply would stand between the changes
+/// that the replica is sent, and the replica would execute it as one of them.
+pub(super) fn disconnect_replica(
+    ctx: &mut Ctx<'_>,
+    command: Option<CommandId>,
+    reply: &[u8],
+) -> Flow {
+    let name = command.map_or("<unknown>", |command| &*ctx.commands.row(command).full_name);
+    let replica = ctx.clients.peer_text(ctx.conn);
+    let line =
+        format!("Replica generated a reply to command '{name}', disconnecting it: {replica}");
+    ctx.host.log(log_event::REPLICA_REPLIED, &line);
+    if let Some(error) = reply.strip_prefix(b"-").map(error_text) {
+        let line = format!(
+            "== CRITICAL == This master is sending an error to its replica: '{error}' after processing \
+                 the command '{name}'"
+        );
+        ctx.host.log(log_event::REPLICA_REPLIED, &line);
+    }
+    ctx.clients.close_now(ctx.conn);
+    Flow::Halt
+}
+
+/// Replies with an error instead of running the command. Inside MULTI, EXEC will fail because of it.
+#[cold]
+pub(super) fn refuse(ctx: &mut Ctx<'_>, command: CommandId, error: &CmdError) -> Flow {
+    ctx.observed.commands[usize::from(command)].rejected += 1;
+    if runs_queue(ctx, command) {
+        return refuse_exec(ctx, command, error);
+    }
+    mark_transaction_failed(ctx);
+    send_refusal(ctx, Some(command), error)
+}
+
+/// Refuses an EXEC, which ends the transaction if there is one.
+fn refuse_exec(ctx: &mut Ctx<'_>, command: CommandId, error: &CmdError) -> Flow {
+    let session = ctx.session();
+    session.multi = None;
+    session.flags.clear(SessionFlags::MULTI);
+    unwatch_all(ctx);
+    ctx.clients.update_memory(ctx.conn);
+    debug_assert!(
+        runs_queue(ctx, command),
+        "only EXEC ends a transaction that is refused"
+    );
+    if is_redirection(error) {
+        return send_refusal(ctx, Some(command), error);
+    }
+    let text = error.to_string();
+    let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+    let text = format!("EXECABORT Transaction discarded because of: {reason}");
+    send_refusal(ctx, Some(command), &CmdError::text(text))
+}
+
+/// Replies with the error to a command, or to a request that names none.
+fn send_refusal(ctx: &mut Ctx<'_>, command: Option<CommandId>, error: &CmdError) -> Flow {
+    let mark = ctx.reply.buf.mark();
+    reply_with_error(ctx, error);
+    let session = ctx.session();
+    if session.flags.intersects(SessionFlags(
+        SessionFlags::REPLY_OFF.0 | SessionFlags::REPLY_SKIP_NEXT.0,
+    )) {
+        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+        ctx.reply.buf.truncate(mark);
+    } else if session.flags.intersects(SessionFlags::REPLICA) {
+        return disconnect_replica(ctx, command, &[b"-", &*error.line()].concat());
+    }
+    Flow::Continue
+}
+
+fn mark_transaction_failed(ctx: &mut Ctx<'_>) {
+    let session = ctx.session();
+    if let Some(multi) = &mut session.multi {
+        multi.broken = true;
+    }
+}
+
+/// Refuses a request for an unknown command, or with the wrong number of arguments.
+#[cold]
+pub(super) fn refuse_malformed(
+    ctx: &mut Ctx<'_>,
+    command: Result<CommandId, LookupError>,
+    args: &Args<'_>,
+) -> Flow {
+    let flags = ctx.session().flags;
+    if flags.intersects(SessionFlags::CLOSING) {
+        return Flow::Halt;
+    }
+    if flags.intersects(SessionFlags::TRACKING) {
+        begin_tracked_request(ctx, None);
+    }
+    match command {
+        Ok(command) => {
+            let name = ctx.commands.row(command).full_name.clone();
+            refuse(ctx, command, &CmdError::Arity(name))
+        }
+        Err(LookupError::Subcommand(container)) => {
+            let container = ctx.commands.row(container).full_name.to_uppercase();
+            let hint = format!("'. Try {container} HELP.");
+            let sub = args.get(1);
+            let sub = &sub[..sub.len().min(UNKNOWN_WORDS_BYTES)];
+            mark_transaction_failed(ctx);
+            send_refusal(
+                ctx,
+                None,
+                &CmdError::quoting("ERR unknown subcommand '", sub, &hint),
+            )
+        }
+        Err(LookupError::Command) => {
+            let name = args.get(0);
+            if is_http(name) {
+                return close_http(ctx);
+            }
+            mark_transaction_failed(ctx);
+            let nearest = ctx.commands.nearest(name);
+            send_refusal(ctx, None, &CmdError::Bytes(unknown_command(args, nearest)))
+        }
+    }
+}
+
+/// Closes a connection that speaks HTTP, without a reply: a web page may abuse a user's browser to send
+/// commands.
+fn close_http(ctx: &mut Ctx<'_>) -> Flow {
+    ctx.host.log(log_event::HTTP_REFUSED, HTTP_WARNING);
+    ctx.clients.close_now(ctx.conn);
+    Flow::Halt
+}
+
+/// The error for an unknown command. It repeats the arguments up to a length, and names the command that the client
+/// probably meant.
+fn unknown_command(args: &Args<'_>, nearest: Option<&str>) -> Box<[u8]> {
+    let name = args.get(0);
+    let mut words = Vec::new();
+    for word in args.iter_from(1) {
+        if words.len() >= UNKNOWN_WORDS_BYTES {
+            break;
+        }
+        let room = UNKNOWN_WORDS_BYTES - words.len();
+        words.push(b'\'');
+        words.extend_from_slice(&word[..word.len().min(room)]);
+        words.extend_from_slice(b"' ");
+    }
+    let name = &name[..name.len().min(128)];
+    let hint = nearest.map_or_else(String::new, |known| format!("(did you mean '{known}'?)"));
+    let parts: [&[u8]; 5] = [
+        b"ERR unknown command '",
+        name,
+        b"', with args beginning with: ",
+        &words,
+        hint.as_bytes(),
+    ];
+    parts.concat().into()
+}

@@ -1,0 +1,105 @@
+//! Runs recorded changes: those of the primary, of the append-only log, and of a node that gives its hash slots away.
+
+use super::Runner;
+use super::script::ScriptEnd;
+use crate::admission::{Source, admit};
+use crate::messages::pass_on_changes;
+use dovetail_context::command::table::LookupError;
+use dovetail_context::command::{CmdError, CommandId, Ctx, Effects, Group};
+use dovetail_resp::Args;
+
+/// Replies are not sent to any client. Their buffer is freed if it is larger than this.
+const REPLY_BYTES_MAX: usize = 16 << 10;
+/// Log lines show at most this many bytes of a word.
+const WORD_LOGGED_MAX: usize = 64;
+
+/// Why a recorded change was not made.
+#[derive(Debug)]
+pub(crate) enum ReplayError {
+    /// This server does not run such a command.
+    Refused(CmdError),
+    /// The command or its script has ended with this error.
+    Failed(CmdError),
+}
+
+/// Runs a change that another server has sent, and discards the reply.
+pub(crate) fn replay_change(
+    runner: &mut Runner<'_>,
+    source: Source<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), ReplayError> {
+    let failures = |ctx: &Ctx<'_>| ctx.observed.commands[usize::from(command)].failed;
+    let before = failures(&runner.ctx);
+    runner
+        .run(source, command, args)
+        .map_err(ReplayError::Refused)?;
+    let has_failed = failures(&runner.ctx) > before;
+    discard_reply(&mut runner.ctx, has_failed)
+}
+
+/// Runs a command of the log, without statistics, records and effects: the command had those when it ran first.
+pub(crate) fn replay_logged(
+    runner: &mut Runner<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), ReplayError> {
+    let ctx = &mut runner.ctx;
+    (ctx.command, ctx.first_key_hash) = (command, None);
+    admit(ctx, Source::Log, command, args).map_err(ReplayError::Refused)?;
+    let spec = ctx.commands.row(command).spec;
+    let mut outcome = (spec.run)(ctx, args).map_err(|error| match spec.group {
+        // The script is unknown, or does not compile.
+        Group::Scripting => ReplayError::Refused(error),
+        _ => ReplayError::Failed(error),
+    });
+    let mut has_script_failed = false;
+    // Redis 6 and older record a script itself, not its changes.
+    if ctx.effects.run_script {
+        let begun = ctx.measured_ns;
+        match runner.run_script(command, args, begun) {
+            ScriptEnd::Over(ended) => outcome = ended.map_err(ReplayError::Failed),
+            ScriptEnd::Suspended => {
+                debug_assert!(false, "later commands would overtake the script")
+            }
+        }
+        has_script_failed = runner.ctx.reply.buf.to_vec().starts_with(b"-");
+    }
+    let ctx = &mut runner.ctx;
+    if ctx.effects.any {
+        *ctx.effects = Effects::default();
+    }
+    if ctx.keyspace.has_changes() {
+        pass_on_changes(ctx);
+    }
+    outcome.and(discard_reply(ctx, has_script_failed))
+}
+
+/// Empties the buffer of replies. If the command `has_failed`, returns the error that is in the buffer.
+fn discard_reply(ctx: &mut Ctx<'_>, has_failed: bool) -> Result<(), ReplayError> {
+    let reply = has_failed.then(|| ctx.reply.buf.to_vec());
+    ctx.reply.buf.clear(REPLY_BYTES_MAX);
+    let Some(reply) = reply else {
+        return Ok(());
+    };
+    let line = reply
+        .strip_prefix(b"-")
+        .unwrap_or_default()
+        .trim_ascii_end();
+    Err(ReplayError::Failed(CmdError::Bytes(line.into())))
+}
+
+/// A word of a recorded command, for a log line.
+pub(crate) fn shown(word: &[u8]) -> String {
+    word[..word.len().min(WORD_LOGGED_MAX)]
+        .escape_ascii()
+        .to_string()
+}
+
+/// Finds a command by the name that clients use, or by any name in a record of the primary or the log.
+pub(crate) fn find_command(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, LookupError> {
+    match ctx.replays_records() {
+        true => ctx.commands.resolve_record(args),
+        false => ctx.commands.resolve(args),
+    }
+}

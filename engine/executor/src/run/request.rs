@@ -1,0 +1,180 @@
+//! One request of a client: it is refused, postponed, queued or run.
+//!
+//! A connection and a server without any special mode skip nearly all checks with one test of flags.
+
+use super::postpone::postpone_request;
+use super::refuse::{disconnect_replica, refuse, refuse_malformed};
+use super::transaction::queue_command;
+use super::{Flow, Runner};
+use crate::admission::{
+    Refusal, Source, admit_client, check_maxmemory, check_rules, check_slots, has_special_mode,
+    serves_only_key,
+};
+use crate::messages::{begin_tracked_request, send_own_messages};
+use crate::request_info::runs_queue;
+use crate::waiting::{classify_reply, note_reply_start, queue_shows_nothing};
+use dovetail_context::command::CommandId;
+use dovetail_context::command::spec::Traits;
+use dovetail_context::command::table::LookupError;
+use dovetail_context::conn::SessionFlags;
+use dovetail_resp::Args;
+
+impl Runner<'_> {
+    /// Runs one request of a client, or refuses it, or postpones it.
+    #[inline]
+    pub(crate) fn handle_request(
+        &mut self,
+        command: Result<CommandId, LookupError>,
+        args: &Args<'_>,
+    ) -> Flow {
+        let Some(conn) = self.ctx.clients.get_mut(self.ctx.conn) else {
+            return Flow::Halt;
+        };
+        let flags = conn.session.flags;
+        debug_assert!(
+            !flags.intersects(SessionFlags::WAITING),
+            "a request overtakes the one before it"
+        );
+        conn.session.commands += 1;
+        let command = match command {
+            Ok(command) if self.ctx.commands.row(command).spec.accepts(args) => command,
+            faulty => return refuse_malformed(&mut self.ctx, faulty, args),
+        };
+        conn.session.last_command = command;
+        if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
+            return self.handle_with_all_checks(flags, command, args);
+        }
+        if flags.intersects(SessionFlags::SLOW_PATH)
+            && (flags.intersects(SessionFlags::RESTRICTED)
+                || flags.intersects(SessionFlags::TRACKING)
+                || !serves_only_key(&self.ctx, flags, command))
+        {
+            return self.handle_with_few_checks(flags, command, args);
+        }
+        if let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args) {
+            return refuse(&mut self.ctx, command, &error);
+        }
+        // This is `run_admitted` without the steps for MONITOR and for tracking.
+        let reply_start = note_reply_start(&mut self.ctx);
+        let mut flow = self.execute(command, args);
+        if self.ctx.effects.any {
+            flow = self.apply_effects(Source::Client, command, args);
+        }
+        classify_reply(&mut self.ctx, command, reply_start);
+        flow
+    }
+
+    /// Runs a request of a client that caches keys, or of which only the user's rules and the hash slots must be checked.
+    fn handle_with_few_checks(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        if flags.intersects(SessionFlags::TRACKING) {
+            begin_tracked_request(ctx, Some(command));
+        }
+        let admitted = check_rules(ctx, flags, command, args);
+        let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
+        let flow = match admitted.and_then(|()| check_maxmemory(ctx, self.eviction, command, args))
+        {
+            Ok(()) => {
+                let reply_start = note_reply_start(ctx);
+                let flow = self.run_admitted(Source::Client, command, args);
+                classify_reply(&mut self.ctx, command, reply_start);
+                flow
+            }
+            Err(error) => refuse(ctx, command, &error),
+        };
+        send_own_messages(&mut self.ctx);
+        flow
+    }
+
+    /// Runs a request of a connection or a server in a special mode.
+    #[cold]
+    fn handle_with_all_checks(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        if flags.intersects(SessionFlags::TRACKING) {
+            begin_tracked_request(ctx, Some(command));
+        }
+        match admit_client(ctx, self.eviction, flags, command, args) {
+            Ok(()) => {}
+            Err(Refusal::Error(error)) => {
+                let flow = refuse(ctx, command, &error);
+                // Keys may have been evicted before the command was refused.
+                send_own_messages(ctx);
+                return flow;
+            }
+            Err(Refusal::Postponed) => return postpone_request(ctx),
+            Err(Refusal::Closing) => return Flow::Halt,
+        }
+        let traits = ctx.commands.row(command).spec.traits;
+        if flags.intersects(SessionFlags::MULTI) && !traits.intersects(Traits::RUNS_INSIDE_MULTI) {
+            let before = ctx.reply.buf.len();
+            let flow = queue_command(ctx, command, args);
+            send_own_messages(ctx);
+            if let Some(conn) = ctx.clients.get_mut(ctx.conn) {
+                conn.delayed.note_unrelated(ctx.reply.buf.len() - before);
+            }
+            return flow;
+        }
+        self.run_in_special_mode(flags, command, args)
+    }
+
+    /// Runs a command that has passed all checks, whose reply may be suppressed or taken back later.
+    fn run_in_special_mode(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        let (mark, before) = (ctx.reply.buf.mark(), ctx.reply.buf.len());
+        if flags.intersects(SessionFlags::REPLY_SKIP_NEXT) {
+            let session = ctx.session();
+            session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+            session.flags.set(SessionFlags::REPLY_SKIP);
+        }
+        let mut reply_start = note_reply_start(ctx);
+        if let Some(start) = &mut reply_start
+            && runs_queue(ctx, command)
+        {
+            // The conditions of EXEC show what keys contain.
+            start.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
+        }
+        let flow = self.run_admitted(Source::Client, command, args);
+        let ctx = &mut self.ctx;
+        if flow == Flow::Postponed {
+            let session = ctx.session();
+            if session.flags.take(SessionFlags::REPLY_SKIP) {
+                session.flags.set(SessionFlags::REPLY_SKIP_NEXT);
+            }
+            send_own_messages(ctx);
+            return flow;
+        }
+        classify_reply(ctx, command, reply_start);
+        let flags = ctx.session().flags;
+        if flags.intersects(SessionFlags::SILENT) {
+            // Replies to SUBSCRIBE and the like are messages, which CLIENT REPLY OFF does not suppress.
+            let traits = ctx.commands.row(command).spec.traits;
+            if !traits.intersects(Traits::REPLIES_WITH_MESSAGES) {
+                ctx.reply.buf.truncate(mark);
+            }
+            if !flags.intersects(SessionFlags::BLOCKED) {
+                ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+            }
+        }
+        send_own_messages(ctx);
+        if flags.intersects(SessionFlags::REPLICA) && ctx.reply.buf.mark() != mark {
+            let reply = ctx.reply.buf.to_vec().split_off(before);
+            return disconnect_replica(ctx, Some(command), &reply);
+        }
+        flow
+    }
+}

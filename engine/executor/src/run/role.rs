@@ -1,0 +1,58 @@
+//! The connections and waits that end when this server becomes a primary or a replica.
+
+use crate::waiting::Blocked;
+use dovetail_context::command::Ctx;
+use dovetail_context::command::ctx::{BlockedOn, UnblockReason};
+use dovetail_context::conn::{Conn, PRIMARY, SessionFlags, WritePause};
+
+/// Aborts a shutdown that waits for replicas. Clients that called SHUTDOWN get an error.
+pub(crate) fn abort_shutdown(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
+    if ctx.replication.pending_shutdown.take().is_some() {
+        blocked.fail_shutdown_callers();
+        ctx.resume_writes(WritePause::Shutdown);
+    }
+}
+
+/// Closes the connections and blocked commands that a change of role ends, after a command has made it.
+pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
+    let is_replica = ctx.replication.is_replica();
+    if !is_replica {
+        // Replicas reconnect and learn the new replication id. Those of a server that becomes a replica stay
+        // connected: they have the same data, until that server has received other data.
+        let rows = ctx.replication.replicas.iter().map(|row| row.conn);
+        // `PSYNC ... FAILOVER` makes this server the primary. The connection that sent it becomes a replica.
+        let replicas: Vec<_> = rows.filter(|conn| *conn != ctx.conn).collect();
+        for conn in replicas {
+            ctx.clients.close_now(conn);
+        }
+    } else {
+        // Blocked clients wait for writes, which a replica does not accept: they would never get a reply. But SHUTDOWN
+        // goes on: in a cluster, it has made another node the primary.
+        let ends = blocked.waiting_for(&BlockedOn::Shutdown);
+        for conn in blocked.in_order_of_arrival() {
+            if !ends.contains(&conn) {
+                blocked.unblock(conn, UnblockReason::RoleChange);
+            }
+        }
+        // As a replica, this server gets no acknowledgements and cannot know whether these
+        // writes are safe: close the connections.
+        ctx.clients.assign_write_replies();
+        let clients = ctx.clients.in_order().into_iter();
+        let unsure = clients.filter(|conn| conn.delayed.has_changes());
+        for conn in unsure.map(|conn| conn.id).collect::<Vec<_>>() {
+            ctx.clients.close_now(conn);
+        }
+    }
+    match (is_replica, ctx.clients.get(PRIMARY).is_some()) {
+        (true, false) => {
+            let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);
+            conn.session.flags.set(SessionFlags::PRIMARY);
+            // As inside a transaction, its commands must never block.
+            conn.session.flags.set(SessionFlags::EXECUTING);
+            conn.session.db = ctx.replication.db;
+            ctx.clients.add_detached(conn);
+        }
+        (false, true) => drop(ctx.clients.remove(PRIMARY)),
+        _ => {}
+    }
+}

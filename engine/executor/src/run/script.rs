@@ -1,0 +1,688 @@
+//! Running scripts and functions, and suspending slow ones so that the server can still reply. Here a script is
+//! whatever EVAL or FCALL runs.
+//!
+//! Shape: EVAL runs the script until it ends or `busy-reply-threshold` has passed. Then the script is
+//! suspended, its client is blocked, and every turn runs another slice of it. Meanwhile other clients get
+//! BUSY errors, and nothing else changes the dataset.
+//! Invariant: the time that commands of a script see does not change, however long the script runs.
+//!
+//! The stopwatch decides when a script is slow. In a simulation it never moves: there each tick of the Lua
+//! VM counts as [`TICK_NANOS`].
+
+use super::Runner;
+use super::debugger::{
+    Debugging, add_input, end_debugging, is_debugged, next_debugger_step, note_pause, show_stop,
+};
+use super::record::end_record;
+use super::replay::find_command;
+use super::script_reply::{pass_on_result, sort_elements};
+use super::transaction::{InterruptedTransaction, TransactionStart, begin_unit, end_unit};
+use crate::admission::{ScriptLimits, ScriptSlots, Source, is_allowed_by_rules};
+use crate::monitoring::{CommandStart, finish_command, reply_with_error};
+use crate::waiting::{ReplyStart, end_late_reply, note_reply_start};
+use crate::world::World;
+use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex, Now};
+use dovetail_context::command::spec::{Flags, Traits};
+use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome};
+use dovetail_context::conn::SessionFlags;
+use dovetail_context::script::{
+    BusyFunction, BusyScript, Callee, ChangeTargets, KillReason, LuaVm, Resume, ScriptOutcome,
+    ScriptRun, Yield,
+};
+use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
+use dovetail_seam::host::{Conversation, CopyProcess};
+use dovetail_seam::log_event::{self, LogValue};
+
+/// How long a slow script runs in a turn, in nanoseconds.
+const SLICE_NANOS: u64 = 2_000_000;
+/// The time that a tick of the Lua VM stands for if the stopwatch does not move, in nanoseconds.
+const TICK_NANOS: u64 = 100_000;
+/// Reply buffers larger than this are freed between two calls.
+pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
+
+/// A script with the VM in which it will run.
+struct BegunScript {
+    pub(super) run: ScriptRun,
+    pub(super) vm: Box<LuaVm>,
+    pub(super) debugging: Option<Debugging>,
+}
+
+/// A script that has begun and not ended.
+#[derive(Debug)]
+pub(super) struct RunningScript {
+    pub(super) vm: Box<LuaVm>,
+    /// Present if the client debugs the script. The VM is then only for this script.
+    pub(super) debugging: Option<Debugging>,
+    run: ScriptRun,
+    /// The database of the client, which is selected again when the script ends.
+    db: DbIndex,
+    /// Whether the client runs the script inside a transaction.
+    is_inside_unit: bool,
+    /// The offset of the client's last write before the script.
+    last_write: u64,
+    has_written: bool,
+    /// In a cluster: the hash slots that the script may use.
+    pub(super) slots: ScriptSlots,
+    /// When the script began, memory was over the limit and no key could be evicted; and the script did not
+    /// declare `allow-oom`.
+    is_out_of_memory: bool,
+    /// The stopwatch when the script or its current slice began, and the ticks since then.
+    since: u64,
+    ticks: u64,
+    /// The answer to the last tick, with which a suspended script continues.
+    after_tick: Resume,
+    /// The stopwatch when the script began.
+    begun: u64,
+}
+
+impl RunningScript {
+    /// The limits for the next command of the script.
+    fn limits(&self) -> ScriptLimits<'_> {
+        ScriptLimits {
+            is_read_only: self.run.read_only,
+            // A script that has written may finish, so that it is not applied in part.
+            lacks_memory: self.is_out_of_memory && !self.has_written,
+            slots: &self.slots,
+        }
+    }
+}
+
+/// A slow script that was interrupted and continues in the next turn.
+#[derive(Debug)]
+pub(crate) struct SuspendedScript {
+    pub(super) running: RunningScript,
+    /// The client that called the script and is blocked until it ends.
+    pub(crate) conn: ConnId,
+    /// The EVAL command, for the statistics and the slow log.
+    command: CommandId,
+    args: OwnedArgs,
+    /// The transaction that continues after the script.
+    pub(super) transaction: Option<InterruptedTransaction>,
+    /// The client has disconnected in the meantime.
+    pub(crate) is_closed: bool,
+    /// Messages for the client itself, which are sent after its reply.
+    own_messages: ReplyBuf,
+}
+
+/// Why the Lua VM has stopped running.
+enum VmEnd {
+    Finished(ScriptOutcome),
+    /// The script has used up its time and can continue later.
+    TimeUp,
+    /// The debugger has stopped the script at a line.
+    Stopped,
+    /// The VM has failed and cannot be used again.
+    Failed,
+}
+
+/// The client of a slow script that has ended.
+pub(crate) enum ScriptClient {
+    /// The client has its reply, and its next requests may run.
+    Waiting(ConnId),
+    /// The client has disconnected meanwhile, and can be removed now.
+    Gone(ConnId),
+}
+
+/// Whether a command that runs a script has ended.
+pub(super) enum ScriptEnd {
+    /// The command has ended, with this outcome.
+    Over(Outcome),
+    /// The command has not ended: the script was suspended.
+    Suspended,
+}
+
+impl Runner<'_> {
+    /// Begins to debug a script, here or in a copy of the server.
+    fn debug_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+        begun: u64,
+    ) -> ScriptEnd {
+        let flags = self.ctx.session().flags;
+        if flags.intersects(SessionFlags::EXECUTING) {
+            let text = "ERR A script cannot be debugged inside a transaction";
+            return ScriptEnd::Over(Err(CmdError::fixed(text)));
+        }
+        let peer = self.ctx.clients.peer_text(self.ctx.conn);
+        if flags.intersects(SessionFlags::DEBUGS_SYNC) {
+            let line = format!("Debugging a script of client {peer}. All other clients wait");
+            self.ctx.host.log(log_event::SCRIPT_BLOCKS, &line);
+            return self.begin_debugging(command, args, run, begun);
+        }
+        // The buffers of the poller may be missing in the copy.
+        let owned = OwnedArgs::copy_of(args);
+        match self.ctx.host.copy_process(self.ctx.conn) {
+            Ok(CopyProcess::Copy(conversation)) => {
+                self.debug_in_child(conversation, command, &owned.args(), run)
+            }
+            Ok(CopyProcess::Server { stopped_us, pid }) => {
+                let line = format!("Debugging a script of client {peer} in process {pid}");
+                self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
+                self.ctx.persist.note_fork(stopped_us);
+                self.ctx
+                    .clients
+                    .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+                self.debug_children.push(self.ctx.conn);
+                // The executor then notices that the client is blocked.
+                self.ctx.effects.any = true;
+                ScriptEnd::Over(Ok(()))
+            }
+            Err(refusal) => {
+                let text =
+                    format!("ERR Fork() failed: can't run EVAL in debugging mode: {refusal}");
+                ScriptEnd::Over(Err(CmdError::text(text)))
+            }
+        }
+    }
+
+    /// Runs the script to its first line.
+    fn begin_debugging(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+        begun: u64,
+    ) -> ScriptEnd {
+        let vm = match self.ctx.scripts.vm_for_debugger(&run) {
+            Ok(vm) => vm,
+            Err(error) => return ScriptEnd::Over(Err(CmdError::fixed(error))),
+        };
+        let script = BegunScript {
+            run,
+            vm,
+            debugging: Some(Debugging::default()),
+        };
+        self.begin_script(command, args, script, begun)
+    }
+
+    /// Debugs the script in a copy of the server, which ends with it.
+    fn debug_in_child(
+        &mut self,
+        mut conversation: Box<dyn Conversation>,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+    ) -> ! {
+        self.ctx.persist.become_copy(self.ctx.keyspace);
+        // The server itself sends the replies that it had before.
+        self.ctx.reply.buf.clear(0);
+        let start = CommandStart {
+            began_ns: (self.ctx.stopwatch)(),
+            reply_bytes: 0,
+            db: self.ctx.db,
+        };
+        let end = self.begin_debugging(command, args, run, start.began_ns);
+        if let ScriptEnd::Over(outcome) = end {
+            finish_command(&mut self.ctx, command, args, outcome, start);
+        }
+        loop {
+            conversation.send(&self.ctx.reply.buf.to_vec());
+            self.ctx.reply.buf.clear(0);
+            let Some(mut suspended) = self.suspended_script.take() else {
+                conversation.end();
+            };
+            if suspended.waits_for_client() {
+                let mut input = Vec::new();
+                match conversation.receive(&mut input) {
+                    true => add_input(&mut self.ctx, &input),
+                    false => suspended.detach_debugger(),
+                }
+            }
+            self.ctx.now = conversation.now();
+            self.continue_script(suspended);
+        }
+    }
+
+    /// Runs the script that EVAL's handler has prepared.
+    #[cold]
+    pub(super) fn run_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        begun: u64,
+    ) -> ScriptEnd {
+        self.ctx.effects.run_script = false;
+        debug_assert!(
+            self.ctx.scripts.busy.is_none() && !self.ctx.scripts.is_running,
+            "only one script runs at a time"
+        );
+        let nothing = || ScriptEnd::Over(Err(CmdError::fixed("ERR there is no script to run")));
+        let Some(run) = self.ctx.scripts.next.take() else {
+            return nothing();
+        };
+        if is_debugged(&mut self.ctx, &run) {
+            return self.debug_script(command, args, run, begun);
+        }
+        let Some(vm) = self.ctx.scripts.vm_of(&run.callee).take() else {
+            return nothing();
+        };
+        let script = BegunScript {
+            run,
+            vm,
+            debugging: None,
+        };
+        self.begin_script(command, args, script, begun)
+    }
+
+    /// Runs a script until it ends or must be suspended.
+    fn begin_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        script: BegunScript,
+        begun: u64,
+    ) -> ScriptEnd {
+        let BegunScript { run, vm, debugging } = script;
+        self.ctx.scripts.is_running = true;
+        let db = self.ctx.db;
+        let declared = self.ctx.scripts.declared_by(&run.callee);
+        let is_limited = self.ctx.config.memory.maxmemory.bytes != 0 && !declared.allow_oom;
+        let slots = match declared.any && !declared.allow_cross_slot_keys {
+            true => ScriptSlots::one_of(args, run.keys),
+            false => ScriptSlots::Any,
+        };
+        let session = self.ctx.session();
+        let last_write = session.last_write_offset;
+        let is_inside_unit = session.flags.intersects(SessionFlags::EXECUTING);
+        if !is_inside_unit {
+            // Whether the script may write is decided before its first write. The flags are empty, because it may make
+            // none.
+            begin_unit(&mut self.ctx, Flags::none());
+        }
+        let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
+        vm.buffers().result.borrow_mut().limit(room);
+        let with = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
+        let mut running = RunningScript {
+            vm,
+            debugging,
+            run,
+            db,
+            is_inside_unit,
+            last_write,
+            has_written: false,
+            slots,
+            is_out_of_memory: self.eviction.has_found_no_room() && is_limited,
+            since: begun,
+            ticks: 0,
+            after_tick: Resume::Continue,
+            begun,
+        };
+        let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
+            // Nobody can end a script of the log or the primary, and the changes after it must wait anyway.
+            _ if self.ctx.replays_records() => u64::MAX,
+            0 => u64::MAX,
+            millis => millis.saturating_mul(1_000_000),
+        };
+        match self.run_vm(&mut running, with, limit) {
+            end @ (VmEnd::TimeUp | VmEnd::Stopped) => {
+                if matches!(end, VmEnd::Stopped) {
+                    show_stop(&mut self.ctx, &mut running);
+                }
+                self.suspend(running, command, args);
+                ScriptEnd::Suspended
+            }
+            driven => ScriptEnd::Over(self.finish_script(command, running, &driven)),
+        }
+    }
+
+    /// Runs the Lua VM until the script ends or `limit` nanoseconds have passed.
+    fn run_vm(&mut self, running: &mut RunningScript, mut with: Resume, limit: u64) -> VmEnd {
+        let mut last_tick = 0;
+        loop {
+            let Some(step) = running.vm.resume(with) else {
+                return VmEnd::Failed;
+            };
+            with = match step {
+                Yield::Call => {
+                    self.run_script_command(running);
+                    Resume::Reply
+                }
+                Yield::Tick => {
+                    running.ticks += 1;
+                    let used = time_of_slice(&self.ctx, running);
+                    let is_late = used.saturating_sub(last_tick) >= SLICE_NANOS;
+                    last_tick = used;
+                    running.after_tick = match is_late {
+                        true => Resume::Hurry,
+                        false => Resume::Continue,
+                    };
+                    if used >= limit {
+                        return VmEnd::TimeUp;
+                    }
+                    running.after_tick.clone()
+                }
+                Yield::Log { level, line } => {
+                    if level.is_logged_at(self.ctx.config.logging.loglevel) {
+                        self.ctx.host.log(log_event::SCRIPT_LINE.at(level), &line);
+                    }
+                    Resume::Continue
+                }
+                Yield::AclCheck => {
+                    let words = running.vm.buffers().words.borrow();
+                    let args = words.args();
+                    let command = self.ctx.commands.resolve(&args).ok();
+                    Resume::Permission(
+                        command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
+                    )
+                }
+                Yield::Clock => Resume::Clock((self.ctx.stopwatch)()),
+                Yield::Finished(end) => return VmEnd::Finished(end),
+                Yield::Stopped => return VmEnd::Stopped,
+                Yield::Ready | Yield::Compiled(_) => Resume::Continue,
+            };
+        }
+    }
+
+    /// Runs one command that the script calls. The reply goes back to the script.
+    fn run_script_command(&mut self, running: &mut RunningScript) {
+        let buffers = running.vm.buffers();
+        let (words, mut buf) = (buffers.words.take(), buffers.reply.take());
+        buf.clear(REPLY_KEPT_BYTES);
+        buf.limit(self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES));
+        let reply = Reply {
+            buf: &mut buf,
+            protocol: buffers.protocol.get(),
+        };
+        let mut nested = self.nested(self.ctx.conn, self.ctx.db, reply);
+        nested.ctx.propagation.targets = buffers.change_targets.get();
+        // The request that has called the script is counted with its keys.
+        let counting = nested.ctx.observed.hot_keys.pause();
+        let called = nested.call_from_script(running.limits(), &words.args());
+        if let Err(error) = &called {
+            reply_with_error(&mut nested.ctx, error);
+            buffers.is_refused.set(true);
+        }
+        let Ctx {
+            db,
+            measured_ns,
+            mut own_messages,
+            ..
+        } = nested.ctx;
+        let ctx = &mut self.ctx;
+        (ctx.db, ctx.measured_ns) = (db, measured_ns);
+        if !own_messages.is_empty() {
+            ctx.own_messages.append(&mut own_messages);
+        }
+        ctx.observed.hot_keys.resume(counting);
+        ctx.propagation.targets = ChangeTargets::ALL;
+        buffers.reply.replace(buf);
+        buffers.words.replace(words);
+        running.has_written |= called.is_ok_and(|flags| flags.intersects(Flags::WRITE));
+    }
+
+    /// Runs a command of a script, and returns the flags of the command.
+    ///
+    /// # Errors
+    /// Why the script may not call it.
+    fn call_from_script(
+        &mut self,
+        limits: ScriptLimits<'_>,
+        args: &Args<'_>,
+    ) -> Result<Flags, CmdError> {
+        let is_replay = self.ctx.replays_records();
+        let Ok(command) = find_command(&self.ctx, args) else {
+            if is_replay {
+                self.ctx.scripts.unknown_command = Some(args.get(0).into());
+            }
+            return Err(CmdError::fixed(
+                "ERR Unknown Redis command called from script",
+            ));
+        };
+        let ran = self.run(Source::Script(limits), command, args);
+        let ctx = &mut self.ctx;
+        ran.inspect_err(|_| ctx.observed.commands[usize::from(command)].rejected += 1)?;
+        if ctx.reply.buf.is_cut() {
+            ctx.reply.buf.clear(REPLY_KEPT_BYTES);
+            reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
+        }
+        let row = ctx.commands.row(command);
+        // Redis 6 and older may record a script itself and not its changes. The script must make the same changes again, so
+        // it must get the same replies.
+        if is_replay && row.spec.traits.intersects(Traits::LISTS_UNORDERED) {
+            sort_elements(ctx.reply.buf);
+        }
+        Ok(row.flags)
+    }
+
+    /// Suspends a slow script and blocks its client.
+    fn suspend(&mut self, running: RunningScript, command: CommandId, args: &Args<'_>) {
+        debug_assert!(
+            !self.ctx.replays_records(),
+            "the changes after this script would overtake it"
+        );
+        let millis = (self.ctx.stopwatch)().saturating_sub(running.begun) / 1_000_000;
+        let name = self.ctx.scripts.name_of(&running.run.callee);
+        let (function, kill) = match &running.run.callee {
+            Callee::Script(_) => (None, "SCRIPT KILL"),
+            Callee::Function(function) => {
+                let busy = BusyFunction {
+                    name: function.name.clone(),
+                    words: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
+                    since: self.ctx.now,
+                };
+                (Some(busy), "FUNCTION KILL")
+            }
+        };
+        let is_debugged = running.debugging.is_some();
+        if !is_debugged {
+            let line = format!(
+                "Slow script detected: still in execution after {millis} milliseconds. You can try \
+                 killing the script using the {kill} command. Script name is: {name}."
+            );
+            let fields = [
+                ("script", LogValue::Text(&name)),
+                ("millis", LogValue::Number(millis)),
+            ];
+            self.ctx
+                .host
+                .log_with(log_event::SCRIPT_BLOCKS, &line, &fields);
+        }
+        self.ctx.scripts.busy = Some(BusyScript {
+            has_written: running.has_written,
+            is_killed: false,
+            is_debugged,
+            now: self.ctx.now,
+            function,
+        });
+        self.ctx
+            .clients
+            .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+        debug_assert!(
+            self.suspended_script.is_none(),
+            "another suspended script would never end"
+        );
+        *self.suspended_script = Some(Box::new(SuspendedScript {
+            running,
+            conn: self.ctx.conn,
+            command,
+            args: OwnedArgs::copy_of(args),
+            transaction: None,
+            is_closed: false,
+            own_messages: std::mem::take(&mut self.ctx.own_messages),
+        }));
+    }
+
+    /// Ends a script: restores the client's state and passes the script's reply on.
+    fn finish_script(
+        &mut self,
+        command: CommandId,
+        running: RunningScript,
+        driven: &VmEnd,
+    ) -> Outcome {
+        self.ctx.command = command;
+        self.ctx.scripts.busy = None;
+        self.ctx.scripts.is_running = false;
+        self.ctx.db = running.db;
+        let session = self.ctx.session();
+        session.db = running.db;
+        if !running.is_inside_unit {
+            end_unit(&mut self.ctx);
+        }
+        if running.debugging.is_some() {
+            end_debugging(&mut self.ctx, &running);
+        }
+        let VmEnd::Finished(end) = driven else {
+            if running.debugging.is_none() {
+                self.ctx.scripts.forget_failed_vm(&running.run.callee);
+            }
+            return Err(CmdError::fixed("ERR the Lua VM has failed"));
+        };
+        let buffers = running.vm.buffers();
+        let outcome = pass_on_result(
+            &mut self.ctx,
+            command,
+            &running.vm,
+            &running.run.callee,
+            end,
+        );
+        if running.debugging.is_some() {
+            return outcome;
+        }
+        buffers.clear_and_shrink();
+        let home = self.ctx.scripts.vm_of(&running.run.callee);
+        debug_assert!(
+            home.is_none(),
+            "scripts that were compiled meanwhile would be lost"
+        );
+        *home = Some(running.vm);
+        outcome
+    }
+
+    /// Runs a slice of a suspended script. If it ends, continues its transaction. The client stays blocked
+    /// while `suspended_script` is set afterwards.
+    fn continue_script(&mut self, mut suspended: Box<SuspendedScript>) {
+        debug_assert!(
+            self.ctx.scripts.busy.is_some(),
+            "other clients would not know that the server is busy"
+        );
+        let is_killed = (self.ctx.scripts.busy.as_ref()).is_some_and(|busy| busy.is_killed);
+        let with = match (is_killed, suspended.running.debugging.is_some()) {
+            (true, _) => Resume::Kill(KillReason::ByUser),
+            (false, false) => suspended.running.after_tick.clone(),
+            (false, true) => match next_debugger_step(&mut self.ctx, &mut suspended) {
+                Some(step) => step,
+                None => {
+                    *self.suspended_script = Some(suspended);
+                    return;
+                }
+            },
+        };
+        self.ctx.own_messages = std::mem::take(&mut suspended.own_messages);
+        // All commands of the script see the time at which it began. Else a key that is there could have no time
+        // left.
+        let now = std::mem::replace(&mut self.ctx.now, self.ctx.keyspace.now());
+        if let Some(busy) = &mut self.ctx.scripts.busy {
+            busy.now = now;
+        }
+        let running = &mut suspended.running;
+        (running.since, running.ticks) = (self.ctx.measured_ns, 0);
+        let driven = self.run_vm(running, with, SLICE_NANOS);
+        if matches!(driven, VmEnd::TimeUp | VmEnd::Stopped) {
+            match driven {
+                VmEnd::Stopped => show_stop(&mut self.ctx, running),
+                _ => note_pause(&self.ctx, running),
+            }
+            if let Some(busy) = &mut self.ctx.scripts.busy {
+                busy.has_written = running.has_written;
+            }
+            suspended.own_messages = std::mem::take(&mut self.ctx.own_messages);
+            *self.suspended_script = Some(suspended);
+            return;
+        }
+        self.finish_suspended_script(*suspended, &driven, now);
+    }
+
+    /// Ends a script that was suspended, and continues its transaction. `now` is the time that other commands see
+    /// afterwards.
+    fn finish_suspended_script(&mut self, suspended: SuspendedScript, driven: &VmEnd, now: Now) {
+        // Unblock the client before its transaction continues: another slow script there may block it again.
+        let over = SessionFlags(SessionFlags::BLOCKED.0 | SessionFlags::UNBLOCKED.0);
+        let session = self.ctx.session();
+        debug_assert!(
+            session.flags.intersects(SessionFlags::BLOCKED),
+            "the client of a suspended script was not counted as blocked"
+        );
+        session.flags.clear(over);
+        self.ctx.clients.blocked -= 1;
+        let SuspendedScript {
+            running,
+            command,
+            args,
+            mut transaction,
+            ..
+        } = suspended;
+        let mark = self.ctx.reply.buf.mark();
+        let reply_start = note_reply_start(&mut self.ctx);
+        let mut last_write = running.last_write;
+        if let Some(transaction) = &mut transaction {
+            last_write = transaction.last_write;
+            self.ctx.reply.buf.append(&mut transaction.reply);
+        }
+        let start = CommandStart {
+            began_ns: running.begun,
+            reply_bytes: self.ctx.reply.buf.len(),
+            db: self.ctx.db,
+        };
+        let outcome = self.finish_script(command, running, driven);
+        finish_command(&mut self.ctx, command, &args.args(), outcome, start);
+        if self.ctx.propagation.is_recording() {
+            // The script's own commands were recorded when they ran: only the open unit must be closed.
+            let changes = self.ctx.keyspace.change_count();
+            end_record(&mut self.ctx, command, &args.args(), changes, start.db);
+        }
+        if let Some(InterruptedTransaction { multi, next, .. }) = transaction {
+            let start = TransactionStart {
+                last_write,
+                output: mark,
+            };
+            self.run_queue(multi, next, start);
+        }
+        if self.ctx.scripts.busy.is_none() {
+            self.ctx.now = now;
+            self.ctx.keyspace.set_now(now);
+            let reply_start = reply_start.map(|start| ReplyStart {
+                last_write,
+                ..start
+            });
+            end_late_reply(&mut self.ctx, command, mark, reply_start);
+            self.ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+            self.serve_ready_keys();
+        }
+    }
+}
+
+/// How long the script or its current slice has run, in nanoseconds.
+pub(super) fn time_of_slice(ctx: &Ctx<'_>, running: &RunningScript) -> u64 {
+    match (ctx.stopwatch)().saturating_sub(running.since) {
+        0 => running.ticks.saturating_mul(TICK_NANOS),
+        measured => measured,
+    }
+}
+
+/// Whether a suspended script can go on without an event.
+pub(crate) fn is_script_ready(world: &World) -> bool {
+    let script = world.suspended_script.as_ref();
+    script.is_some_and(|script| !script.waits_for_client())
+}
+
+/// Runs this turn's slice of the suspended script. Returns its client if the script has ended.
+pub(crate) fn run_script_slice(world: &mut World) -> Option<ScriptClient> {
+    let suspended = world.suspended_script.take()?;
+    let (conn, is_closed) = (suspended.conn, suspended.is_closed);
+    world.as_client(conn, |runner| runner.continue_script(suspended));
+    if let Some(again) = &mut world.suspended_script {
+        again.is_closed = is_closed;
+        return None;
+    }
+    if is_closed {
+        return Some(ScriptClient::Gone(conn));
+    }
+    if let Some(row) = world.clients.get_mut(conn) {
+        row.session.last_active = world.now.monotonic;
+    }
+    world.clients.close_if_half_closed(conn);
+    Some(ScriptClient::Waiting(conn))
+}

@@ -1,0 +1,167 @@
+//! Transactions: queueing commands after MULTI, and running them at EXEC.
+
+use super::refuse::refuse;
+use super::{Flow, Runner};
+use crate::admission::Source;
+use crate::monitoring::reply_with_error;
+use crate::request_info::flags_of_all;
+use dovetail_config::Text;
+use dovetail_context::command::options::db_index;
+use dovetail_context::command::spec::{Flags, Traits};
+use dovetail_context::command::{CmdError, CommandId, Ctx, roles};
+use dovetail_context::conn::{Multi, QueuedCommand, SessionFlags};
+use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
+
+/// The client's state before EXEC.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TransactionStart {
+    /// The offset of the client's last write.
+    pub(super) last_write: u64,
+    /// The end of the client's output.
+    pub(super) output: Mark,
+}
+
+/// A transaction that continues when its slow script has ended.
+#[derive(Debug)]
+pub(super) struct InterruptedTransaction {
+    pub(super) multi: Box<Multi>,
+    /// The index of the next command.
+    pub(super) next: usize,
+    /// The offset of the client's last write before EXEC.
+    pub(super) last_write: u64,
+    /// The first part of EXEC's reply. It must not be sent alone: an error may still replace the whole reply.
+    pub(super) reply: ReplyBuf,
+}
+
+impl Runner<'_> {
+    /// Runs the queued commands after EXEC has allowed it. Their replies form one array.
+    pub(super) fn run_transaction(&mut self) {
+        let session = self.ctx.session();
+        let Some(multi) = session.multi.take() else {
+            return;
+        };
+        session.flags.clear(SessionFlags::MULTI);
+        debug_assert!(!multi.broken, "a transaction runs that lacks a command");
+        debug_assert!(
+            session.watched.is_empty(),
+            "changes by this transaction would count for the next one"
+        );
+        let start = TransactionStart {
+            last_write: session.last_write_offset,
+            output: self.ctx.reply.buf.mark(),
+        };
+        let flags = flags_of_all(&self.ctx, &multi.queue).any;
+        begin_unit(&mut self.ctx, flags);
+        self.ctx.reply.array(multi.queue.len());
+        self.ctx.propagation.begin_unit();
+        self.run_queue(multi, 0, start);
+    }
+
+    /// Runs the queued commands from index `next` on.
+    pub(super) fn run_queue(&mut self, multi: Box<Multi>, next: usize, start: TransactionStart) {
+        debug_assert!(next <= multi.queue.len(), "a queue has no command {next}");
+        for (index, queued) in multi.queue.iter().enumerate().skip(next) {
+            let args = queued.args.args();
+            self.ctx.session().last_command = queued.command;
+            let followed = followed_primary(&self.ctx, queued.command);
+            if let Err(error) = self.run(Source::Transaction, queued.command, &args) {
+                reply_with_error(&mut self.ctx, &error);
+            }
+            if followed_primary(&self.ctx, queued.command) != followed {
+                forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
+            }
+            if let Some(suspended) = self.suspended_script {
+                suspended.transaction = Some(InterruptedTransaction {
+                    multi,
+                    next: index + 1,
+                    last_write: start.last_write,
+                    reply: self.ctx.reply.buf.split_off(start.output),
+                });
+                return;
+            }
+        }
+        end_unit(&mut self.ctx);
+        self.ctx.clients.update_memory(self.ctx.conn);
+        self.ctx.propagation.end_unit();
+    }
+}
+
+/// Begins a transaction, or a script outside of one. `flags` are those of the commands that were admitted for
+/// it.
+pub(super) fn begin_unit(ctx: &mut Ctx<'_>, flags: Flags) {
+    let is_stale = ctx.replication.has_stale_data();
+    let session = ctx.session();
+    debug_assert!(
+        !session.flags.intersects(SessionFlags::UNIT),
+        "the end of this unit would also end the one around it"
+    );
+    session.flags.set(SessionFlags::EXECUTING);
+    let may_write = flags.intersects(Flags::WRITE);
+    session.flags.put(SessionFlags::MAY_WRITE, may_write);
+    session.flags.put(SessionFlags::DATA_IS_STALE, is_stale);
+}
+
+/// Ends it.
+pub(super) fn end_unit(ctx: &mut Ctx<'_>) {
+    let session = ctx.session();
+    debug_assert!(
+        session.flags.intersects(SessionFlags::EXECUTING),
+        "a transaction or a script ends that has not begun"
+    );
+    session.flags.clear(SessionFlags::UNIT);
+}
+
+/// Queues a command of a transaction.
+pub(super) fn queue_command(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) -> Flow {
+    let row = ctx.commands.row(command);
+    if row.flags.intersects(Flags::NO_MULTI) {
+        let error = CmdError::fixed("ERR Command not allowed inside a transaction");
+        return refuse(ctx, command, &error);
+    }
+    let selected = match row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
+        true => db_index(ctx, args.get(1)).ok(),
+        false => None,
+    };
+    let session = ctx.session();
+    debug_assert!(
+        session.multi.is_some(),
+        "a command is lost: there is no transaction to queue it in"
+    );
+    if let Some(multi) = &mut session.multi
+        && !multi.broken
+    {
+        multi.db = selected.or(multi.db);
+        multi.push(QueuedCommand {
+            command,
+            args: OwnedArgs::copy_of(args),
+        });
+        ctx.clients.update_memory(ctx.conn);
+    }
+    let session = ctx.session();
+    let silent = SessionFlags(SessionFlags::REPLY_OFF.0 | SessionFlags::REPLY_SKIP_NEXT.0);
+    if session.flags.intersects(silent) {
+        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+    } else {
+        ctx.reply.raw(b"+QUEUED\r\n");
+    }
+    Flow::Continue
+}
+
+/// After a queued REPLICAOF: the commands after it still run. What they write is not in the stream of the new
+/// primary, so this server must not continue that stream.
+fn forget_history_before(ctx: &mut Ctx<'_>, rest: &[QueuedCommand]) {
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let is_read_only = ctx.config.replication.replica_read_only;
+    if ctx.replication.is_replica()
+        && is_read_only
+        && flags_of_all(ctx, rest).any.intersects(writes)
+    {
+        roles::forget_history(ctx);
+    }
+}
+
+/// The address of this server's primary, if `command` is one of those that can change it.
+fn followed_primary(ctx: &Ctx<'_>, command: CommandId) -> Option<(Text, u16)> {
+    let is_admin = ctx.commands.row(command).flags.intersects(Flags::ADMIN);
+    is_admin.then(|| ctx.config.replication.replicaof.0.clone())?
+}

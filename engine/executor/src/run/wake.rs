@@ -1,0 +1,168 @@
+//! Runs the command of a blocked client again, when a key has changed or its time has come.
+
+use super::{Flow, Runner};
+use crate::admission::Source;
+use crate::messages::{pass_on_changes, send_broadcasts};
+use crate::monitoring::reply_with_error;
+use crate::waiting::{end_late_reply, note_reply_start};
+use crate::world::World;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_context::command::CommandId;
+use dovetail_context::command::ctx::WakeOn;
+use dovetail_context::conn::SessionFlags;
+use dovetail_context::persist::PersistRestriction;
+use dovetail_context::replication::ReplicationRestriction;
+use dovetail_dataset::value::kind_of;
+use dovetail_resp::{Args, Reply};
+
+impl Runner<'_> {
+    /// Serves the clients that are blocked on keys that have changed, in the order of arrival.
+    pub(super) fn serve_ready_keys(&mut self) {
+        // A command that is served may change keys that other clients wait for.
+        while self.ctx.keyspace.has_ready() {
+            for (db, key) in self.ctx.keyspace.take_ready() {
+                self.serve_clients_blocked_on(db, &key);
+            }
+        }
+    }
+
+    fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
+        let mut from = 0;
+        // Groups that have no entries for their consumers.
+        let mut idle_groups: Vec<u64> = Vec::new();
+        loop {
+            let (key, keyspace) = (self.ctx.keyspace.key(key), &*self.ctx.keyspace);
+            let entry = keyspace.peek_db(db).peek(&key);
+            let is_useful = entry.is_some_and(|entry| kind_of(entry).unblocks_clients());
+            if !is_useful && !self.blocked.has_group_waits() {
+                return;
+            }
+            let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, from) else {
+                return;
+            };
+            from = ticket + 1;
+            debug_assert!(
+                self.blocked.wake_of(conn).is_some(),
+                "{conn:?} stands in the queue of a key but is not blocked"
+            );
+            let group = match self.blocked.wake_of(conn) {
+                Some(WakeOn::Group { readers, .. }) if idle_groups.contains(&readers) => continue,
+                Some(WakeOn::Group { readers, .. }) => Some(readers),
+                Some(wake) if wake.accepts(entry) => None,
+                _ => continue,
+            };
+            if self.retry(conn) && self.blocked.wake_of(conn).is_some() {
+                idle_groups.extend(group);
+            }
+        }
+    }
+
+    /// Runs the command of a blocked client again. If the command does not block this time, the client has its reply and resumes
+    /// at the end of this turn. Returns false if the client is being unblocked or closed: its command would remove an element
+    /// and never deliver it.
+    fn retry(&mut self, conn: ConnId) -> bool {
+        debug_assert!(
+            conn != self.ctx.conn,
+            "a running client cannot be blocked: its replies would change their order"
+        );
+        let clients = &mut *self.ctx.clients;
+        if clients.is_closing(conn) || clients.has_flag(conn, SessionFlags::UNBLOCKED) {
+            return false;
+        }
+        let (Some((command, args)), Some(other)) = (
+            self.blocked.request_of(conn),
+            clients.conn_to_write_to(conn),
+        ) else {
+            return false;
+        };
+        let mut output = std::mem::take(&mut other.output);
+        let (db, protocol) = (other.session.db, other.session.protocol);
+        let mut nested = self.nested(
+            conn,
+            db,
+            Reply {
+                buf: &mut output,
+                protocol,
+            },
+        );
+        nested.run_again(command, &args.args());
+        let measured_ns = nested.ctx.measured_ns;
+        drop(nested);
+        self.ctx.measured_ns = measured_ns;
+        if let Some(other) = self.ctx.clients.get_mut(conn) {
+            // Messages that the client has got meanwhile follow its reply.
+            output.append(&mut other.output);
+            other.output = output;
+        }
+        true
+    }
+
+    /// Runs the command of the blocked client that this runner belongs to.
+    fn run_again(&mut self, command: CommandId, args: &Args<'_>) {
+        let (mark, reply_start) = (self.ctx.reply.buf.mark(), note_reply_start(&mut self.ctx));
+        let flow = self.run(Source::Blocked, command, args);
+        let ctx = &mut self.ctx;
+        if let Err(error) = &flow {
+            ctx.observed.commands[usize::from(command)].rejected += 1;
+            reply_with_error(ctx, error);
+        }
+        end_late_reply(ctx, command, mark, reply_start);
+        if flow != Ok(Flow::Blocked) {
+            self.blocked.remove(ctx.conn, ctx.keyspace);
+            self.blocked.resume_later(ctx.conn, ctx.clients, ctx.now);
+        }
+    }
+}
+
+/// Whether a command that writes may run although no client sends it now.
+fn may_retry(world: &World) -> bool {
+    !world.clients.is_paused()
+        && world.clients.held_slots().is_none()
+        && world.persist.restriction() == PersistRestriction::None
+        && world.replication.restriction() == ReplicationRestriction::None
+}
+
+/// Runs the commands of blocked clients again whose time has come.
+pub(crate) fn retry_due_clients(world: &mut World) {
+    if world.blocked.next_retry() > world.now.monotonic || !may_retry(world) {
+        return;
+    }
+    let due = world.blocked.take_due(world.now);
+    let mut runner = world.server();
+    for conn in due {
+        runner.retry(conn);
+    }
+}
+
+/// When a client that waits must be looked at next, if no event comes before.
+pub(crate) fn next_end_of_wait(world: &World) -> Micros {
+    let clients = &world.clients;
+    if world.blocked.has_work(world.now)
+        || clients.computation().is_some()
+        || clients.postponed.is_woken()
+    {
+        return AT_ONCE;
+    }
+    let retry = Some(world.blocked.next_retry()).filter(|at| *at != NEVER && may_retry(world));
+    let pause = clients.pause.map_or(NEVER, |pause| pause.until);
+    world
+        .blocked
+        .deadline()
+        .min(pause)
+        .min(retry.unwrap_or(NEVER))
+}
+
+/// Tells clients about the keys that the server itself has changed in this turn: expired ones, or a whole dataset that its
+/// primary has sent. Clients in the broadcast mode of tracking hear of all changes now.
+pub(crate) fn announce_own_changes(world: &mut World) {
+    if !world.keyspace.has_changes() {
+        return;
+    }
+    let mut runner = world.server();
+    if runner.ctx.scripts.busy.is_none() {
+        pass_on_changes(&mut runner.ctx);
+        runner.serve_ready_keys();
+    }
+    send_broadcasts(&mut runner.ctx);
+}

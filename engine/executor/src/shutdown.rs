@@ -1,0 +1,239 @@
+//! The end of the process: after a signal, or after SHUTDOWN has waited for the replicas.
+
+use crate::connections::Requests;
+use crate::durability::{cancel_running_save, prepare_shutdown, start_save};
+use crate::run::abort_shutdown;
+use crate::world::{Shutdown, World};
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
+use dovetail_cluster::ClusterBus;
+use dovetail_config::ShutdownOptions;
+use dovetail_context::command::roles::{self, replica_address};
+use dovetail_context::conn::WritePause;
+use dovetail_context::persist::RunningSave;
+use dovetail_seam::host::StopSignal;
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::SaveKind;
+
+/// The signals that end the process.
+#[derive(Debug, Default)]
+pub(crate) struct Signals {
+    /// The shutdown that a signal has asked for while a script was suspended.
+    after_script: Option<ShutdownOptions>,
+}
+
+impl Signals {
+    /// The host has woken the event loop: handles its signals.
+    pub(crate) fn on_woken(&mut self, world: &mut World) {
+        for signal in world.host.take_signals() {
+            let (name, options) = match signal {
+                StopSignal::Terminate => ("SIGTERM", world.config.process.shutdown_on_sigterm),
+                StopSignal::Interrupt => ("SIGINT", world.config.process.shutdown_on_sigint),
+            };
+            let line = format!("Received {name} scheduling shutdown...");
+            world.host.log(log_event::STOP_REQUESTED, &line);
+            if let Some(script) = &mut world.suspended_script
+                && !options.nosave
+            {
+                // A debugged script might never end.
+                script.detach_debugger();
+                // The script has made only some of its changes: a snapshot now would be inconsistent.
+                self.after_script = Some(options);
+            } else if world.orders.shutdown == Shutdown::Running {
+                shut_down_by_signal(world, options);
+            }
+        }
+    }
+
+    /// Begins a shutdown that has waited for the end of a script, or for the first base of the log.
+    pub(crate) fn turn(&mut self, world: &mut World) {
+        if let Some(options) = self.after_script.take() {
+            shut_down_by_signal(world, options);
+        }
+        if has_awaited_base(world)
+            && let Some(options) = world.persist.shutdown_after_rewrite.take()
+        {
+            shut_down_by_signal(world, options);
+        }
+    }
+
+    /// When [`Self::turn`] must run next.
+    pub(crate) fn due(&self, world: &World) -> Micros {
+        match self.after_script.is_some() || has_awaited_base(world) {
+            true => AT_ONCE,
+            false => NEVER,
+        }
+    }
+
+    /// Asserts that no shutdown is forgotten.
+    pub(crate) fn check(&self, world: &World) {
+        assert!(
+            self.after_script.is_none() || world.scripts.busy.is_some(),
+            "a signal has asked for a shutdown, but nothing will begin it"
+        );
+    }
+}
+
+/// Whether a shutdown waits for the first base of the log, and that is there.
+fn has_awaited_base(world: &World) -> bool {
+    world.persist.shutdown_after_rewrite.is_some() && !world.persist.progress().needs_base
+}
+
+/// When [`continue_shutdown`] must run next, if no event comes before.
+pub(crate) fn next_shutdown_step(world: &World) -> Micros {
+    match &world.replication.pending_shutdown {
+        Some(_) if world.orders.is_cron_paused || is_saving_for_shutdown(world) => NEVER,
+        Some(_) if has_handed_over(world) => AT_ONCE,
+        Some(ending) => ending.deadline,
+        None => NEVER,
+    }
+}
+
+/// Ends the process after a signal. Waits first until the replicas have all changes, and until periodic work
+/// goes on if DEBUG PAUSE-CRON has stopped it. If the log has no base yet, waits for that too: systemd, which
+/// sends the signal, cannot see a refusal.
+fn shut_down_by_signal(world: &mut World, options: ShutdownOptions) {
+    let progress = world.persist.progress();
+    let is_first_base = progress.needs_base && progress.failure.is_none();
+    if is_first_base && !options.force && world.persist.load.is_none() {
+        let line = "Writing initial AOF. The server stops when the log is complete, or at once after \
+                        SHUTDOWN FORCE.";
+        world.host.log(log_event::STOP_WAITS, line);
+        world.persist.shutdown_after_rewrite = Some(options);
+        return;
+    }
+    if world.orders.is_cron_paused && world.replication.pending_shutdown.is_none() {
+        roles::schedule_shutdown(&mut world.ctx(), options, Micros(0));
+        return;
+    }
+    if !roles::defer_shutdown(&mut world.ctx(), options) {
+        shut_down_now(world, options);
+    }
+}
+
+/// Saves the dataset if needed, and ends the process after this turn.
+pub(crate) fn shut_down_now(world: &mut World, options: ShutdownOptions) {
+    if prepare_shutdown(&mut world.ctx(), options).is_ok() {
+        world.orders.shutdown = Shutdown::Requested(options);
+    } else {
+        let line = "Errors trying to shut down the server. Check the logs for more information.";
+        world.host.log(log_event::STOP_REFUSED, line);
+    }
+}
+
+/// Whether another node of the cluster has taken over from this one, which was its primary.
+fn has_handed_over(world: &World) -> bool {
+    world.cluster.is_some() && world.replication.is_replica()
+}
+
+/// Saves beside the wait for replicas: whoever has asked for the shutdown may kill the process before the wait is over,
+/// as containers do after ten seconds.
+pub(crate) fn begin_last_save(world: &mut World) {
+    let end = world.replication.backlog.end();
+    let is_sealed = world.replication.sealed_offset.is_some();
+    let Some(ending) = &mut world.replication.pending_shutdown else {
+        return;
+    };
+    let is_wanted = world.persist.saves_at_end(ending.options, &world.config);
+    if !is_wanted || !is_sealed || ending.saved_at.is_some() || world.orders.is_cron_paused {
+        return;
+    }
+    // The log may need its new base, and has all changes.
+    if world.persist.is_rewriting() {
+        return;
+    }
+    ending.saved_at = Some(end);
+    cancel_running_save(&mut world.ctx());
+    // An error was logged. Then the process tries again before it ends.
+    let _logged = start_save(&mut world.ctx(), SaveKind::Snapshot);
+}
+
+/// Whether the last snapshot of [`begin_last_save`] has, or will have, all that there is.
+fn has_last_save(world: &World) -> bool {
+    let ending = world.replication.pending_shutdown.as_ref();
+    let saved_at = ending.and_then(|ending| ending.saved_at);
+    saved_at == Some(world.replication.backlog.end())
+}
+
+/// Whether the last snapshot is being written.
+fn is_saving_for_shutdown(world: &World) -> bool {
+    let running = world.persist.running_save();
+    let is_file =
+        |save: &RunningSave| save.purpose() == SaveKind::Snapshot && !save.is_for_replicas();
+    has_last_save(world) && running.is_some_and(is_file)
+}
+
+/// Ends the process if all replicas have all changes or the time is up. In a cluster, a replica takes over first.
+pub(crate) fn continue_shutdown(world: &mut World, requests: &mut Requests) {
+    let now = world.now;
+    if world.replication.pending_shutdown.is_none() || world.orders.is_cron_paused {
+        return;
+    }
+    if has_handed_over(world) {
+        return end_after_handover(world, requests);
+    }
+    let bus = world.cluster.as_deref();
+    let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
+    let (Some(ending), Some(offset)) = (
+        world.replication.pending_shutdown,
+        world.replication.sealed_offset,
+    ) else {
+        return;
+    };
+    debug_assert!(
+        offset <= world.replication.backlog.end(),
+        "replicas cannot reach offset {offset}"
+    );
+    if is_handing_over && now.monotonic < ending.deadline {
+        return;
+    }
+    let followers = world.replication.replicas.iter();
+    let count = followers.filter(|row| row.is_follower()).count();
+    let lagging: Vec<_> = world.replication.lagging(offset).collect();
+    if !lagging.is_empty() && now.monotonic < ending.deadline || is_saving_for_shutdown(world) {
+        return;
+    }
+    let mut lines: Vec<_> = (lagging.iter())
+            .map(|row| {
+                let address = replica_address(row, &world.clients).unwrap_or_default();
+                let (port, behind) = (row.port, offset - row.acked_offset);
+                let (lag, state) = (row.lag_secs(now.monotonic), row.stage.word());
+                format!(
+                    "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, \
+                     state={}.",
+                    state.unwrap_or_default()
+                )
+            })
+            .collect();
+    let good = count - lagging.len();
+    lines.push(format!(
+        "{good} of {count} replicas are in sync when shutting down."
+    ));
+    for line in lines {
+        world.host.log(log_event::STOP_WAITS, &line);
+    }
+    let mut options = ending.options;
+    if has_last_save(world) && world.persist.has_saved(world.keyspace.change_count()) {
+        (options.save, options.nosave) = (false, true);
+    }
+    shut_down_now(world, options);
+    if !world.is_shutting_down() {
+        let mut server = world.server();
+        abort_shutdown(&mut server.ctx, server.blocked);
+    }
+}
+
+/// Sends the clients that wait for their writes to the new primary, and ends the process.
+fn end_after_handover(world: &mut World, requests: &mut Requests) {
+    let Some(ending) = world.replication.pending_shutdown.take() else {
+        return;
+    };
+    let line = "A replica has taken over: the server can end.";
+    world.host.log(log_event::STOP_WAITS, line);
+    world.ctx().resume_writes(WritePause::Shutdown);
+    requests.resume_postponed(world);
+    shut_down_now(world, ending.options);
+    if !world.is_shutting_down() {
+        world.blocked.fail_shutdown_callers();
+    }
+}

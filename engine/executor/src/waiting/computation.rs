@@ -1,0 +1,92 @@
+//! Long computations on strings, in slices between the requests of other clients; see `conn::computation`.
+
+use crate::world::{Slice, World};
+use dovetail_base::ConnId;
+use dovetail_context::conn::{PRIMARY, SessionFlags};
+use dovetail_context::observe::jobs::Job;
+use dovetail_context::replication::Link;
+
+/// How long a computation runs in a turn, in nanoseconds.
+const SLICE_NANOS: u64 = 200_000;
+/// The maximum number of steps of a slice.
+const STEPS_MAX: u32 = 32;
+
+/// Runs a slice of the running computation. If it is complete, its client continues in this turn.
+pub(crate) fn continue_computation(world: &mut World) {
+    if is_computing_for(world, PRIMARY)
+        && (world.clients.has_result_for(PRIMARY) || !has_postponed_change(world))
+    {
+        // The change could not be executed, because writes are paused, or the primary was lost.
+        cancel_computation(world, PRIMARY);
+    }
+    if world
+        .clients
+        .continue_computation()
+        .is_none_or(|it| it.is_complete)
+    {
+        return;
+    }
+    let mut slice = Slice::begin(world, Job::Computation).limited(SLICE_NANOS, STEPS_MAX);
+    let begun = slice.reading();
+    if let Some(computation) = world.clients.continue_computation() {
+        while !computation.advance() && slice.goes_on() {}
+        computation.nanos += (world.stopwatch)().saturating_sub(begun);
+        let client = computation.client;
+        if computation.is_complete && client != PRIMARY {
+            world.clients.postponed.wake_first(client);
+        }
+    }
+    slice.finish(world);
+}
+
+/// Whether a change of the primary waits for a computation.
+fn has_postponed_change(world: &World) -> bool {
+    let link = world
+        .replication
+        .primary
+        .as_deref()
+        .map(|primary| &primary.link);
+    matches!(link, Some(Link::Online(_, stream)) if stream.postponed.is_some())
+}
+
+/// Whether a client waits for the result of the running computation.
+pub(crate) fn is_computing_for(world: &World, client: ConnId) -> bool {
+    let running = world.clients.computation();
+    running.is_some_and(|computation| computation.client == client)
+}
+
+/// Ends the computation of a client that has disconnected.
+pub(crate) fn cancel_computation(world: &mut World, client: ConnId) {
+    if is_computing_for(world, client) {
+        drop(world.clients.end_computation());
+        world.clients.postponed.wake();
+    }
+}
+
+/// Drops the result for a client that has just been resumed and has not used it: its request was refused, or must
+/// wait for a pause.
+pub(crate) fn drop_unused_result(world: &mut World, client: ConnId) {
+    if world.clients.has_result_for(client) {
+        drop(world.clients.end_computation());
+    }
+}
+
+/// Asserts that the client of the running computation waits for it.
+pub(crate) fn check_computation(world: &World) {
+    let Some(computation) = world.clients.computation() else {
+        return;
+    };
+    if computation.client == PRIMARY {
+        return;
+    }
+    let client = world.clients.get(computation.client);
+    assert!(
+        client.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::PAUSED)),
+        "no client waits for the result that is being computed"
+    );
+    assert!(
+        !computation.is_complete || world.scripts.busy.is_some(),
+        "{:?} does not get its result",
+        computation.client
+    );
+}

@@ -1,0 +1,111 @@
+//! Notes for each reply whether it confirms a write, shows data, or does neither. That decides how long the reply is delayed.
+
+use crate::messages::send_own_messages;
+use crate::request_info::ACCESSES_KEYS;
+use dovetail_context::command::spec::Traits;
+use dovetail_context::command::table::Row;
+use dovetail_context::command::{CommandId, Ctx, Group};
+use dovetail_context::conn::SessionFlags;
+use dovetail_resp::Mark;
+
+/// The state before a command's reply is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyStart {
+    /// The offset of the client's last write.
+    pub(crate) last_write: u64,
+    /// The length of the connection's replies, in bytes.
+    pub(crate) reply_bytes: usize,
+    /// The command is EXEC, and none of the queued commands shows data.
+    pub(crate) is_exec_without_data: bool,
+}
+
+/// Call before a command's reply is written. Returns what [`Self::classify_reply`] needs, or `None` if
+/// replies wait neither for the log nor for replicas.
+#[inline]
+pub(crate) fn note_reply_start(ctx: &mut Ctx<'_>) -> Option<ReplyStart> {
+    // A replica may become a primary in this turn: then the replies before that wait as well.
+    let may_wait = ctx.persist.has_log() || ctx.replication.would_wait_for_acks();
+    may_wait.then(|| ReplyStart {
+        last_write: ctx.session().last_write_offset,
+        reply_bytes: ctx.reply.buf.len(),
+        is_exec_without_data: false,
+    })
+}
+
+/// Call after the reply is written. Notes whether it confirms a change, and so becomes an error if the log
+/// cannot take that or too few replicas acknowledge it, or shows no data, and so need not wait.
+#[inline]
+pub(crate) fn classify_reply(ctx: &mut Ctx<'_>, command: CommandId, start: Option<ReplyStart>) {
+    if let Some(start) = start {
+        classify_noted_reply(ctx, command, start);
+    }
+}
+
+fn classify_noted_reply(ctx: &mut Ctx<'_>, command: CommandId, start: ReplyStart) {
+    if ctx.clients.has_flag(ctx.conn, SessionFlags::EXECUTING) {
+        // Its script is suspended. The reply is classified when it is complete.
+        return;
+    }
+    let end = ctx.reply.buf.len();
+    let Some(conn) = ctx.clients.get_mut(ctx.conn) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::SILENT) {
+        // The client gets no reply at all.
+        return;
+    }
+    debug_assert!(
+        start.reply_bytes <= end,
+        "replies before this one were taken back"
+    );
+    debug_assert!(
+        start.last_write <= conn.session.last_write_offset,
+        "the client's last write has moved back"
+    );
+    if conn.session.last_write_offset != start.last_write {
+        let place = start.reply_bytes..end;
+        ctx.clients.note_write_reply(ctx.conn, place);
+        return;
+    }
+    if ctx.replication.would_wait_for_acks()
+        && (start.is_exec_without_data || shows_nothing(ctx.commands.row(command)))
+    {
+        conn.delayed.note_unrelated(end - start.reply_bytes);
+    }
+}
+
+/// Whether the reply to EXEC shows no data: none of the queued commands does, and no key is watched. A sentinel
+/// promotes a replica with such a transaction, and waits for the reply.
+pub(crate) fn queue_shows_nothing(ctx: &Ctx<'_>) -> bool {
+    let conn = ctx.clients.get(ctx.conn);
+    let conn = conn.filter(|conn| conn.session.watched.is_empty());
+    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
+    multi.is_some_and(|multi| {
+        let mut rows = (multi.queue.iter()).map(|it| ctx.commands.row(it.command));
+        rows.all(shows_nothing)
+    })
+}
+
+/// Whether the reply to a command never depends on the data.
+fn shows_nothing(row: &Row) -> bool {
+    match row.spec.group {
+        Group::Connection | Group::Server => !row.flags.intersects(ACCESSES_KEYS),
+        Group::Transactions => !row.spec.traits.intersects(Traits::RUNS_QUEUE),
+        Group::Pubsub => true,
+        _ => false,
+    }
+}
+
+/// Ends a reply that is written outside the client's request, after a wait. The reply begins at `mark`.
+pub(crate) fn end_late_reply(
+    ctx: &mut Ctx<'_>,
+    command: CommandId,
+    mark: Mark,
+    start: Option<ReplyStart>,
+) {
+    classify_reply(ctx, command, start);
+    if ctx.clients.has_flag(ctx.conn, SessionFlags::SILENT) {
+        ctx.reply.buf.truncate(mark);
+    }
+    send_own_messages(ctx);
+}

@@ -1,0 +1,203 @@
+//! The end of a wait: the reply that a blocked client gets if its command does not run again.
+
+use super::blocked::BlockedClient;
+use super::reply_kind::{end_late_reply, note_reply_start};
+use crate::monitoring::{CommandStart, finish_command};
+use crate::world::World;
+use dovetail_base::ConnId;
+use dovetail_context::command::ctx::{
+    BlockedOn, SHUTDOWN_FAILED, UnblockReason, WAITAOF_NEEDS_LOG,
+};
+use dovetail_context::command::{CmdError, Ctx, Outcome};
+
+/// Why a client is unblocked.
+#[derive(Debug)]
+enum WaitEnd {
+    /// The client did not get what it waited for.
+    Unblocked(UnblockReason),
+    /// The command has finished.
+    Finished {
+        outcome: Outcome,
+        /// The offset where the changes of the command end, if it has made any.
+        written_to: Option<u64>,
+    },
+}
+
+/// Unblocks `id` because its command has finished, and replies OK or the error. `written_to` is the offset
+/// where its changes end, if it has made any. Requests that the client sent meanwhile run at the end of this
+/// turn.
+pub(crate) fn finish_blocked_command(
+    world: &mut World,
+    id: ConnId,
+    outcome: Outcome,
+    written_to: Option<u64>,
+) {
+    let Some(waiting) = world.blocked.remove(id, &mut world.keyspace) else {
+        return;
+    };
+    let how = WaitEnd::Finished {
+        outcome,
+        written_to,
+    };
+    answer_blocked_command(world, id, &waiting, how);
+}
+
+/// Replies to the clients that have timed out or were unblocked. Returns whether one of them has waited for its MIGRATE.
+pub(crate) fn answer_unblocked_clients(world: &mut World) -> bool {
+    let mut ends_migration = false;
+    for (conn, waiting, how) in world.blocked.take_unblocked(world.now, &mut world.keyspace) {
+        answer_blocked_command(world, conn, &waiting, WaitEnd::Unblocked(how));
+        ends_migration |= waiting.on == BlockedOn::Migration;
+    }
+    ends_migration
+}
+
+fn answer_blocked_command(world: &mut World, id: ConnId, waiting: &BlockedClient, how: WaitEnd) {
+    if world.clients.conn_to_write_to(id).is_some() {
+        world.as_client(id, |runner| {
+            end_blocked_command(&mut runner.ctx, waiting, how)
+        });
+    }
+    world
+        .blocked
+        .resume_later(id, &mut world.clients, world.now);
+}
+
+/// Unblocks the clients whose WAIT or WAITAOF is satisfied.
+pub(crate) fn unblock_satisfied_waits(world: &mut World) {
+    let (persist, replication) = (&world.persist, &world.replication);
+    let replicas = &replication.replicas;
+    let has = |count: usize, wanted: u64| count as u64 >= wanted;
+    let done = world.blocked.satisfied(&|on| match *on {
+        BlockedOn::Replicas { offset, wanted } => has(replicas.count_acked(offset), wanted),
+        BlockedOn::SlotChange { offset, .. } => {
+            let there = replication.stream_offset(offset);
+            replication.lagging(there).next().is_none()
+        }
+        BlockedOn::Durability {
+            offset,
+            local,
+            replicas: wanted,
+        } => {
+            // If the log was turned off meanwhile, waiting for it would never end.
+            let is_here =
+                local == 0 || !persist.keeps_log() || persist.progress().durable_offset >= offset;
+            is_here
+                && has(
+                    replicas.count_durable(replication.stream_offset(offset)),
+                    wanted,
+                )
+        }
+        _ => false,
+    });
+    for conn in done {
+        world.blocked.unblock(conn, UnblockReason::Satisfied);
+    }
+}
+
+/// Replies to a command that was blocked, and counts it in the statistics.
+fn end_blocked_command(ctx: &mut Ctx<'_>, waiting: &BlockedClient, how: WaitEnd) {
+    let mark = ctx.reply.buf.mark();
+    let start = CommandStart::now(ctx);
+    ctx.command = waiting.command;
+    let reply_start = note_reply_start(ctx);
+    if let WaitEnd::Finished {
+        written_to: Some(end),
+        ..
+    } = how
+    {
+        ctx.session().last_write_offset = end;
+    }
+    let outcome = reply_to_waiting(ctx, &waiting.on, how);
+    let args = waiting.args.args();
+    finish_command(ctx, waiting.command, &args, outcome, start);
+    debug_assert!(
+        ctx.reply.buf.len() > start.reply_bytes,
+        "a client that was blocked gets no reply"
+    );
+    end_late_reply(ctx, waiting.command, mark, reply_start);
+}
+
+/// Writes the reply of a command that was blocked.
+///
+/// # Errors
+/// With the error that the client gets instead.
+fn reply_to_waiting(ctx: &mut Ctx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome {
+    let reply = &mut ctx.reply;
+    let mut outcome = Ok(());
+    let is_satisfied = matches!(how, WaitEnd::Unblocked(UnblockReason::Satisfied));
+    ctx.migrations.has_misled_replicas |= on.completes_import() && !is_satisfied;
+    match (how, on) {
+        (
+            WaitEnd::Finished {
+                outcome: Ok(()), ..
+            },
+            _,
+        ) => reply.ok(),
+        (WaitEnd::Finished { outcome: error, .. }, _) => outcome = error,
+        (
+            WaitEnd::Unblocked(UnblockReason::Satisfied),
+            BlockedOn::SlotChange {
+                arrived: Some(slot),
+                ..
+            },
+        ) => return complete_import(ctx, *slot),
+        // A node that has given its last slot away follows the new owner, and so do its replicas.
+        (
+            WaitEnd::Unblocked(UnblockReason::Satisfied | UnblockReason::RoleChange),
+            BlockedOn::SlotChange { arrived: None, .. },
+        ) => reply.ok(),
+        (WaitEnd::Unblocked(UnblockReason::Error), _) => {
+            let text = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (WaitEnd::Unblocked(UnblockReason::RoleChange), _) => {
+            let text = "UNBLOCKED force unblock from blocking operation, instance state changed \
+                            (master -> replica?)";
+            outcome = Err(CmdError::fixed(text));
+            // A client that uses a pool of connections then looks for the new primary.
+            ctx.clients.close_after_reply(ctx.conn);
+        }
+        (_, BlockedOn::Keys { .. }) => reply.null_array(),
+        (_, BlockedOn::Shutdown) => outcome = Err(CmdError::fixed(SHUTDOWN_FAILED)),
+        (_, BlockedOn::Replicas { offset, .. }) => {
+            reply.count(ctx.replication.replicas.count_acked(*offset));
+        }
+        (_, BlockedOn::SlotChange { .. }) => {
+            outcome = Err(CmdError::fixed(
+                "NOREPLICAS Not enough good replicas to write.",
+            ));
+        }
+        (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.persist.keeps_log() => {
+            outcome = Err(CmdError::fixed(WAITAOF_NEEDS_LOG));
+        }
+        (_, BlockedOn::SlotFlush { .. }) => {
+            let text =
+                "ERR CLUSTER FLUSHSLOT goes on, but this client does not wait for it any more";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (_, BlockedOn::Migration) => {
+            let text = "IOERR MIGRATE was interrupted before the target instance had replied";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (_, BlockedOn::Durability { offset, .. }) => {
+            let progress = ctx.persist.progress();
+            let is_durable = ctx.persist.keeps_log() && progress.durable_offset >= *offset;
+            let there = ctx.replication.stream_offset(*offset);
+            reply.array(2);
+            reply.integer(i64::from(is_durable));
+            reply.count(ctx.replication.replicas.count_durable(there));
+        }
+    }
+    outcome
+}
+
+/// All replicas know that this node owns a slot, so now it does.
+fn complete_import(ctx: &mut Ctx<'_>, slot: u16) -> Outcome {
+    if let Some(bus) = ctx.cluster_state() {
+        let done = bus.complete_import(slot);
+        done.map_err(|why| CmdError::text(format!("ERR {why}")))?;
+    }
+    ctx.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,384 @@
+//! The state that all parts of the engine share.
+//!
+//! A part keeps its own state to itself, and gets the [`World`] when it has an event or its turn. Commands see the same state
+//! through a [`Ctx`].
+
+mod output;
+mod slice;
+
+pub(crate) use slice::{Pace, Slice, cron_period};
+
+use crate::Parts;
+use crate::memory_keeping::Eviction;
+use crate::outbound::Purpose;
+use crate::run::{Runner, SuspendedScript};
+use crate::waiting::Blocked;
+use dovetail_acl::Acl;
+use dovetail_base::crc64::checksum;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_cluster::ClusterBus;
+use dovetail_config::{Config, ShutdownOptions};
+use dovetail_context::command::ctx::{Reload, Stopwatch};
+use dovetail_context::command::migration::Migration;
+use dovetail_context::command::{CommandTable, Ctx, Effects, Propagation, Spec};
+use dovetail_context::conn::{Clients, PRIMARY, SessionFlags, WritePause};
+use dovetail_context::observe::Observed;
+use dovetail_context::persist::Persist;
+use dovetail_context::pubsub::Pubsub;
+use dovetail_context::replication::{Replication, ReplicationId};
+use dovetail_context::script::Scripts;
+use dovetail_context::slot_migration::SlotMigrations;
+use dovetail_context::tracking::Tracking;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_memory::PageSource;
+use dovetail_resp::{Reply, ReplyBuf};
+use dovetail_seam::eviction::PolicyEntry;
+use dovetail_seam::host::{Host, HostError, ProcessInfo};
+use dovetail_seam::log_event::LogLevel;
+use dovetail_seam::machine::Outbox;
+use dovetail_seam::outbound::OutboundConnections;
+use output::Outputs;
+use slice::Budget;
+use std::rc::Rc;
+
+/// The connection id under which the server acts without a client.
+const INTERNAL: ConnId = ConnId {
+    slot: u32::MAX,
+    generation: u32::MAX,
+};
+
+/// How far the shutdown of the process has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Shutdown {
+    /// There is no shutdown.
+    #[default]
+    Running,
+    /// The process ends after this turn.
+    Requested(ShutdownOptions),
+    /// The event loop may end.
+    Done,
+    /// The event loop ends because of this error.
+    Failed(String),
+}
+
+/// The work that commands leave for the parts above them, which pick it up at the end of the turn.
+#[derive(Debug, Default)]
+pub(crate) struct Orders {
+    /// A MIGRATE that has not begun yet, and its client.
+    pub(crate) migration: Option<(Box<Migration>, ConnId)>,
+    /// A DEBUG RELOAD or DEBUG LOADAOF, and its client.
+    pub(crate) reload: Option<(Reload, ConnId)>,
+    /// DEBUG PAUSE-CRON 1.
+    pub(crate) is_cron_paused: bool,
+    pub(crate) shutdown: Shutdown,
+}
+
+/// All that a part may use besides its own state.
+pub(crate) struct World {
+    /// When the present turn began.
+    pub(crate) now: Now,
+    pub(crate) stopwatch: Stopwatch,
+    pub(crate) budget: Budget,
+
+    // The fields of `Ctx`, which describes them.
+    pub(crate) keyspace: Keyspace,
+    pub(crate) clients: Clients,
+    pub(crate) pubsub: Pubsub,
+    pub(crate) tracking: Tracking,
+    pub(crate) acl: Acl,
+    pub(crate) scripts: Scripts,
+    pub(crate) config: Config,
+    pub(crate) cluster: Option<Box<ClusterBus>>,
+    pub(crate) migrations: SlotMigrations,
+    pub(crate) commands: CommandTable,
+    pub(crate) observed: Observed,
+    pub(crate) rng: Rng,
+    pub(crate) host: Box<dyn Host>,
+    identity: ProcessInfo,
+    pub(crate) effects: Effects,
+    pub(crate) propagation: Propagation,
+    pub(crate) persist: Persist,
+    pub(crate) replication: Replication,
+
+    // The further fields of `Runner`, which describes them.
+    pub(crate) blocked: Blocked,
+    pub(crate) eviction: Eviction,
+    pub(crate) suspended_script: Option<Box<SuspendedScript>>,
+    pub(crate) debug_children: Vec<ConnId>,
+    pub(crate) outbound: OutboundConnections<Purpose>,
+    pub(crate) out: Outbox,
+    pub(crate) orders: Orders,
+
+    pub(crate) outputs: Outputs,
+    /// A snapshot of the primary is being loaded while the old dataset stays.
+    pub(crate) is_loading_beside: bool,
+    /// Takes the replies when the server acts without a client. There are none.
+    no_replies: ReplyBuf,
+}
+
+impl World {
+    /// A world with an empty dataset.
+    ///
+    /// # Errors
+    /// The reason why a `rename-command` directive is not possible, or the rules of a user.
+    pub(crate) fn new(parts: Parts) -> Result<Self, String> {
+        let (config, seed, mut host) = (parts.config, parts.seed, parts.host);
+        let commands = command_table(parts.families, &config)?;
+        let acl = users(&commands, &config, &mut *host)?;
+        let mut rng = Rng::new(seed);
+        let tracking = Tracking::new(seed, Rc::clone(&parts.pages));
+        let is_node = parts.cluster.is_some();
+        let keyspace = empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
+        let mut observed = Observed::new(commands.len());
+        observed.apply(&config);
+        let id = ReplicationId::draw(&mut rng);
+        let mut replication = Replication::new(id, parts.ack_policies, &config);
+        replication.added_links = parts.replication_links;
+        let persist = Persist::new(parts.persistence, parts.disk, &config, parts.identity.pid);
+        Ok(Self {
+            now: keyspace.now(),
+            stopwatch: parts.stopwatch,
+            budget: Budget::default(),
+            keyspace,
+            clients: Clients::new(rng.bits()),
+            pubsub: Pubsub::new(rng.bits()),
+            tracking,
+            acl,
+            blocked: Blocked::new(rng.bits()),
+            scripts: Scripts::new(rng.bits()).with_debugger(parts.open_debugger),
+            config,
+            cluster: parts.cluster,
+            migrations: SlotMigrations::default(),
+            commands,
+            observed,
+            rng,
+            host,
+            identity: parts.identity,
+            effects: Effects::default(),
+            propagation: Propagation::default(),
+            persist,
+            replication,
+            eviction: Eviction::default(),
+            suspended_script: None,
+            debug_children: Vec::new(),
+            outbound: OutboundConnections::default(),
+            out: Outbox::default(),
+            orders: Orders::default(),
+            outputs: Outputs::default(),
+            is_loading_beside: false,
+            no_replies: ReplyBuf::new(),
+        })
+    }
+
+    /// The context of the server itself, without a client.
+    pub(crate) fn ctx(&mut self) -> Ctx<'_> {
+        self.lend(INTERNAL, None, 0).ctx
+    }
+
+    /// A runner for the server itself, without a client.
+    pub(crate) fn server(&mut self) -> Runner<'_> {
+        self.lend(INTERNAL, None, (self.stopwatch)())
+    }
+
+    /// A runner for the commands of `conn`, which writes their replies to `replies`.
+    pub(crate) fn runner<'a>(&'a mut self, conn: ConnId, replies: &'a mut ReplyBuf) -> Runner<'a> {
+        self.lend(conn, Some(replies), (self.stopwatch)())
+    }
+
+    /// Calls `run` with a runner for a client. The replies are sent to the client.
+    pub(crate) fn as_client<T>(&mut self, id: ConnId, run: impl FnOnce(&mut Runner<'_>) -> T) -> T {
+        let mut output = self.take_output(id);
+        let result = run(&mut self.runner(id, &mut output));
+        self.return_output(id, output);
+        result
+    }
+
+    /// Like [`Self::runner`], for a caller that has just read the stopwatch.
+    #[inline]
+    pub(crate) fn lend<'a>(
+        &'a mut self,
+        conn: ConnId,
+        replies: Option<&'a mut ReplyBuf>,
+        measured_ns: u64,
+    ) -> Runner<'a> {
+        let (db, protocol, touching) = match self.clients.get(conn) {
+            Some(row) => {
+                let no_touch = row.session.flags.intersects(SessionFlags::NO_TOUCH);
+                (row.session.db, row.session.protocol, !no_touch)
+            }
+            None => Default::default(),
+        };
+        debug_assert!(
+            db.index() < self.keyspace.count(),
+            "{conn:?} has selected a database that does not exist"
+        );
+        self.keyspace.set_touching(touching);
+        let buf = replies.unwrap_or(&mut self.no_replies);
+        Runner {
+            ctx: Ctx {
+                reply: Reply { buf, protocol },
+                db,
+                conn,
+                now: self.keyspace.now().max_of(self.now),
+                keyspace: &mut self.keyspace,
+                clients: &mut self.clients,
+                pubsub: &mut self.pubsub,
+                tracking: &mut self.tracking,
+                acl: &mut self.acl,
+                scripts: &mut self.scripts,
+                config: &mut self.config,
+                cluster: &mut self.cluster,
+                migrations: &mut self.migrations,
+                observed: &mut self.observed,
+                rng: &mut self.rng,
+                effects: &mut self.effects,
+                propagation: &mut self.propagation,
+                persist: &mut self.persist,
+                replication: &mut self.replication,
+                commands: &self.commands,
+                host: &mut *self.host,
+                identity: &self.identity,
+                command: u16::MAX,
+                first_key_hash: None,
+                own_messages: ReplyBuf::new(),
+                stopwatch: self.stopwatch,
+                measured_ns,
+            },
+            blocked: &mut self.blocked,
+            eviction: &mut self.eviction,
+            suspended_script: &mut self.suspended_script,
+            debug_children: &mut self.debug_children,
+            outbound: &mut self.outbound,
+            out: &mut self.out,
+            orders: &mut self.orders,
+        }
+    }
+
+    /// Turns the recording of changes on or off.
+    pub(crate) fn set_recording(&mut self, is_wanted: bool) {
+        self.propagation.set_recording(is_wanted);
+        self.keyspace.records_removed = is_wanted || self.tracking.is_on();
+    }
+
+    /// Decides again which commands replication refuses.
+    pub(crate) fn update_restriction(&mut self) {
+        self.replication
+            .update_restriction(self.now.monotonic, &self.config);
+    }
+
+    /// Bytes in use: those that the process has allocated, less the free space in the keyspace's pages.
+    pub(crate) fn used_memory(&mut self) -> u64 {
+        let held = self.host.used_memory();
+        held.saturating_sub(self.keyspace.idle_memory())
+    }
+
+    /// Whether there is no dataset to serve, because it is being loaded.
+    pub(crate) const fn is_loading(&self) -> bool {
+        self.persist.load.is_some()
+    }
+
+    /// Whether a dataset is being loaded, perhaps beside one that is served.
+    pub(crate) const fn is_loading_any(&self) -> bool {
+        self.is_loading() || self.is_loading_beside
+    }
+
+    /// `repl-timeout`.
+    pub(crate) fn repl_timeout(&self) -> Micros {
+        Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
+    }
+
+    /// Whether the changes that another server sends cannot be executed now. A long computation ends soon, and the changes
+    /// are executed before the next one begins.
+    pub(crate) fn must_stream_wait(&self) -> bool {
+        self.scripts.busy.is_some()
+            || (self.clients.pause.is_some() && self.replication.is_replica())
+            // After a restart, the server executes the changes that it has lost while its clients wait.
+            || self.clients.has_other_write_pause(WritePause::RestartCheck)
+            || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
+    }
+
+    /// Whether lines of this level are logged.
+    pub(crate) fn is_level_logged(&self, level: LogLevel) -> bool {
+        level.is_logged_at(self.config.logging.loglevel)
+    }
+
+    /// Whether `nodes.conf` has everything that it must have.
+    #[inline]
+    pub(crate) fn is_cluster_settled(&self) -> bool {
+        let bus = self.cluster.as_deref();
+        bus.is_none_or(ClusterBus::is_settled)
+    }
+
+    /// The version of `nodes.conf` that is on disk.
+    pub(crate) fn saved_cluster_version(&self) -> u64 {
+        let bus = self.cluster.as_deref();
+        bus.map_or(u64::MAX, ClusterBus::saved_version)
+    }
+
+    /// Whether a hash slot has keys here.
+    pub(crate) fn has_keys_in(&self, slot: u16) -> bool {
+        let mut dbs = self.keyspace.iter().filter(|db| !db.is_empty());
+        dbs.any(|db| db.count_in_slot(slot) > 0)
+    }
+
+    /// Whether the process ends after this turn: no further request is run.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        matches!(self.orders.shutdown, Shutdown::Requested(_))
+    }
+}
+
+/// All commands, with the names that the configuration gives them.
+fn command_table(
+    families: &'static [&'static [Spec]],
+    config: &Config,
+) -> Result<CommandTable, &'static str> {
+    let mut commands = CommandTable::new(families);
+    for rename in &config.security.rename_command.0 {
+        commands.rename(&rename.from, &rename.to)?;
+    }
+    debug_assert!(
+        commands.len() < usize::from(u16::MAX),
+        "the last number stands for no command"
+    );
+    Ok(commands)
+}
+
+/// The users that the configuration or the ACL file defines.
+fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Result<Acl, String> {
+    let security = &config.security;
+    let mut acl = Acl::new(commands.catalog(), security)?;
+    if !security.aclfile.is_empty() {
+        let loaded = acl.load_file(security, |path| {
+            let text = host.read_acl_file(path);
+            text.map_err(|HostError(why)| why)
+        });
+        loaded.map_err(|why| format!("Aborting Redis startup because of ACL errors: {why}"))?;
+    }
+    Ok(acl)
+}
+
+/// Databases without keys, with the configured notifications and eviction policy. `is_node`: whether the server is a
+/// node of a cluster. `seed` decides the hashing, unless `hash-seed` does.
+fn empty_keyspace(
+    config: &Config,
+    is_node: bool,
+    seed: u64,
+    pages: Rc<dyn PageSource>,
+    policies: &'static [PolicyEntry],
+) -> Keyspace {
+    let databases = config.databases();
+    let chosen = &config.memory.hash_seed;
+    let seed = match chosen.is_empty() {
+        true => seed,
+        false => checksum(chosen.expose()),
+    };
+    let mut keyspace = match is_node {
+        true => Keyspace::with_slots(databases, seed, pages),
+        false => Keyspace::new(databases, seed, pages),
+    };
+    keyspace.set_notify(config.observe.notify_keyspace_events);
+    keyspace.set_available_policies(policies);
+    keyspace.configure_policy(&config.memory);
+    keyspace
+}

@@ -1,0 +1,172 @@
+//! The time that background work gets in a turn.
+//!
+//! Shape: a job works in slices, one in each turn, and says how long a slice may be when the job is alone. The jobs that used
+//! up their slices in the last turn share the budget: each of `n` gets the `n`-th part of its slice. So clients wait no
+//! longer for all jobs together than for the longest one alone.
+//! Invariant: each job does at least one step in its slice.
+
+use super::World;
+use dovetail_base::{Micros, Now};
+use dovetail_config::Config;
+use dovetail_context::command::ctx::Stopwatch;
+use dovetail_context::observe::jobs::Job;
+
+/// The pause after a slice, for the jobs that have a [`Pace`].
+const REST: Micros = Micros(100);
+
+/// The jobs that compete for time: a bit for each [`Job`].
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    /// The jobs that used up a slice in the last turn.
+    busy: u32,
+    /// The same for this turn, so far.
+    busy_now: u32,
+}
+
+impl Budget {
+    /// Begins the next turn.
+    pub(crate) fn renew(&mut self) {
+        self.busy = std::mem::take(&mut self.busy_now);
+    }
+
+    /// Into how many parts the budget is divided if this job takes one.
+    const fn shares(&self, job: Job) -> u32 {
+        (self.busy | 1 << job as u32).count_ones()
+    }
+}
+
+/// The work of a job in one turn. [`Self::finish`] counts its time.
+#[derive(Debug)]
+pub(crate) struct Slice {
+    job: Job,
+    stopwatch: Stopwatch,
+    shares: u32,
+    /// The stopwatch when the slice began.
+    begun: u64,
+    /// The stopwatch after the last step.
+    reading: u64,
+    /// The stopwatch when the slice must end.
+    ends: u64,
+    steps_left: u32,
+    is_used_up: bool,
+}
+
+impl Slice {
+    /// Begins a slice without limits.
+    pub(crate) fn begin(world: &World, job: Job) -> Self {
+        let begun = (world.stopwatch)();
+        Self {
+            job,
+            stopwatch: world.stopwatch,
+            shares: world.budget.shares(job),
+            begun,
+            reading: begun,
+            ends: u64::MAX,
+            steps_left: u32::MAX,
+            is_used_up: false,
+        }
+    }
+
+    /// Limits the slice to its share of `nanos` and of `steps`. The steps end it in simulations, where the stopwatch does not
+    /// move.
+    pub(crate) fn limited(mut self, nanos: u64, steps: u32) -> Self {
+        self.ends = self.begun + nanos / u64::from(self.shares);
+        self.steps_left = self.share_of(steps);
+        self
+    }
+
+    /// The share of this job in `steps`, for a job that counts its steps itself.
+    pub(crate) const fn share_of(&self, steps: u32) -> u32 {
+        steps.div_ceil(self.shares)
+    }
+
+    /// Counts a step. Returns whether another one may follow.
+    pub(crate) fn goes_on(&mut self) -> bool {
+        self.steps_left = self.steps_left.saturating_sub(1);
+        self.reading = (self.stopwatch)();
+        self.is_used_up = self.steps_left == 0 || self.reading >= self.ends;
+        !self.is_used_up
+    }
+
+    /// Notes that a job which counts its steps itself has used all of them.
+    pub(crate) const fn use_up(&mut self) {
+        self.is_used_up = true;
+    }
+
+    /// The stopwatch after the last step, or at the beginning.
+    pub(crate) const fn reading(&self) -> u64 {
+        self.reading
+    }
+
+    /// Ends the slice, and adds its time to the statistics of its job. Returns that time in nanoseconds.
+    pub(crate) fn finish(self, world: &mut World) -> u64 {
+        let nanos = (self.stopwatch)().saturating_sub(self.begun);
+        world.observed.stats.jobs.add(self.job, nanos);
+        world.budget.busy_now |= u32::from(self.is_used_up) << self.job as u32;
+        nanos
+    }
+}
+
+/// When the next slice of a job may begin that pauses between its slices.
+///
+/// A thread that never sleeps gets the processor late when it needs it at once, and so do the threads that share the
+/// processor with it. Without the pauses, clients would wait some milliseconds for their replies while hash slots move.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    next: Micros,
+}
+
+impl Pace {
+    /// When the next slice may begin.
+    pub(crate) const fn next(self) -> Micros {
+        self.next
+    }
+
+    pub(crate) fn is_due(self, now: Now) -> bool {
+        now.monotonic >= self.next
+    }
+
+    /// A slice of this turn has taken so many nanoseconds, and there is more to do.
+    pub(crate) fn rest(&mut self, now: Now, nanos: u64) {
+        self.next = now.monotonic.plus(Micros(nanos / 1_000)).plus(REST);
+    }
+}
+
+/// The time between two cycles of periodic work.
+pub(crate) fn cron_period(config: &Config) -> Micros {
+    Micros(1_000_000 / u64::from(config.network.hz.clamp(1, 500)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Parts;
+
+    /// The steps that a job gets which has no end of work.
+    fn steps(world: &mut World, job: Job) -> u32 {
+        let mut slice = Slice::begin(world, job).limited(1000, 12);
+        let mut steps = 1;
+        while slice.goes_on() {
+            steps += 1;
+        }
+        slice.finish(world);
+        steps
+    }
+
+    #[test]
+    fn busy_jobs_share_one_budget() {
+        let mut world = World::new(Parts::bare(&[], 1)).unwrap();
+        let mut turn = |jobs: &[Job]| {
+            world.budget.renew();
+            jobs.iter()
+                .map(|job| steps(&mut world, *job))
+                .collect::<Vec<_>>()
+        };
+        let all = [Job::Expiry, Job::Snapshot, Job::Defrag];
+        assert_eq!(turn(&all[..1]), [12]);
+        assert_eq!(turn(&all), [12, 6, 6]);
+        assert_eq!(turn(&all), [4, 4, 4]);
+        assert_eq!(turn(&all[..1]), [4]);
+        assert_eq!(turn(&all[..1]), [12]);
+    }
+}
