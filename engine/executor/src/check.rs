@@ -92,7 +92,7 @@ fn check_tracking(world: &World) {
     assert_eq!(
         world.tracking.clients(),
         world.clients.count_flagged(SessionFlags::TRACKING),
-        "the number of clients that keep copies of keys"
+        "the number of clients that cache keys"
     );
     assert!(
         !world.tracking.is_on() || world.keyspace.records_removed,

@@ -5,9 +5,11 @@
 //! sleeps until the earliest of these times, or until there is an event. Long work runs in slices, which share one budget
 //! (`world::slice`).
 
+use crate::cluster::next_bus_turn;
 use crate::connections::close_marked_connections;
 use crate::durability::{
-    begin_due_save, check_save, run_scheduled_log_switch, write_log, write_snapshot_slice,
+    begin_due_save, check_save, next_log_write, run_scheduled_log_switch, write_log,
+    write_snapshot_slice,
 };
 use crate::memory_keeping::{
     check_memory_limit, evict_in_background, free_memory, has_eviction_work, has_memory_to_free,
@@ -55,7 +57,7 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.report_failed_connects(),
+        run: Engine::report_failed_connects,
         due: |engine| at_once_if(engine.world.outbound.has_work()),
     },
     Duty {
@@ -70,12 +72,12 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.end_waits(),
+        run: Engine::end_waits,
         due: |engine| next_end_of_wait(&engine.world),
     },
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.run_cron(),
+        run: Engine::run_cron,
         due: |engine| engine.cron.due(),
     },
     Duty {
@@ -109,7 +111,7 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.load(),
+        run: Engine::load,
         due: |engine| engine.loader.due(&engine.world),
     },
     Duty {
@@ -135,14 +137,7 @@ const DUTIES: &[Duty] = &[
             announce_own_changes(&mut engine.world);
             write_log(&mut engine.world);
         },
-        due: |engine| {
-            engine
-                .world
-                .persist
-                .progress()
-                .next_deadline
-                .unwrap_or(NEVER)
-        },
+        due: |engine| next_log_write(&engine.world),
     },
     // A node that takes slots over must get the dataset as it is after all changes of this turn.
     Duty {
@@ -152,26 +147,14 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: ALWAYS,
-        run: |engine| engine.replicate(),
-        due: |engine| match engine.world.scripts.busy {
-            Some(_) => NEVER,
-            None => engine
-                .replicator
-                .due(&engine.world)
-                .min(next_shutdown_step(&engine.world)),
-        },
+        run: Engine::replicate,
+        due: Engine::next_replication,
     },
     // The other nodes must learn the offset that this turn has reached.
     Duty {
         when: IN_CLUSTER,
         run: |engine| engine.node.run_bus(&mut engine.world),
-        due: |engine| {
-            engine
-                .world
-                .cluster
-                .as_ref()
-                .map_or(NEVER, |bus| bus.next_turn())
-        },
+        due: |engine| next_bus_turn(&engine.world),
     },
     Duty {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
@@ -334,6 +317,15 @@ impl Engine {
         }
         self.replicator.send_to_replicas(world);
         begin_last_save(world);
+    }
+
+    /// When [`Self::replicate`] must run next.
+    fn next_replication(&self) -> Micros {
+        let world = &self.world;
+        match world.scripts.busy {
+            Some(_) => NEVER,
+            None => self.replicator.due(world).min(next_shutdown_step(world)),
+        }
     }
 }
 

@@ -65,7 +65,7 @@ const NEVER: Micros = Micros::NEVER;
 /// A deadline that has passed: the event loop does not sleep.
 const AT_ONCE: Micros = Micros(0);
 
-/// What [`Engine::new`] builds an engine from.
+/// Everything that [`Engine::new`] needs.
 pub struct Parts {
     /// The rows of all commands, a slice per family: `dovetail_commands::FAMILIES`.
     pub families: &'static [&'static [Spec]],
@@ -79,7 +79,7 @@ pub struct Parts {
     pub pages: Rc<dyn PageSource>,
     /// The process around the engine.
     pub host: Box<dyn Host>,
-    /// What never changes about that process.
+    /// The facts about the process that never change.
     pub identity: ProcessInfo,
     /// The disk that the dataset is stored on.
     pub disk: SharedDisk,

@@ -8,7 +8,7 @@ use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::{Close, Event, SystemError};
 
-/// What a connection is for. Decides which function gets its events.
+/// The purpose of a connection, which decides the part that gets its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// MIGRATE.

@@ -21,9 +21,9 @@ const DECLARED: Flags = Flags::WRITE
 /// The flags of a request. EXEC has those of all commands that it runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestFlags {
-    /// What at least one of the commands has.
+    /// The flags that at least one of the commands has.
     pub(crate) any: Flags,
-    /// What all of the commands have.
+    /// The flags that all commands have.
     pub(super) all: Flags,
 }
 
@@ -43,6 +43,7 @@ impl RequestFlags {
     }
 }
 
+/// The flags of a request. For EXEC, they include those of the queued commands.
 pub(crate) fn request_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> RequestFlags {
     let own = RequestFlags::of_one(effective_flags(ctx, command, args));
     let conn = ctx.clients.get(ctx.conn);
@@ -153,7 +154,7 @@ pub(crate) fn each_key(
     each_word_with_slot(ctx, command, args, &mut |word, _| visit(word));
 }
 
-/// The same, with the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
+/// Like [`each_key`], with the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
 pub(crate) fn each_word_with_slot(
     ctx: &Ctx<'_>,
     command: CommandId,

@@ -126,7 +126,7 @@ fn has_handed_over(world: &World) -> bool {
     world.cluster.is_some() && world.replication.is_replica()
 }
 
-/// Saves beside the wait for replicas: whoever has asked for the shutdown may kill the process before the wait is over,
+/// Saves beside the wait for replicas: the program that has asked for the shutdown may kill the process before the wait is over,
 /// as containers do after ten seconds.
 pub(crate) fn begin_last_save(world: &mut World) {
     let end = world.replication.backlog.end();

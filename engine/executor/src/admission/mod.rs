@@ -14,8 +14,11 @@
 //! | pause, long computation | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
+//! When the command of a blocked client runs again, only the rules of its user are checked. Imported keys are checked like the
+//! changes of a primary.
+//!
 //! A transaction or a script is one unit of work: whether it may write is decided once, before its first write.
-//! What happens later, such as the loss of a replica, does not stop it halfway.
+//! A later event, such as the loss of a replica, does not stop it halfway.
 //!
 //! A replica must repeat what its primary did, and a restart what the log contains. So their commands skip
 //! the checks that depend on the state of this server.

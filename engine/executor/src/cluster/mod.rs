@@ -215,6 +215,11 @@ impl Node {
     }
 }
 
+/// When the bus must have its next turn.
+pub(crate) fn next_bus_turn(world: &World) -> Micros {
+    world.cluster.as_ref().map_or(NEVER, |bus| bus.next_turn())
+}
+
 /// Whether an event concerns a connection between nodes.
 pub(crate) fn is_for_bus(world: &World, event: &Event<'_>) -> bool {
     let Some(bus) = &world.cluster else {
@@ -251,7 +256,7 @@ fn end_without_bus(world: &mut World, why: String) {
     world.orders.shutdown = Shutdown::Failed(why);
 }
 
-/// What the other nodes are told about the data of this one.
+/// The state of this node's data, for the other nodes.
 fn replication_status(world: &mut World) -> ReplicationStatus {
     let is_loading = world.is_loading_any();
     let replication = &mut world.replication;

@@ -124,6 +124,7 @@ pub(super) fn prefetch_keys(
     }
 }
 
+/// The database that a client has selected.
 pub(super) fn db_index(world: &World, id: ConnId) -> DbIndex {
     let conn = world.clients.get(id);
     conn.map(|conn| conn.session.db).unwrap_or_default()

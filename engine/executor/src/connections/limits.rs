@@ -85,6 +85,7 @@ pub(crate) fn check_output_limit(world: &mut World, id: ConnId) {
     }
 }
 
+/// Whether a client has sent nothing for longer than `timeout`, and waits for nothing.
 pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
     let timeout = u64::from(world.config.network.timeout_secs);
     let Some(conn) = world.clients.get(id) else {
@@ -123,6 +124,7 @@ pub(super) fn keep_input(world: &mut World, id: ConnId, bytes: &[u8]) {
     store_partial(world, id, Box::new(partial));
 }
 
+/// Keeps input that has not run yet with its connection.
 pub(super) fn store_partial(world: &mut World, id: ConnId, partial: Box<Partial>) {
     let stats = &mut world.observed.stats;
     stats.recent_max_input = stats.recent_max_input.max(partial.bytes.len());

@@ -8,6 +8,7 @@ mod coalesce;
 mod limits;
 mod replies;
 mod requests;
+
 pub(crate) use accept::{Acceptor, on_accept_failed};
 pub(crate) use close::{close_marked_connections, remove_client};
 pub(crate) use limits::{check_output_limit, is_idle, on_drained, on_stalled};

@@ -46,7 +46,7 @@ impl Chunk<'_> {
     }
 }
 
-/// Who has sent bytes.
+/// The sender of received bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
     /// A client: the bytes were handled.

@@ -1,8 +1,10 @@
 //! The append-only log in a turn: it gets the changes, and CONFIG SET turns it on and off.
 
 use super::saves::start_save;
+use crate::NEVER;
 use crate::monitoring::{note_disk_time, reply_with_error};
 use crate::world::World;
+use dovetail_base::Micros;
 use dovetail_config::Changes;
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_context::conn::SessionFlags;
@@ -38,6 +40,11 @@ pub(crate) fn write_log(world: &mut World) {
     if let Some((event, line)) = warning {
         world.host.log(event, &line);
     }
+}
+
+/// When [`write_log`] must run next, if no event comes before.
+pub(crate) fn next_log_write(world: &World) -> Micros {
+    world.persist.progress().next_deadline.unwrap_or(NEVER)
 }
 
 /// Tells the latency monitor how long writing the append-only file has taken, and what else used the disk.

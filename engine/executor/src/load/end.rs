@@ -119,6 +119,7 @@ pub(super) fn end_loading(world: &mut World, loading: &Loading) {
     reset_after_loading(world, loading);
 }
 
+/// Undoes the settings for loading: keys expire and are announced again, and clients are served.
 pub(super) fn reset_after_loading(world: &mut World, loading: &Loading) {
     if loading.reason == LoadReason::PrimaryStream {
         return;

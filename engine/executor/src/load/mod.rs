@@ -39,7 +39,7 @@ enum OpenPart {
     Log(Box<LogPart>),
 }
 
-/// What follows after a slice of loading.
+/// The state of a file after a slice of loading.
 enum SliceEnd {
     /// The file has more data.
     More,

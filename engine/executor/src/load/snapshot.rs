@@ -58,6 +58,7 @@ pub(super) struct SnapshotPart {
 }
 
 impl SnapshotPart {
+    /// Reads a snapshot from a file.
     pub(super) fn new(source: FileSource, rules: ReadOptions) -> Self {
         Self {
             reader: Some(SnapshotReader::File(Box::new(Reader::new(source, rules)))),
@@ -66,6 +67,7 @@ impl SnapshotPart {
         }
     }
 
+    /// Reads a snapshot while the primary sends it.
     pub(super) fn arriving(reader: PushReader) -> Self {
         Self {
             reader: Some(SnapshotReader::Primary(Box::new(reader))),
@@ -163,7 +165,7 @@ pub(super) fn load_keys(
     end_snapshot(world, loading, part)
 }
 
-/// What to do with keys that have expired since the snapshot was written.
+/// The rule for keys that have expired since the snapshot was written.
 fn rule_for_expired_keys(world: &World, loading: &Loading) -> Expired {
     let is_own = matches!(loading.reason, LoadReason::Start | LoadReason::Reload);
     let is_snapshot = loading.parts[loading.index].role == FileRole::Snapshot;

@@ -130,7 +130,7 @@ fn is_chosen(config: &Config) -> bool {
     matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
 }
 
-/// What counts towards `maxmemory-clients`, in bytes.
+/// The bytes that count towards `maxmemory-clients`.
 #[inline]
 fn limited_memory(clients: &Clients, config: &Config) -> usize {
     match is_chosen(config) {

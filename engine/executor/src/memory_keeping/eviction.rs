@@ -43,7 +43,7 @@ const LIMIT_SMALL: u64 = 1 << 20;
 pub(crate) const OUT_OF_MEMORY: CmdError =
     CmdError::fixed("OOM command not allowed when used memory > 'maxmemory'.");
 
-/// What eviction remembers between commands: how far memory is over the limit, and since when.
+/// The state of eviction between commands: how far memory is over the limit, and since when.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
     /// The limit when it was last checked; a different `maxmemory` is a new limit.

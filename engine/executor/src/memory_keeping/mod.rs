@@ -5,6 +5,7 @@ mod defrag;
 mod eviction;
 mod expiry;
 mod freeing;
+
 pub(crate) use client_limit::{ClientLimit, limit_clients};
 pub(crate) use defrag::Defrag;
 pub(crate) use eviction::{

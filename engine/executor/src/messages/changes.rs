@@ -1,4 +1,4 @@
-//! Reads what has happened to keys, and tells all who need to know.
+//! Reads what has happened to keys, and tells the clients, the log and the replicas.
 
 use super::deliver::publish_event;
 use super::tracking::{announce_change, announce_replaced};
@@ -10,7 +10,7 @@ use dovetail_dataset::keyspace::{Change, EventClasses, ExpiredElements, KeyEvent
 use dovetail_dataset::value::Kind;
 
 /// Passes on what has happened to keys: fails the transactions of clients that WATCH them, records a DEL
-/// for each key that the server itself removed, publishes keyspace notifications, and tells clients whose copies
+/// for each key that the server itself removed, publishes keyspace notifications, and tells clients whose cached keys
 /// are not valid any more.
 #[cold]
 pub(crate) fn pass_on_changes(ctx: &mut Ctx<'_>) {

@@ -42,7 +42,7 @@ pub(crate) fn deliver(ctx: &mut Ctx<'_>, publication: &Publication) {
     deliver_about(ctx, publication, None);
 }
 
-/// The same for a message about a key: only clients that may read the key get it.
+/// Like [`deliver`], for a message about a key: only clients that may read the key get it.
 fn deliver_about(ctx: &mut Ctx<'_>, publication: &Publication, about: Option<(DbIndex, &[u8])>) {
     let Publication {
         topic,

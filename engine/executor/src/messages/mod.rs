@@ -4,6 +4,7 @@ mod changes;
 mod deliver;
 mod monitor;
 mod tracking;
+
 pub(crate) use changes::pass_on_changes;
 pub(crate) use deliver::{deliver, drop_subscriptions, send_own_messages};
 pub(crate) use monitor::{feed_monitors, show_script_to_monitors};

@@ -2,7 +2,7 @@
 //!
 //! `pass_on_changes` reports every change here. Clients that have read the key are told at once, and clients in
 //! broadcast mode at the end of the turn.
-//! Invariant: a message names only keys that its receivers may read. If a client may have a copy of another one, which it
+//! Invariant: a message names only keys that its receivers may read. If a client may have cached another key, which it
 //! could read earlier, it hears that all keys have changed.
 
 use super::deliver::{EncodedMessage, send_message};
@@ -24,7 +24,7 @@ struct ChangedKey<'k> {
     name: &'k [u8],
 }
 
-/// A client that keeps copies of keys has sent a request: CLIENT CACHING concerns only the next one. `command` is
+/// A client that caches keys has sent a request: CLIENT CACHING concerns only the next one. `command` is
 /// `None` if the request is malformed.
 pub(crate) fn begin_tracked_request(ctx: &mut Ctx<'_>, command: Option<CommandId>) {
     if ctx.session().flags.intersects(SessionFlags::MULTI) {
@@ -52,7 +52,7 @@ pub(crate) fn prefetch_read_key(ctx: &Ctx<'_>, command: CommandId, args: &Args<'
     }
 }
 
-/// Remembers the keys of a command that has just run, if the client may have a copy of what they contain. Call
+/// Remembers the keys of a command that has just run, if the client may cache their values. Call
 /// this before another command can change them.
 pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     let client = ctx.tracking.get(ctx.conn);
@@ -116,10 +116,10 @@ pub(crate) fn limit_read_keys(ctx: &mut Ctx<'_>, most: usize) {
     }
 }
 
-/// Tells the clients that may have a copy of a key that it has changed. `by` is the client that has changed it;
+/// Tells the clients that may have cached a key that it has changed. `by` is the client that has changed it;
 /// `None`: the server itself has, because the key has expired or was evicted.
 pub(super) fn announce_change(ctx: &mut Ctx<'_>, db: DbIndex, key: &[u8], by: Option<ConnId>) {
-    // Clients without copies need not know, and before a dataset is loaded, all copies were given up.
+    // Clients without a cache need not know, and all caches were emptied before a dataset is loaded.
     if !ctx.tracking.is_on() || ctx.conn == LOADER {
         return;
     }
@@ -138,14 +138,14 @@ fn tell_readers(ctx: &mut Ctx<'_>, db: DbIndex, name: &[u8], by: Option<ConnId>)
     }
 }
 
-/// Tells the clients that may have copies from these databases that all keys there have changed.
+/// Tells the clients that may have cached keys of these databases that all keys there have changed.
 pub(super) fn announce_replaced(ctx: &mut Ctx<'_>, dbs: &[DbIndex]) {
     let readers = ctx.tracking.take_readers_of_dbs(dbs);
     send_changed_keys(ctx, &readers, None);
 }
 
-/// A client that keeps copies has disconnected. No more changes are reported for it, so the connection that it has
-/// chosen with REDIRECT must give up its copies.
+/// A client that caches keys has disconnected. No more changes are reported for it, so the connection that it has
+/// chosen with REDIRECT must empty its cache.
 pub(crate) fn forget_caching_client(ctx: &mut Ctx<'_>, conn: ConnId) {
     if ctx.tracking.get(conn).is_some_and(|it| it.has_copies()) {
         send_changed_keys(ctx, &[conn], None);
@@ -246,7 +246,7 @@ fn receiver_for(ctx: &mut Ctx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
     None
 }
 
-/// The changed keys for which `is_wanted` returns true, by name. Copies do not know their database, so each name stands
+/// The changed keys for which `is_wanted` returns true, by name. Cached keys do not have a database, so each name stands
 /// there once.
 fn list_changed(
     changed: &ChangedKeys,

@@ -6,6 +6,7 @@ mod late;
 mod redact;
 mod statistics;
 mod visitors;
+
 pub(crate) use hot_keys::{age_hot_keys, count_if_incompatible};
 pub(crate) use late::{begin_late_requests, end_late_requests, log_late_replies, note_disk_time};
 pub(crate) use redact::redacted;

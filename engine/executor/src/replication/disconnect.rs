@@ -15,6 +15,7 @@ pub(super) struct LinkFailure {
 }
 
 impl LinkFailure {
+    /// A failure that may pass, and after which a partial resync is possible.
     pub(super) fn new(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
@@ -24,6 +25,7 @@ impl LinkFailure {
     }
 }
 
+/// Closes the connections of all replicas of this server.
 pub(super) fn disconnect_replicas(world: &mut World) {
     let rows = world.replication.replicas.iter();
     for id in rows.map(|row| row.conn).collect::<Vec<_>>() {

@@ -94,7 +94,7 @@ pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<
     }
 }
 
-/// What this replica would give up.
+/// The data that this replica would lose in a full resync.
 fn holdings(world: &World) -> Holdings {
     let (replication, settings) = (&world.replication, &world.config.replication);
     let primary = replication.primary.as_deref();

@@ -27,7 +27,7 @@ struct Open {
     connection: Box<dyn LinkConnection>,
     /// The engine takes no bytes if this is off.
     reading: Reading,
-    /// What the engine was told about unsent output.
+    /// The bytes of unsent output, as last reported to the engine.
     unsent: usize,
     /// Where the output of this turn ends in the replication stream, if that is between two changes.
     boundary: Option<Boundary>,
@@ -43,7 +43,7 @@ pub(crate) struct Links {
     role: Option<LinkRole>,
     /// How many events were handled in this turn.
     handled: usize,
-    /// What the engine has asked for in the last turn.
+    /// The actions that the engine has asked for in the last turn.
     actions: Vec<Action>,
 }
 

@@ -174,7 +174,7 @@ impl Follower {
             world.host.log(log_event::PRIMARY_SYNCED, line);
         }
         if let Some(bus) = &mut world.cluster {
-            // What this node has noted before may be over. Valkey names them in the snapshot, and Dovetail in the changes after it.
+            // The moves that this node has noted before may be over. Valkey names the open slots in the snapshot, and Dovetail in the changes after it.
             bus.follow_open_slots(open_slots);
             world.migrations.forget_copied(world.now.unix_ms());
         }
@@ -183,6 +183,7 @@ impl Follower {
     }
 }
 
+/// The primary has announced a snapshot, which belongs to `place` in its stream.
 pub(super) fn expect_snapshot(world: &mut World, place: Option<(ReplicationId, u64)>) {
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));

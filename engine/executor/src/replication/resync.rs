@@ -137,7 +137,7 @@ impl Snapshots {
         let (offset, child) = (world.replication.backlog.end(), world.persist.saves_begun);
         debug_assert!(
             done.is_err() || world.persist.running_save().is_some(),
-            "replicas would wait for a snapshot that nobody writes"
+            "replicas would wait for a snapshot that no process writes"
         );
         self.file_child = (done.is_ok() && !is_sent).then_some(child);
         for row in waiting {

@@ -59,6 +59,7 @@ pub(super) fn is_debugged(ctx: &mut Ctx<'_>, run: &ScriptRun) -> bool {
     flags.intersects(SessionFlags::DEBUGGER) && run.is_script() && !ctx.replays_records()
 }
 
+/// Adds bytes to the input of the client that debugs its script.
 pub(super) fn add_input(ctx: &mut Ctx<'_>, bytes: &[u8]) {
     if let Some(conn) = ctx.clients.get_mut(ctx.conn) {
         let partial = conn.input.partial.get_or_insert_default();
@@ -66,7 +67,7 @@ pub(super) fn add_input(ctx: &mut Ctx<'_>, bytes: &[u8]) {
     }
 }
 
-/// What a debugged script goes on with; `None` if its client has not sent the next command yet.
+/// The next step of a debugged script; `None` if its client has not sent the next command yet.
 pub(super) fn next_debugger_step(
     ctx: &mut Ctx<'_>,
     script: &mut SuspendedScript,

@@ -43,6 +43,7 @@ use crate::waiting::Blocked;
 use crate::world::{Orders, World};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_context::command::{CmdError, CommandId, Ctx};
+use dovetail_context::conn::SessionFlags;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
@@ -103,10 +104,10 @@ impl Runner<'_> {
         command: CommandId,
         args: &Args<'_>,
     ) -> Result<Flow, CmdError> {
-        self.ctx.first_key_hash = self
-            .ctx
-            .first_key_hash
-            .filter(|_| matches!(source, Source::Import));
+        if !matches!(source, Source::Import) {
+            // Another key may be at the address of the hashed one by now.
+            self.ctx.first_key_hash = None;
+        }
         admit(&mut self.ctx, source, command, args)?;
         Ok(self.run_admitted(source, command, args))
     }
@@ -118,7 +119,11 @@ impl Runner<'_> {
         if is_shown {
             show_script_to_monitors(&mut self.ctx, command, args);
         }
-        let is_tracked = self.ctx.tracking.is_on();
+        let is_tracked = self.ctx.tracking.is_on()
+            && self
+                .ctx
+                .clients
+                .has_flag(self.ctx.conn, SessionFlags::TRACKING);
         if is_tracked {
             prefetch_read_key(&self.ctx, command, args);
         }

@@ -311,7 +311,7 @@ impl Runner<'_> {
             begun,
         };
         let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
-            // Nobody can end a script of the log or the primary, and the changes after it must wait anyway.
+            // No client can end a script of the log or the primary, and the changes after it must wait anyway.
             _ if self.ctx.replays_records() => u64::MAX,
             0 => u64::MAX,
             millis => millis.saturating_mul(1_000_000),

@@ -101,7 +101,7 @@ pub(super) fn begin_unit(ctx: &mut Ctx<'_>, flags: Flags) {
     session.flags.put(SessionFlags::DATA_IS_STALE, is_stale);
 }
 
-/// Ends it.
+/// Ends the transaction or the script.
 pub(super) fn end_unit(ctx: &mut Ctx<'_>) {
     let session = ctx.session();
     debug_assert!(

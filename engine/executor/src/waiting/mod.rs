@@ -7,6 +7,7 @@ mod blocked;
 mod computation;
 mod reply_kind;
 mod unblock;
+
 pub(crate) use blocked::Blocked;
 pub(crate) use computation::{
     cancel_computation, check_computation, continue_computation, drop_unused_result,

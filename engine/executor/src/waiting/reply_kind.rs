@@ -19,7 +19,7 @@ pub(crate) struct ReplyStart {
     pub(crate) is_exec_without_data: bool,
 }
 
-/// Call before a command's reply is written. Returns what [`Self::classify_reply`] needs, or `None` if
+/// Call before a command's reply is written. Returns what [`classify_reply`] needs, or `None` if
 /// replies wait neither for the log nor for replicas.
 #[inline]
 pub(crate) fn note_reply_start(ctx: &mut Ctx<'_>) -> Option<ReplyStart> {

@@ -122,6 +122,7 @@ impl Pace {
         self.next
     }
 
+    /// Whether the next slice may begin now.
     pub(crate) fn is_due(self, now: Now) -> bool {
         now.monotonic >= self.next
     }

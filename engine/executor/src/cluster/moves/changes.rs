@@ -129,7 +129,7 @@ impl Exports {
     }
 }
 
-/// Ends that, when no slots leave this node any more.
+/// Stops collecting changes when no slots leave this node any more.
 pub(super) fn end_slot_feed(world: &mut World) {
     if world.replication.slot_changes.take().is_some() {
         world.ctx().update_recording();

@@ -30,7 +30,7 @@ use std::rc::Rc;
 
 /// Bytes of keys that are added to the queue at a time, at least and at most.
 const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
-/// How long that may take in a turn, in nanoseconds. So long other clients wait.
+/// How long that may take in a turn, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps of a slice.
 const STEPS_MAX: u32 = 64;
@@ -97,14 +97,17 @@ pub(super) struct Export {
 }
 
 impl Export {
+    /// The name of the job.
     pub(super) const fn name(&self) -> NodeId {
         self.name
     }
 
+    /// The slots that move.
     pub(super) const fn slots(&self) -> &SlotSet {
         self.transfer.slots()
     }
 
+    /// Whether writes to the slots must wait.
     pub(super) const fn holds_writes(&self) -> bool {
         !self.is_over && (self.is_throttled || self.is_final())
     }
@@ -151,6 +154,7 @@ impl Export {
         }
     }
 
+    /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
     pub(super) fn send(&mut self, word: &[u8]) {
         write_sync(&mut self.queue, &[word]);
     }
@@ -380,7 +384,7 @@ fn copy_keys(world: &mut World, export: &mut Export) {
     if !is_copying {
         return;
     }
-    // What the target still has to process when it asks for the pause makes the pause longer. So it gets the last
+    // If the target still has keys to store when it asks for the pause, the pause takes longer. So it gets the last
     // keys first, and only then the question.
     match export.settling {
         Settling::Copying => {

@@ -30,7 +30,7 @@ use dovetail_seam::poller::Reading;
 
 /// The poller stops to read when this many bytes have arrived that were not executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;
-/// How long the stream is executed in a turn, in nanoseconds. So long other clients wait. The target has more to do than the
+/// How long the stream is executed in a turn, in nanoseconds. Other clients wait that long. The target has more to do than the
 /// source, so the move takes as long as it does.
 const SLICE_NANOS: u64 = 500_000;
 /// So many commands are executed in a step.
@@ -76,6 +76,7 @@ pub(super) struct Import {
 }
 
 impl Import {
+    /// The name of the job.
     pub(super) const fn name(&self) -> NodeId {
         self.name
     }

@@ -33,12 +33,14 @@ pub(super) fn fail_move(world: &mut World, name: NodeId, why: &str) {
         .end(name, Stage::Failed, why, world.now.unix_ms());
 }
 
+/// Moves a running job to its next stage.
 pub(super) fn enter_stage(world: &mut World, name: NodeId, stage: Stage) {
     if let Some(job) = world.migrations.find_running(name) {
         job.enter(stage, world.now.unix_ms());
     }
 }
 
+/// Notes that the other node of a job has answered.
 pub(super) fn note_ack(world: &mut World, name: NodeId) {
     if let Some(job) = world.migrations.find_running(name) {
         job.acked_ms = world.now.unix_ms();

@@ -108,7 +108,7 @@ fn announce_open_slots(world: &mut World) {
     }
 }
 
-/// What SETSLOT calls the state of this slot.
+/// The word of SETSLOT for the state of this slot.
 const fn open_word(open: &OpenSlot) -> &'static [u8] {
     match open.is_importing {
         true => b"IMPORTING",

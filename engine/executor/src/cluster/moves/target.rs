@@ -83,7 +83,7 @@ fn on_target_value(world: &mut World, export: &mut Export, value: Value) {
     }
 }
 
-/// What the target says.
+/// The word of a `CLUSTER SYNCSLOTS` message from the target, in upper case.
 fn word_of(value: Value) -> Option<Vec<u8>> {
     let Value::Array(words) = value else {
         return None;

@@ -76,7 +76,7 @@ pub(crate) struct HttpServer {
     output: Vec<(ConnId, ReplyBuf)>,
 }
 
-/// What the poller reports.
+/// The events of the poller.
 impl HttpServer {
     /// A visitor has connected.
     pub(crate) fn on_accepted(
@@ -195,7 +195,7 @@ impl HttpServer {
     }
 }
 
-/// What the engine does in each turn.
+/// The work of each turn.
 impl HttpServer {
     /// When there is something to do, if no visitor sends anything.
     pub(crate) fn due(&self) -> Micros {

@@ -22,7 +22,7 @@ pub(crate) struct Request {
     pub(super) keeps_connection: bool,
 }
 
-/// What the first bytes of a connection are.
+/// The result of reading the first bytes of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
     /// A part of a head.

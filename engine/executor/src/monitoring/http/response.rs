@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
 
-/// What the status line says.
+/// The status of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     /// 200
