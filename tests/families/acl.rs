@@ -38,145 +38,41 @@ pub(crate) const CASES: &str = r##"
 
 # help
 > ACL HELP
-*27
-+ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
-+{*}
+[+"ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*},
+  +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}, +{*}]
 
 # passwords have as many digits as asked for
 > ACL GENPASS 1
-$1
-{*}
+raw $1
+raw {*}
 > ACL GENPASS 5
-$2
-{*}
+raw $2
+raw {*}
 > ACL GENPASS
-$64
-{*}
+raw $64
+raw {*}
 
 # the default user
 > ACL WHOAMI
-$7
-default
+"default"
 > ACL USERS
-*1
-$7
-default
+["default"]
 > ACL LIST
-*1
-$51
-user default on nopass sanitize-payload ~* &* +@all
+["user default on nopass sanitize-payload ~* &* +@all"]
 > ACL GETUSER nosuch
-2| $-1
-3| _
+nil
 > ACL GETUSER default
-2| *12
-3| %6
-$5
-flags
-2| *3
-3| ~3
-$2
-on
-$6
-nopass
-$16
-sanitize-payload
-$9
-passwords
-*0
-$8
-commands
-$5
-+@all
-$4
-keys
-$2
-~*
-$8
-channels
-$2
-&*
-$9
-selectors
-*0
+{"flags" => ~["on", "nopass", "sanitize-payload"], "passwords" => [], "commands" => "+@all", "keys" => "~*",
+  "channels" => "&*", "selectors" => []}
 
 # a user with selectors
 > ACL SETUSER bob on >pw %R~a ~b &c db=0 +get (+set ~d)
 +OK
 > ACL GETUSER bob
-2| *14
-3| %7
-$5
-flags
-2| *2
-3| ~2
-$2
-on
-$16
-sanitize-payload
-$9
-passwords
-*1
-$64
-30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4
-$8
-commands
-$10
--@all +get
-$4
-keys
-$7
-%R~a ~b
-$8
-channels
-$2
-&c
-$9
-databases
-$4
-db=0
-$9
-selectors
-*1
-2| *6
-3| %3
-$8
-commands
-$10
--@all +set
-$4
-keys
-$2
-~d
-$8
-channels
-$0
-\e
+{"flags" => ~["on", "sanitize-payload"],
+  "passwords" => ["30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4"], "commands" => "-@all +get",
+  "keys" => "%R~a ~b", "channels" => "&c", "databases" => "db=0",
+  "selectors" => [{"commands" => "-@all +set", "keys" => "~d", "channels" => ""}]}
 > ACL DELUSER bob bob nosuch
 :1
 
@@ -194,8 +90,7 @@ $0
 > ACL SETUSER "a b"
 -ERR Usernames can't contain spaces or null characters
 > ACL GETUSER bob
-2| $-1
-3| _
+nil
 
 # dryrun
 > ACL SETUSER bob +get +config|get ~a &c* +publish +select|0 (+mget ~a ~b)
@@ -203,20 +98,15 @@ $0
 > ACL DRYRUN bob get a
 +OK
 > ACL DRYRUN bob GET b
-$49
-User bob has no permissions to access the 'b' key
+"User bob has no permissions to access the 'b' key"
 > ACL DRYRUN bob config set x y
-$59
-User bob has no permissions to run the 'config|set' command
+"User bob has no permissions to run the 'config|set' command"
 > ACL DRYRUN bob mget a b c
-$49
-User bob has no permissions to access the 'c' key
+"User bob has no permissions to access the 'c' key"
 > ACL DRYRUN bob publish d x
-$53
-User bob has no permissions to access the 'd' channel
+"User bob has no permissions to access the 'd' channel"
 > ACL DRYRUN bob select 1
-$55
-User bob has no permissions to run the 'select' command
+"User bob has no permissions to run the 'select' command"
 > ACL DRYRUN bob auth x
 +OK
 > ACL DRYRUN nosuch get a
@@ -230,11 +120,9 @@ User bob has no permissions to run the 'select' command
 > ACL DRYRUN bob delex a
 +OK
 > ACL DRYRUN bob delex a ifeq x
-$49
-User bob has no permissions to access the 'a' key
+"User bob has no permissions to access the 'a' key"
 > ACL DRYRUN bob delifeq a x
-$49
-User bob has no permissions to access the 'a' key
+"User bob has no permissions to access the 'a' key"
 > ACL DELUSER bob
 :1
 
@@ -248,8 +136,7 @@ User bob has no permissions to access the 'a' key
 2> AUTH bob pw
 +OK
 2> ACL WHOAMI
-$3
-bob
+"bob"
 2> SET abc 1
 +OK
 2> GET b
@@ -279,52 +166,15 @@ bob
 > ACL LOG RESET
 +OK
 > ACL LOG
-*0
+[]
 > AUTH nosuch pw
 -WRONGPASS invalid username-password pair or user is disabled.
 > ACL LOG
-*1
-2| *20
-3| %10
-$5
-count
-:1
-$6
-reason
-$4
-auth
-$7
-context
-$8
-toplevel
-$6
-object
-$4
-AUTH
-$8
-username
-$6
-nosuch
-$11
-age-seconds
-2| ${n}
-2| {*}
-3| ,{*}
-$11
-client-info
-${n}
-id={*}
-$8
-entry-id
-:{n}
-$17
-timestamp-created
-:{n}
-$22
-timestamp-last-updated
-:{n}
+[{"count" => :1, "reason" => "auth", "context" => "toplevel", "object" => "AUTH", "username" => "nosuch",
+  "age-seconds" => double"{*}", "client-info" => "id={*}", "entry-id" => :{n}, "timestamp-created" => :{n},
+  "timestamp-last-updated" => :{n}}]
 > ACL LOG 0
-*0
+[]
 > ACL LOG reset
 +OK
 "##;

@@ -18,13 +18,11 @@ pub(crate) const CASES: &str = r##"
 > SETBIT k 17 0
 :0
 > GET k
-$3
-\x01\x00\x00
+"\x01\x00\x00"
 > SETBIT k 7 0
 :1
 > GET k
-$3
-\x00\x00\x00
+"\x00\x00\x00"
 > SETBIT k 4294967296 1
 -ERR bit offset is not an integer or out of range
 > SETBIT k -1 1
@@ -60,16 +58,13 @@ $3
 > GETBIT n 3
 :1
 > OBJECT ENCODING n
-$3
-int
+"int"
 > SETBIT n 3 1
 :1
 > OBJECT ENCODING n
-$3
-raw
+"raw"
 > GET n
-$5
-12345
+"12345"
 
 # setbit: a long string
 > SETBIT k 100000 1
@@ -207,38 +202,31 @@ $5
 > BITOP AND d a b
 :4
 > GET d
-$4
-\x0f\x0f\x00\x00
+"\x0f\x0f\x00\x00"
 > BITOP OR d a b missing
 :4
 > GET d
-$4
-\xff\x0fab
+"\xff\x0fab"
 > BITOP XOR d a b
 :4
 > GET d
-$4
-\xf0\x00ab
+"\xf0\x00ab"
 > BITOP NOT d b
 :2
 > GET d
-$2
-\xf0\xf0
+"\xf0\xf0"
 > BITOP not b b
 :2
 > GET b
-$2
-\xf0\xf0
+"\xf0\xf0"
 > BITOP XOR d a a
 :4
 > GET d
-$4
-\x00\x00\x00\x00
+"\x00\x00\x00\x00"
 > BITOP AND d a missing
 :4
 > GET d
-$4
-\x00\x00\x00\x00
+"\x00\x00\x00\x00"
 > SET d x EX 100
 +OK
 > BITOP OR d a
@@ -268,8 +256,7 @@ $4
 > BITOP AND l a
 :4
 > GET l
-$4
-\xff\x0fab
+"\xff\x0fab"
 
 # bitop bitcount bitpos: strings whose result is computed in slices
 > SETBIT x 8000000 1
@@ -307,9 +294,7 @@ $4
 > BITCOUNT d
 +QUEUED
 > EXEC
-*2
-:1000001
-:8000006
+[:1000001, :8000006]
 
 # bitop: integers and long strings
 > SET n 15
@@ -317,11 +302,9 @@ $4
 > BITOP OR d n
 :2
 > GET d
-$2
-15
+"15"
 > OBJECT ENCODING d
-$3
-raw
+"raw"
 > SETBIT x 80000 1
 :0
 > SETBIT y 40000 1
@@ -357,33 +340,27 @@ raw
 > BITOP DIFF d a b c
 :3
 > GET d
-$3
-\xc0\xf0\x01
+"\xc0\xf0\x01"
 > BITOP DIFF1 d a b c
 :3
 > GET d
-$3
-\x03\x00\x00
+"\x03\x00\x00"
 > BITOP ANDOR d a b c
 :3
 > GET d
-$3
-0\x0f\x00
+"0\x0f\x00"
 > BITOP ONE d a b c
 :3
 > GET d
-$3
-\xc3\xf0\x01
+"\xc3\xf0\x01"
 > BITOP ONE d a a
 :3
 > GET d
-$3
-\x00\x00\x00
+"\x00\x00\x00"
 > BITOP one d b
 :1
 > GET d
-$1
-0
+"0"
 > BITOP DIFF d a
 -ERR BITOP DIFF must be called with at least two source keys.
 > BITOP diff1 d a
@@ -401,51 +378,29 @@ $1
 
 # bitfield
 > BITFIELD k
-*0
+[]
 > EXISTS k
 :0
 > BITFIELD k GET u8 0
-*1
-:0
+[:0]
 > EXISTS k
 :0
 > BITFIELD k SET u8 0 300 GET u8 0 GET i4 4
-*3
-:0
-:44
-:-4
+[:0, :44, :-4]
 > BITFIELD k INCRBY i5 100 1 GET u4 0
-*2
-:1
-:2
+[:1, :2]
 > STRLEN k
 :14
 > BITFIELD k SET u8 #1 255 GET u16 0 GET u8 #1
-*3
-:0
-:11519
-:255
+[:0, :11519, :255]
 > BITFIELD k OVERFLOW SAT SET u8 0 300 OVERFLOW WRAP INCRBY u8 0 2
-*2
-:44
-:1
+[:44, :1]
 > BITFIELD k OVERFLOW FAIL INCRBY u2 102 5 GET u2 102
-2| *2
-2| $-1
-2| :0
-3| *2
-3| _
-3| :0
+[nil, :0]
 > BITFIELD k SET i64 3 -2 GET i64 3 GET u63 4
-*3
-:1150669704793161728
-:-2
-:9223372036854775806
+[:1150669704793161728, :-2, :9223372036854775806]
 > BITFIELD k SET i64 0 9223372036854775807 OVERFLOW SAT INCRBY i64 0 1 OVERFLOW WRAP INCRBY i64 0 1
-*3
-:2305843009213693951
-:9223372036854775807
-:-9223372036854775808
+[:2305843009213693951, :9223372036854775807, :-9223372036854775808]
 > BITFIELD k get U8 0
 -ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.
 > BITFIELD k GET u64 0
@@ -471,27 +426,21 @@ $1
 > BITFIELD k OVERFLOW FOO
 -ERR Invalid OVERFLOW type specified
 > BITFIELD k OVERFLOW SAT
-*0
+[]
 > BITFIELD k FOO
 -ERR syntax error
 > BITFIELD
 -ERR wrong number of arguments for 'bitfield' command
 > BITFIELD new OVERFLOW FAIL SET u8 8 300
-2| *1
-2| $-1
-3| *1
-3| _
+[nil]
 > GET new
-$2
-\x00\x00
+"\x00\x00"
 > SET n 12345
 +OK
 > BITFIELD n GET u8 0
-*1
-:49
+[:49]
 > OBJECT ENCODING n
-$3
-int
+"int"
 > RPUSH l a
 :1
 > BITFIELD l
@@ -503,18 +452,13 @@ int
 > SET k abc
 +OK
 > BITFIELD_RO k
-*0
+[]
 > BITFIELD_RO k GET u8 0 GET i8 #2 GET u8 100
-*3
-:97
-:99
-:0
+[:97, :99, :0]
 > BITFIELD_RO missing GET u8 0
-*1
-:0
+[:0]
 > BITFIELD_RO k OVERFLOW SAT GET u8 0
-*1
-:97
+[:97]
 > BITFIELD_RO k SET u8 0 1
 -ERR BITFIELD_RO only supports the GET subcommand
 > BITFIELD_RO k SET u64 0 1
@@ -524,12 +468,7 @@ int
 
 # bitmaps in scripts
 > EVAL "redis.call('SETBIT', KEYS[1], 3, 1); return redis.call('BITFIELD', KEYS[1], 'GET', 'u8', 0, 'OVERFLOW', 'FAIL', 'SET', 'u8', 0, 300)" 1 k
-2| *2
-2| :16
-2| $-1
-3| *2
-3| :16
-3| _
+[:16, nil]
 > EVAL "redis.call('BITOP', 'NOT', KEYS[1], KEYS[1]); return redis.call('BITCOUNT', KEYS[1])" 1 k
 :7
 > EVAL_RO "return redis.call('BITPOS', KEYS[1], 0)" 1 k

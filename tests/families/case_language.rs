@@ -1,11 +1,11 @@
 //! The language of the cases, and the code that runs them.
 //!
 //! `# name` begins a case. `> COMMAND` sends a command on connection 1, `2> COMMAND` on connection 2, and
-//! `1<` reads what is pushed to connection 1. The lines that follow are the expected reply, each ended by
-//! CRLF. Lines that begin with `2| ` or `3| ` apply to RESP2 or RESP3 only. In expected lines, `\e` stands
-//! for an empty text, `\xHH`, `\n`, `\r` and `\\` for bytes, `{n}` for any number, `{~100}` for a number from
-//! 97 to 100, `{p}` for the type of a push (`*` in RESP2), and `{*}` for everything up to the end of the
-//! line. `<closed>` means that the server closes the connection.
+//! `1<` reads what is pushed to connection 1. Each line that follows is an expected reply, in the notation of
+//! `replies`; an indented line continues the line before. Lines that begin with `2| ` or `3| ` apply to RESP2 or
+//! RESP3 only. In replies, `\xHH`, `\n`, `\r`, `\"`, `\{` and `\\` stand for bytes, `{n}` for any number, `{~100}` for a
+//! number from 97 to 100, and `{*}` for everything up to the next CRLF. `<closed>` means that the server closes the
+//! connection.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,12 +15,7 @@ use dovetail_tests::process::has_io_threads;
 use dovetail_tests::value::{Value, escape};
 use dovetail_tests::{Client, Server, until};
 
-/// The protocol of a case's connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
-    Resp2,
-    Resp3,
-}
+use crate::replies::{Protocol, expand};
 
 /// A case.
 #[derive(Debug)]
@@ -58,7 +53,10 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Case>> {
                     .steps
                     .last_mut()
                     .with_context(|| format!("no step: {line:?}"))?;
-                step.expected.push(line.to_owned());
+                match (line.strip_prefix(' '), step.expected.last_mut()) {
+                    (Some(more), Some(reply)) => reply.push_str(more),
+                    _ => step.expected.push(line.to_owned()),
+                }
             }
         }
     }
@@ -138,10 +136,11 @@ impl Step {
         if let Some(command) = &self.command {
             client.send(command)?;
         }
-        let mut lines = self.lines(protocol);
-        let closes = lines.last().is_some_and(|line| *line == "<closed>");
-        if closes {
-            lines.pop();
+        let mut replies = self.replies(protocol);
+        let closes = replies.pop_if(|reply| *reply == "<closed>").is_some();
+        let mut lines = Vec::new();
+        for reply in replies {
+            lines.extend(expand(reply, protocol)?);
         }
         let mut got = Vec::new();
         while count_lines(&got) < lines.len() {
@@ -152,7 +151,7 @@ impl Step {
         }
         let mut rest = got.as_slice();
         for line in &lines {
-            let Some(after) = matched(rest, line, protocol)? else {
+            let Some(after) = matched(rest, line)? else {
                 bail!("\n got {}\nwant {}", escape(&got), lines.join("\\r\\n"));
             };
             rest = after;
@@ -170,7 +169,7 @@ impl Step {
         }
     }
 
-    fn lines(&self, protocol: Protocol) -> Vec<&str> {
+    fn replies(&self, protocol: Protocol) -> Vec<&str> {
         let (ours, other) = match protocol {
             Protocol::Resp2 => ("2| ", "3| "),
             Protocol::Resp3 => ("3| ", "2| "),
@@ -189,7 +188,7 @@ fn count_lines(bytes: &[u8]) -> usize {
 
 /// Matches a line with its CRLF against `pattern`. Returns the remaining bytes, or `None` if it does not
 /// match.
-fn matched<'a>(bytes: &'a [u8], pattern: &str, protocol: Protocol) -> Result<Option<&'a [u8]>> {
+fn matched<'a>(bytes: &'a [u8], pattern: &str) -> Result<Option<&'a [u8]>> {
     let mut rest = bytes;
     let mut todo = pattern.as_bytes();
     while let Some((&first, after)) = todo.split_first() {
@@ -198,10 +197,7 @@ fn matched<'a>(bytes: &'a [u8], pattern: &str, protocol: Protocol) -> Result<Opt
             b'\\' => {
                 let (byte, after) = escaped(todo)?;
                 todo = after;
-                match byte {
-                    Some(byte) => byte,
-                    None => continue,
-                }
+                byte
             }
             b'{' => {
                 let end = todo
@@ -210,7 +206,7 @@ fn matched<'a>(bytes: &'a [u8], pattern: &str, protocol: Protocol) -> Result<Opt
                     .context("no } in a pattern")?;
                 let name = std::str::from_utf8(&todo[..end])?;
                 todo = &todo[end + 1..];
-                match wild(rest, name, protocol)? {
+                match wild(rest, name)? {
                     Some(after) => rest = after,
                     None => return Ok(None),
                 }
@@ -226,15 +222,7 @@ fn matched<'a>(bytes: &'a [u8], pattern: &str, protocol: Protocol) -> Result<Opt
     Ok(rest.strip_prefix(b"\r\n"))
 }
 
-fn wild<'a>(rest: &'a [u8], name: &str, protocol: Protocol) -> Result<Option<&'a [u8]>> {
-    if name == "p" {
-        let mark: &[u8] = if protocol == Protocol::Resp2 {
-            b"*"
-        } else {
-            b">"
-        };
-        return Ok(rest.strip_prefix(mark));
-    }
+fn wild<'a>(rest: &'a [u8], name: &str) -> Result<Option<&'a [u8]>> {
     if name == "*" {
         let end = rest
             .windows(2)
@@ -259,19 +247,18 @@ fn wild<'a>(rest: &'a [u8], name: &str, protocol: Protocol) -> Result<Option<&'a
 }
 
 /// Parses the escape sequence after a backslash. Returns its byte and the remaining text.
-fn escaped(text: &[u8]) -> Result<(Option<u8>, &[u8])> {
+fn escaped(text: &[u8]) -> Result<(u8, &[u8])> {
     let (&kind, after) = text.split_first().context("a backslash at the end")?;
     match kind {
-        b'e' => Ok((None, after)),
-        b'n' => Ok((Some(b'\n'), after)),
-        b'r' => Ok((Some(b'\r'), after)),
-        b't' => Ok((Some(b'\t'), after)),
+        b'n' => Ok((b'\n', after)),
+        b'r' => Ok((b'\r', after)),
+        b't' => Ok((b'\t', after)),
         b'x' => {
             let digits = after.get(..2).context("two digits after \\x")?;
             let byte = u8::from_str_radix(std::str::from_utf8(digits)?, 16)?;
-            Ok((Some(byte), &after[2..]))
+            Ok((byte, &after[2..]))
         }
-        byte => Ok((Some(byte), after)),
+        byte => Ok((byte, after)),
     }
 }
 
@@ -305,7 +292,7 @@ fn quoted(text: &[u8]) -> Result<(Vec<u8>, &[u8])> {
             b'"' => return Ok((word, rest)),
             b'\\' => {
                 let (byte, after) = escaped(rest)?;
-                word.extend(byte);
+                word.push(byte);
                 rest = after;
             }
             byte => word.push(byte),
@@ -315,14 +302,11 @@ fn quoted(text: &[u8]) -> Result<(Vec<u8>, &[u8])> {
 
 #[test]
 fn a_pattern_matches_only_its_bytes() {
-    let whole = |bytes: &[u8], pattern: &str| {
-        matched(bytes, pattern, Protocol::Resp3).unwrap() == Some(&b""[..])
-    };
+    let whole = |bytes: &[u8], pattern: &str| matched(bytes, pattern).unwrap() == Some(&b""[..]);
     assert!(whole(b":42\r\n", ":{n}"));
     assert!(whole(b":98\r\n", ":{~100}"));
     assert!(!whole(b":96\r\n", ":{~100}"));
-    assert!(whole(b">2\r\n", "{p}2"));
-    assert!(whole(b"a\x00b\\\r\n", "a\\x00b\\\\\\e"));
+    assert!(whole(b"a\x00b\\\r\n", "a\\x00b\\\\"));
     assert!(whole(b"+whatever\r\n", "+{*}"));
     assert!(!whole(b"+OK\r\n", "+O"));
     assert!(Value::decode(b"+OK\r\n").unwrap().is_some());

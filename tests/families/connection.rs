@@ -6,13 +6,11 @@ pub(crate) const CASES: &str = r##"
 > PING
 +PONG
 > PING "hello world"
-$11
-hello world
+"hello world"
 > PING a b
 -ERR wrong number of arguments for 'ping' command
 > ECHO hi
-$2
-hi
+"hi"
 > ECHO
 -ERR wrong number of arguments for 'echo' command
 
@@ -47,25 +45,21 @@ hi
 
 # client name
 > CLIENT GETNAME
-2| $-1
-3| _
+nil
 > CLIENT SETNAME me
 +OK
 > CLIENT GETNAME
-$2
-me
+"me"
 > CLIENT SETNAME "a b"
 -ERR Client names cannot contain spaces, newlines or special characters.
 > CLIENT SETNAME "a\nb"
 -ERR Client names cannot contain spaces, newlines or special characters.
 > CLIENT GETNAME
-$2
-me
+"me"
 > CLIENT SETNAME ""
 +OK
 > CLIENT GETNAME
-2| $-1
-3| _
+nil
 > CLIENT SETNAME
 -ERR wrong number of arguments for 'client|setname' command
 
@@ -197,12 +191,7 @@ me
 
 # client kill: subscribers
 2> SUBSCRIBE a
-{p}3
-$9
-subscribe
-$1
-a
-:1
+>["subscribe", "a", :1]
 > CLIENT KILL TYPE pubsub
 :1
 2<
@@ -224,10 +213,8 @@ a
 
 # client list filters
 > CLIENT LIST ID 999998 999999
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST ID x
 -ERR Invalid client ID
 > CLIENT LIST TYPE x
@@ -237,57 +224,37 @@ a
 > CLIENT LIST ID
 -ERR syntax error
 > CLIENT LIST TYPE pubsub
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST TYPE master
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST TYPE replica
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST NAME nobody
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST MAXAGE 1000000
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST IDLE 1000000
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST USER nosuch
 -ERR No such user 'nosuch'
 > CLIENT LIST DB 15
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST FLAGS P
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST NOT-TYPE normal
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST TYPE normal ID 999999
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > CLIENT LIST FOO bar
 -ERR syntax error
 
@@ -339,8 +306,7 @@ a
 > CLIENT PAUSE 100000 WRITE
 +OK
 2> GET k
-$1
-v
+"v"
 2> PING
 +PONG
 3> SET k w
@@ -349,8 +315,7 @@ v
 3<
 +OK
 > GET k
-$1
-w
+"w"
 
 # client errors
 > CLIENT
@@ -364,61 +329,12 @@ w
 
 # hello
 > HELLO 2
-*14
-$6
-server
-$5
-redis
-$7
-version
-$5
-7.4.2
-$5
-proto
-:2
-$2
-id
-:{n}
-$4
-mode
-$10
-standalone
-$4
-role
-$6
-master
-$7
-modules
-*0
+["server", "redis", "version", "7.4.2", "proto", :2, "id", :{n}, "mode", "standalone", "role", "master", "modules", []]
 > HELLO 3
-%7
-$6
-server
-$5
-redis
-$7
-version
-$5
-7.4.2
-$5
-proto
-:3
-$2
-id
-:{n}
-$4
-mode
-$10
-standalone
-$4
-role
-$6
-master
-$7
-modules
-*0
+resp3 {"server" => "redis", "version" => "7.4.2", "proto" => :3, "id" => :{n}, "mode" => "standalone",
+  "role" => "master", "modules" => []}
 > GET missing
-_
+resp3 nil
 
 # hello: a failed command changes nothing
 > CLIENT SETNAME old
@@ -428,8 +344,7 @@ _
 > HELLO 3 SETNAME new AUTH nosuch x
 -WRONGPASS invalid username-password pair or user is disabled.
 > CLIENT GETNAME
-$3
-old
+"old"
 > HELLO 1
 -NOPROTO unsupported protocol version
 > HELLO 4
@@ -447,8 +362,7 @@ old
 > HELLO 3 SETNAME "a b"
 -ERR Client names cannot contain spaces, newlines or special characters.
 > GET missing
-2| $-1
-3| _
+nil
 
 # reset: restores the initial state
 > SELECT 5
@@ -460,9 +374,9 @@ old
 > RESET
 +RESET
 > CLIENT GETNAME
-$-1
+resp2 nil
 > GET missing
-$-1
+resp2 nil
 > DBSIZE
 :0
 "##;

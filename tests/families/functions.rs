@@ -6,22 +6,11 @@ pub(crate) const CASES: &str = r##"
 > FUNCTION FLUSH
 +OK
 > FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function(keys, args) return {keys, args} end)"
-$3
-lib
+"lib"
 > FCALL f 1 a b c
-*2
-*1
-$1
-a
-*2
-$1
-b
-$1
-c
+[["a"], ["b", "c"]]
 > FCALL F 0
-*2
-*0
-*0
+[[], []]
 
 # errors of calls
 > FUNCTION FLUSH SYNC
@@ -31,8 +20,7 @@ c
 > FCALL f x
 -ERR Function not found
 > FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)"
-$3
-lib
+"lib"
 > FCALL f
 -ERR wrong number of arguments for 'fcall' command
 > FCALL f x
@@ -52,8 +40,7 @@ lib
 > FUNCTION FLUSH ASYNC
 +OK
 > FUNCTION LOAD "#!lua name=lib\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)"
-$3
-lib
+"lib"
 > FCALL f 0
 :1
 > FUNCTION LOAD "#!lua name=lib\nredis.register_function('g', function() end)"
@@ -79,8 +66,7 @@ lib
 > FCALL g 0
 -ERR Function not found
 > FUNCTION LOAD REPLACE "#!lua name=lib\nredis.register_function('g', function() return 7 end)"
-$3
-lib
+"lib"
 > FCALL f 0
 -ERR Function not found
 > FCALL g 0
@@ -90,11 +76,9 @@ lib
 > FUNCTION FLUSH
 +OK
 > FUNCTION LOAD "#!lua name=lib\nlocal early = redis redis.register_function('now', function() return type(redis.call) end) redis.register_function('early', function() return early.call('PING') end)"
-$3
-lib
+"lib"
 > FCALL now 0
-$8
-function
+"function"
 > FCALL early 0
 -ERR user_function:2: Script attempted to access nonexistent global variable 'call' script: early, on @user_function:2.
 
@@ -102,131 +86,43 @@ function
 > FUNCTION FLUSH
 +OK
 > FUNCTION LOAD "#!lua name=lib\nlocal kept redis.register_function('f', function(keys, args) local before = kept kept = args return before end) redis.register_function('g', function(keys, args) return args end)"
-$3
-lib
+"lib"
 > FCALL f 0 a
-2| $-1
-3| _
+nil
 > FCALL g 0 b
-*1
-$1
-b
+["b"]
 > FCALL f 0 c
-*1
-$1
-a
+["a"]
 > FCALL f 0 d
-*1
-$1
-c
+["c"]
 
 # list
 > FUNCTION FLUSH
 +OK
 > FUNCTION LIST
-*0
+[]
 > FUNCTION LOAD "#!lua name=two\nredis.register_function('f', function() end)"
-$3
-two
+"two"
 > FUNCTION LOAD "#!lua name=one\nredis.register_function{function_name='g', callback=function() end, description='text', flags={'allow-stale', 'no-writes'}}"
-$3
-one
+"one"
 > FUNCTION LIST LIBRARYNAME T* WITHCODE
-*1
-2| *8
-3| %4
-$12
-library_name
-$3
-two
-$6
-engine
-$3
-LUA
-$9
-functions
-*1
-2| *6
-3| %3
-$4
-name
-$1
-f
-$11
-description
-2| $-1
-3| _
-$5
-flags
-2| *0
-3| ~0
-$12
-library_code
-$59
-#!lua name=two\nredis.register_function('f', function() end)
+[{"library_name" => "two", "engine" => "LUA", "functions" => [{"name" => "f", "description" => nil, "flags" => ~[]}],
+  "library_code" => "#!lua name=two\nredis.register_function('f', function() end)"}]
 > FUNCTION LIST LIBRARYNAME one
-*1
-2| *6
-3| %3
-$12
-library_name
-$3
-one
-$6
-engine
-$3
-LUA
-$9
-functions
-*1
-2| *6
-3| %3
-$4
-name
-$1
-g
-$11
-description
-$4
-text
-$5
-flags
-2| *2
-3| ~2
-+no-writes
-+allow-stale
+[{"library_name" => "one", "engine" => "LUA", "functions" => [{"name" => "g", "description" => "text",
+  "flags" => ~[+no-writes, +allow-stale]}]}]
 > FUNCTION LIST LIBRARYNAME
 -ERR library name argument was not given
 > FUNCTION LIST WITHCODE WITHCODE
 -ERR Unknown argument WITHCODE
 > FUNCTION STATS
-2| *4
-3| %2
-$14
-running_script
-2| $-1
-3| _
-$7
-engines
-2| *2
-3| %1
-$3
-LUA
-2| *4
-3| %2
-$15
-libraries_count
-:2
-$15
-functions_count
-:2
+{"running_script" => nil, "engines" => {"LUA" => {"libraries_count" => :2, "functions_count" => :2}}}
 
 # delete and flush
 > FUNCTION FLUSH
 +OK
 > FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function() end)"
-$3
-lib
+"lib"
 > FUNCTION DELETE LIB
 -ERR Library not found
 > FUNCTION DELETE lib
@@ -252,8 +148,7 @@ lib
 > FUNCTION FLUSH
 +OK
 > FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
-$3
-lib
+"lib"
 > FLUSHALL
 +OK
 > SCRIPT FLUSH
@@ -273,11 +168,7 @@ lib
 > FUNCTION DELETE lib
 +QUEUED
 > EXEC
-*3
-$3
-lib
-:1
-+OK
+["lib", :1, +OK]
 > FUNCTION FLUSH
 +OK
 "##;

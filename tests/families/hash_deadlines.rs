@@ -6,107 +6,62 @@ pub(crate) const CASES: &str = r##"
 > HSET h a 1 b 2 c 3
 :3
 > HEXPIRE h 100 FIELDS 3 a b nowhere
-*3
-:1
-:1
-:-2
+[:1, :1, :-2]
 > HTTL h FIELDS 4 a b c nowhere
-*4
-:{~100}
-:{~100}
-:-1
-:-2
+[:{~100}, :{~100}, :-1, :-2]
 > HEXPIRE h 200 NX FIELDS 2 a c
-*2
-:0
-:1
+[:0, :1]
 > HEXPIRE h 300 XX FIELDS 2 a nowhere
-*2
-:1
-:-2
+[:1, :-2]
 > HEXPIRE h 150 GT FIELDS 2 a c
-*2
-:0
-:0
+[:0, :0]
 > HEXPIRE h 400 GT FIELDS 1 a
-*1
-:1
+[:1]
 > HEXPIRE h 500 LT FIELDS 1 a
-*1
-:0
+[:0]
 > HPERSIST h FIELDS 1 c
-*1
-:1
+[:1]
 > HPERSIST h FIELDS 1 c
-*1
-:-1
+[:-1]
 > HEXPIRE h 100 GT FIELDS 1 c
-*1
-:0
+[:0]
 > HEXPIRE h 100 LT FIELDS 1 c
-*1
-:1
+[:1]
 > HEXPIRE missing 100 FIELDS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > HTTL missing FIELDS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > HPERSIST missing FIELDS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > HPEXPIREAT h 4000000000123 FIELDS 2 a a
-*2
-:1
-:1
+[:1, :1]
 > HPEXPIRETIME h FIELDS 2 a a
-*2
-:4000000000123
-:4000000000123
+[:4000000000123, :4000000000123]
 > HEXPIRETIME h FIELDS 1 a
-*1
-:4000000001
+[:4000000001]
 > HEXPIREAT h 4000000000 FIELDS 1 b
-*1
-:1
+[:1]
 > HPEXPIRETIME h FIELDS 2 b nowhere
-*2
-:4000000000000
-:-2
+[:4000000000000, :-2]
 > HPEXPIRE h 100000 FIELDS 1 a
-*1
-:1
+[:1]
 > HTTL h FIELDS 1 a
-*1
-:{~100}
+[:{~100}]
 > HPERSIST h FIELDS 4 a b c nowhere
-*4
-:1
-:1
-:1
-:-2
+[:1, :1, :1, :-2]
 > HPERSIST h FIELDS 2 a a
-*2
-:-1
-:-1
+[:-1, :-1]
 # hexpire: a time in the past removes fields
 > HSET h a 1 b 2 c 3
 :3
 > HEXPIRE h 0 FIELDS 2 a a
-*2
-:2
-:-2
+[:2, :-2]
 > HPEXPIREAT h 1 FIELDS 1 b
-*1
-:2
+[:2]
 > HLEN h
 :1
 > HEXPIREAT h 0 LT FIELDS 1 c
-*1
-:2
+[:2]
 > EXISTS h
 :0
 # hexpire: wrong arguments
@@ -143,8 +98,7 @@ pub(crate) const CASES: &str = r##"
 > HPEXPIREAT h 70368744177664 FIELDS 1 a
 -ERR invalid expire time in 'hpexpireat' command
 > HPEXPIREAT h 70368744177663 FIELDS 1 a
-*1
-:1
+[:1]
 > HEXPIRE s 100 FIELDS 1 a
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > HEXPIRE s x FIELDS 1 a
@@ -175,92 +129,35 @@ pub(crate) const CASES: &str = r##"
 > SET s 1
 +OK
 > HGETEX h FIELDS 2 a nowhere
-2| *2
-2| $1
-2| 1
-2| $-1
-3| *2
-3| $1
-3| 1
-3| _
+["1", nil]
 > HTTL h FIELDS 1 a
-*1
-:-1
+[:-1]
 > HGETEX h EX 100 FIELDS 2 a nowhere
-2| *2
-2| $1
-2| 1
-2| $-1
-3| *2
-3| $1
-3| 1
-3| _
+["1", nil]
 > HTTL h FIELDS 1 a
-*1
-:{~100}
+[:{~100}]
 > HGETEX h FIELDS 1 a
-*1
-$1
-1
+["1"]
 > HTTL h FIELDS 1 a
-*1
-:{~100}
+[:{~100}]
 > HGETEX h PERSIST FIELDS 2 a b
-*2
-$1
-1
-$1
-2
+["1", "2"]
 > HTTL h FIELDS 1 a
-*1
-:-1
+[:-1]
 > HGETEX h PXAT 4000000000123 FIELDS 1 a
-*1
-$1
-1
+["1"]
 > HPEXPIRETIME h FIELDS 1 a
-*1
-:4000000000123
+[:4000000000123]
 > HGETEX missing EX 100 FIELDS 2 a b
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 > HGETEX missing FIELDS 1 a
-2| *1
-2| $-1
-3| *1
-3| _
+[nil]
 > HGETEX h PXAT 1 FIELDS 3 b c c
-2| *3
-2| $1
-2| 2
-2| $1
-2| 3
-2| $-1
-3| *3
-3| $1
-3| 2
-3| $1
-3| 3
-3| _
+["2", "3", nil]
 > HGETALL h
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| %1
-3| $1
-3| a
-3| $1
-3| 1
+{"a" => "1"}
 > HGETEX h EX 0 FIELDS 1 a
-*1
-$1
-1
+["1"]
 > EXISTS h
 :0
 # hgetex: wrong arguments
@@ -306,23 +203,9 @@ $1
 > SET s 1
 +OK
 > HGETDEL h FIELDS 3 a a nowhere
-2| *3
-2| $1
-2| 1
-2| $-1
-2| $-1
-3| *3
-3| $1
-3| 1
-3| _
-3| _
+["1", nil, nil]
 > HGETDEL missing FIELDS 2 a b
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 > HGETDEL h FIELDS 2 b
 -ERR The `numfields` parameter must match the number of arguments
 > HGETDEL h FIELDS 0 b
@@ -332,11 +215,7 @@ $1
 > HGETDEL s FIELDS 1 b
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > HGETDEL h FIELDS 2 b c
-*2
-$1
-2
-$1
-3
+["2", "3"]
 > EXISTS h
 :0
 # hsetex
@@ -345,21 +224,15 @@ $1
 > HSETEX h EX 100 FIELDS 2 a 3 c 4
 :1
 > HTTL h FIELDS 3 a b c
-*3
-:{~100}
-:-1
-:{~100}
+[:{~100}, :-1, :{~100}]
 > HSETEX h KEEPTTL FIELDS 2 a 5 d 6
 :1
 > HTTL h FIELDS 2 a d
-*2
-:{~100}
-:-1
+[:{~100}, :-1]
 > HSETEX h FIELDS 1 a 7
 :1
 > HTTL h FIELDS 1 a
-*1
-:-1
+[:-1]
 > HSETEX h FNX FIELDS 2 a 8 z 9
 :0
 > HSETEX h FXX FIELDS 2 a 8 z 9
@@ -367,33 +240,15 @@ $1
 > HSETEX h FXX PXAT 4000000000123 FIELDS 2 a 8 b 9
 :1
 > HPEXPIRETIME h FIELDS 2 a b
-*2
-:4000000000123
-:4000000000123
+[:4000000000123, :4000000000123]
 > HMGET h a b z
-2| *3
-2| $1
-2| 8
-2| $1
-2| 9
-2| $-1
-3| *3
-3| $1
-3| 8
-3| $1
-3| 9
-3| _
+["8", "9", nil]
 > HSETEX h FNX EX 100 FIELDS 1 z 9
 :1
 > HSETEX h PXAT 1 FIELDS 2 a 1 new 2
 :1
 > HMGET h a new
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 > HSETEX missing PXAT 1 FIELDS 1 a 1
 :1
 > HSETEX missing FXX FIELDS 1 a 1
@@ -403,8 +258,7 @@ $1
 > HSETEX missing FNX EX 100 FIELDS 2 a 1 a 2
 :1
 > HGET missing a
-$1
-2
+"2"
 # hsetex: wrong arguments
 > HSET h a 1
 :1
@@ -450,262 +304,93 @@ $1
 > HSET h a 1 b 2 c 3
 :3
 > HEXPIRE h 100 FIELDS 3 a b c
-*3
-:1
-:1
-:1
+[:1, :1, :1]
 > HINCRBY h a 5
 :6
 > HINCRBYFLOAT h b 1.5
-$3
-3.5
+"3.5"
 > HSETNX h c 9
 :0
 > HTTL h FIELDS 3 a b c
-*3
-:{~100}
-:{~100}
-:{~100}
+[:{~100}, :{~100}, :{~100}]
 > HSET h a 1 b 2
 :0
 > HMSET h c 3
 +OK
 > HTTL h FIELDS 3 a b c
-*3
-:-1
-:-1
-:-1
+[:-1, :-1, :-1]
 > HEXPIRE h 100 FIELDS 2 a b
-*2
-:1
-:1
+[:1, :1]
 > HDEL h a
 :1
 > HSET h a 1
 :1
 > HTTL h FIELDS 2 a b
-*2
-:-1
-:{~100}
+[:-1, :{~100}]
 > RENAME h i
 +OK
 > COPY i j
 :1
 > HTTL j FIELDS 2 a b
-*2
-:-1
-:{~100}
+[:-1, :{~100}]
 > HGETALL j
-2| *6
-2| $1
-2| b
-2| $1
-2| 2
-2| $1
-2| c
-2| $1
-2| 3
-2| $1
-2| a
-2| $1
-2| 1
-3| %3
-3| $1
-3| b
-3| $1
-3| 2
-3| $1
-3| c
-3| $1
-3| 3
-3| $1
-3| a
-3| $1
-3| 1
+{"b" => "2", "c" => "3", "a" => "1"}
 > MOVE j 1
 :1
 > OBJECT ENCODING i
-$10
-listpackex
+"listpackex"
 
 # keyspace events of fields with deadlines
 > CONFIG SET notify-keyspace-events Eghs
 +OK
 2> PSUBSCRIBE __keyevent*
-{p}3
-$10
-psubscribe
-$11
-__keyevent*
-:1
+>["psubscribe", "__keyevent*", :1]
 > HSETEX h EX 100 FIELDS 2 a 1 b 2
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hset
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hset", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:hexpire
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hexpire", "h"]
 > HSETEX h PXAT 1 FIELDS 1 new 1
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hset
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hset", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hdel
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hdel", "h"]
 > HEXPIRE h 100 FIELDS 2 a nowhere
-*2
-:1
-:-2
+[:1, :-2]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:hexpire
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hexpire", "h"]
 > HGETEX h PERSIST FIELDS 1 a
-*1
-$1
-1
+["1"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$23
-__keyevent@0__:hpersist
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hpersist", "h"]
 > HGETEX h PERSIST FIELDS 1 a
-*1
-$1
-1
+["1"]
 > HPERSIST h FIELDS 1 b
-*1
-:1
+[:1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$23
-__keyevent@0__:hpersist
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hpersist", "h"]
 > HGETEX h PXAT 1 FIELDS 1 a
-*1
-$1
-1
+["1"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hdel
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hdel", "h"]
 > HPEXPIRE h 1 FIELDS 1 b
-*1
-:1
+[:1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:hexpire
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hexpire", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$23
-__keyevent@0__:hexpired
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hexpired", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "h"]
 > HSETEX h PXAT 1 FIELDS 1 a 1
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hset
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hset", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:hdel
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:hdel", "h"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-h
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "h"]
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

@@ -8,34 +8,15 @@ pub(crate) const CASES: &str = r##"
 > HSET h a 3 c 4
 :1
 > HGET h a
-$1
-3
+"3"
 > HGET h nowhere
-2| $-1
-3| _
+nil
 > HGET missing a
-2| $-1
-3| _
+nil
 > HMGET h a nowhere c
-2| *3
-2| $1
-2| 3
-2| $-1
-2| $1
-2| 4
-3| *3
-3| $1
-3| 3
-3| _
-3| $1
-3| 4
+["3", nil, "4"]
 > HMGET missing a b
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 > HMSET h d 5 e 6
 +OK
 > HSETNX h a 9
@@ -55,89 +36,15 @@ $1
 > HSTRLEN h nowhere
 :0
 > HKEYS h
-*6
-$1
-a
-$1
-b
-$1
-c
-$1
-d
-$1
-e
-$1
-f
+["a", "b", "c", "d", "e", "f"]
 > HVALS h
-*6
-$1
-3
-$1
-2
-$1
-4
-$1
-5
-$1
-6
-$1
-7
+["3", "2", "4", "5", "6", "7"]
 > HGETALL h
-2| *12
-2| $1
-2| a
-2| $1
-2| 3
-2| $1
-2| b
-2| $1
-2| 2
-2| $1
-2| c
-2| $1
-2| 4
-2| $1
-2| d
-2| $1
-2| 5
-2| $1
-2| e
-2| $1
-2| 6
-2| $1
-2| f
-2| $1
-2| 7
-3| %6
-3| $1
-3| a
-3| $1
-3| 3
-3| $1
-3| b
-3| $1
-3| 2
-3| $1
-3| c
-3| $1
-3| 4
-3| $1
-3| d
-3| $1
-3| 5
-3| $1
-3| e
-3| $1
-3| 6
-3| $1
-3| f
-3| $1
-3| 7
+{"a" => "3", "b" => "2", "c" => "4", "d" => "5", "e" => "6", "f" => "7"}
 > HGETALL missing
-2| *0
-3| %0
+{}
 > HKEYS missing
-*0
+[]
 > HDEL h a nowhere b
 :2
 > HDEL missing a
@@ -177,14 +84,11 @@ $1
 > HINCRBY h big 1
 -ERR increment or decrement would overflow
 > HINCRBYFLOAT h f 10.5
-$4
-10.5
+"10.5"
 > HINCRBYFLOAT h f 0.1
-$4
-10.6
+"10.6"
 > HINCRBYFLOAT h f -10.6
-$1
-0
+"0"
 > HINCRBYFLOAT h t 1
 -ERR hash value is not a float
 > HINCRBYFLOAT h f x
@@ -194,65 +98,27 @@ $1
 > HINCRBYFLOAT h f inf
 -ERR value is NaN or Infinity
 > HGET h f
-$1
-0
+"0"
 
 # hscan hrandfield
 > HSET h a 1
 :1
 > HRANDFIELD h
-$1
-a
+"a"
 > HRANDFIELD h 5
-*1
-$1
-a
+["a"]
 > HRANDFIELD h -3
-*3
-$1
-a
-$1
-a
-$1
-a
+["a", "a", "a"]
 > HRANDFIELD h 5 WITHVALUES
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| *1
-3| *2
-3| $1
-3| a
-3| $1
-3| 1
+2| ["a", "1"]
+3| [["a", "1"]]
 > HRANDFIELD h -2 WITHVALUES
-2| *4
-2| $1
-2| a
-2| $1
-2| 1
-2| $1
-2| a
-2| $1
-2| 1
-3| *2
-3| *2
-3| $1
-3| a
-3| $1
-3| 1
-3| *2
-3| $1
-3| a
-3| $1
-3| 1
+2| ["a", "1", "a", "1"]
+3| [["a", "1"], ["a", "1"]]
 > HRANDFIELD missing
-2| $-1
-3| _
+nil
 > HRANDFIELD missing 3
-*0
+[]
 > HRANDFIELD h x
 -ERR value is not an integer or out of range
 > HRANDFIELD h 1 WITH
@@ -260,19 +126,9 @@ a
 > HRANDFIELD h -9223372036854775807 WITHVALUES
 -ERR value is out of range
 > HSCAN h 0
-*2
-$1
-0
-*2
-$1
-a
-$1
-1
+["0", ["a", "1"]]
 > HSCAN h 0 MATCH b*
-*2
-$1
-0
-*0
+["0", []]
 > HSCAN h 0 COUNT 0
 -ERR syntax error
 > HSCAN h 0 COUNT x
@@ -280,17 +136,9 @@ $1
 > HSCAN h x
 -ERR invalid cursor
 > HSCAN missing 0
-*2
-$1
-0
-*0
+["0", []]
 > HSCAN h 0 NOVALUES
-*2
-$1
-0
-*1
-$1
-a
+["0", ["a"]]
 > HSCAN h 0 TYPE x
 -ERR syntax error
 > SET s x
@@ -302,32 +150,27 @@ a
 > HSET h a 1
 :1
 > OBJECT ENCODING h
-$8
-listpack
+"listpack"
 > CONFIG SET hash-max-listpack-value 4
 +OK
 > HSET h b 12345
 :1
 > OBJECT ENCODING h
-$9
-hashtable
+"hashtable"
 > HDEL h b
 :1
 > OBJECT ENCODING h
-$9
-hashtable
+"hashtable"
 > CONFIG SET hash-max-listpack-value 64 hash-max-listpack-entries 2
 +OK
 > HSET g a 1 b 2
 :2
 > OBJECT ENCODING g
-$8
-listpack
+"listpack"
 > HSET g c 3
 :1
 > OBJECT ENCODING g
-$9
-hashtable
+"hashtable"
 > CONFIG SET hash-max-listpack-entries 512
 +OK
 "##;

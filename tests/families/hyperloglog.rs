@@ -8,20 +8,17 @@ pub(crate) const CASES: &str = r##"
 > PFADD k
 :0
 > GET k
-$18
-HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff
+"HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff"
 > PFADD k a b
 :1
 > PFADD k b a a
 :0
 > GET k
-$24
-HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84K\xfb\x80BZ
+"HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84K\xfb\x80BZ"
 > TYPE k
 +string
 > OBJECT ENCODING k
-$3
-raw
+"raw"
 > PFADD
 -ERR wrong number of arguments for 'pfadd' command
 
@@ -51,18 +48,15 @@ raw
 > PFCOUNT k l missing
 :3
 > GETRANGE k 8 15
-$8
-\x00\x00\x00\x00\x00\x00\x00\x80
+"\x00\x00\x00\x00\x00\x00\x00\x80"
 > PFCOUNT k
 :2
 > GETRANGE k 8 15
-$8
-\x02\x00\x00\x00\x00\x00\x00\x00
+"\x02\x00\x00\x00\x00\x00\x00\x00"
 > PFADD k c
 :1
 > GETRANGE k 8 15
-$8
-\x02\x00\x00\x00\x00\x00\x00\x80
+"\x02\x00\x00\x00\x00\x00\x00\x80"
 > PFCOUNT k
 :3
 > PFCOUNT
@@ -80,8 +74,7 @@ $8
 > PING
 +QUEUED
 > EXEC
-2| *-1
-3| _
+nil-array
 > WATCH k
 +OK
 2> PFCOUNT k
@@ -91,15 +84,13 @@ $8
 > PING
 +QUEUED
 > EXEC
-*1
-+PONG
+[+PONG]
 
 # pfmerge adds to the target and creates it
 > PFMERGE new
 +OK
 > GET new
-$18
-HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff
+"HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff"
 > PFADD k a
 :1
 > PFADD l b
@@ -107,8 +98,7 @@ HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff
 > PFMERGE new k l missing
 +OK
 > GET new
-$24
-HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84K\xfb\x80BZ
+"HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84K\xfb\x80BZ"
 > PFMERGE k l
 +OK
 > PFCOUNT k
@@ -190,8 +180,7 @@ HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80q\xa6\x84K\xfb\x80BZ
 > PFDEBUG TODENSE k
 -INVALIDOBJ Corrupted HLL object detected
 > PFDEBUG DECODE k
-$37
-Z:12711 v:2,1 Z:3068 v:1,1 Z:603 z:49
+"Z:12711 v:2,1 Z:3068 v:1,1 Z:603 z:49"
 > SETRANGE k 16 "\x00\x00\x00\x00\x00\x00\x00\x00"
 :25
 > PFADD k a
@@ -203,8 +192,7 @@ Z:12711 v:2,1 Z:3068 v:1,1 Z:603 z:49
 > PFADD k a
 :1
 > PFDEBUG DECODE k
-$20
-Z:12711 v:2,1 Z:3672
+"Z:12711 v:2,1 Z:3672"
 > PFDEBUG encoding k
 +sparse
 > PFDEBUG TODENSE k
@@ -222,9 +210,7 @@ Z:12711 v:2,1 Z:3672
 
 # hyperloglogs in scripts
 > EVAL "return {redis.call('PFADD', KEYS[1], 'a', 'b'), redis.call('PFCOUNT', KEYS[1])}" 1 k
-*2
-:1
-:2
+[:1, :2]
 > EVAL_RO "return redis.pcall('PFCOUNT', KEYS[1])" 1 k
 -ERR Write commands are not allowed from read-only scripts.{*}
 
@@ -232,45 +218,16 @@ Z:12711 v:2,1 Z:3672
 > CONFIG SET notify-keyspace-events E$nm
 +OK
 2> PSUBSCRIBE __keyevent*
-{p}3
-$10
-psubscribe
-$11
-__keyevent*
-:1
+>["psubscribe", "__keyevent*", :1]
 > PFCOUNT k
 :0
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:keymiss
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:keymiss", "k"]
 > PFADD k a
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:new
-$1
-k
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$20
-__keyevent@0__:pfadd
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:new", "k"]
+>["pmessage", "__keyevent*", "__keyevent@0__:pfadd", "k"]
 > PFADD k a
 :0
 > PFCOUNT k
@@ -278,15 +235,7 @@ k
 > PFMERGE k
 +OK
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$20
-__keyevent@0__:pfadd
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:pfadd", "k"]
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

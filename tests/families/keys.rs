@@ -32,28 +32,21 @@ pub(crate) const CASES: &str = r##"
 > TYPE missing
 +none
 > OBJECT ENCODING i
-$3
-int
+"int"
 > OBJECT ENCODING e
-$6
-embstr
+"embstr"
 > OBJECT ENCODING r
-$3
-raw
+"raw"
 > OBJECT ENCODING missing
-2| $-1
-3| _
+nil
 > OBJECT FREQ i
 -ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.
 > OBJECT FREQ missing
-2| $-1
-3| _
+nil
 > OBJECT IDLETIME missing
-2| $-1
-3| _
+nil
 > OBJECT REFCOUNT missing
-2| $-1
-3| _
+nil
 > OBJECT IDLETIME e
 :{n}
 > OBJECT FOO e
@@ -65,28 +58,23 @@ raw
 > SET k "exactly forty-four bytes are still embedded!"
 +OK
 > OBJECT ENCODING k
-$6
-embstr
+"embstr"
 > SET k "exactly forty-five bytes are not embedded any"
 +OK
 > OBJECT ENCODING k
-$3
-raw
+"raw"
 > SET k 9223372036854775807
 +OK
 > OBJECT ENCODING k
-$3
-int
+"int"
 > SET k 9223372036854775808
 +OK
 > OBJECT ENCODING k
-$6
-embstr
+"embstr"
 > SET k -0
 +OK
 > OBJECT ENCODING k
-$6
-embstr
+"embstr"
 
 # expire: all options
 > SET k v
@@ -234,16 +222,13 @@ embstr
 > SET k bar
 +OK
 > DUMP k
-$15
-\x00\x03bar\n\x00\xe6\xbeI`\xeef\xfd\x17
+"\x00\x03bar\n\x00\xe6\xbeI`\xeef\xfd\x17"
 > DUMP missing
-2| $-1
-3| _
+nil
 > RESTORE n 0 "\x00\x03bar\n\x00\xe6\xbeI`\xeef\xfd\x17"
 +OK
 > GET n
-$3
-bar
+"bar"
 > TTL n
 :-1
 > RESTORE n 0 "\x00\x03bar\n\x00\xe6\xbeI`\xeef\xfd\x17"
@@ -299,8 +284,7 @@ bar
 > COPY a b REPLACE
 :1
 > GET b
-$1
-2
+"2"
 > TTL b
 :-1
 > COPY a b DB 1
@@ -308,8 +292,7 @@ $1
 > SELECT 1
 +OK
 > GET b
-$1
-2
+"2"
 > SELECT 0
 +OK
 > COPY a a
@@ -363,27 +346,19 @@ $1
 > MSET hello 1 hallo 2 hxllo 3 hllo 4 heeello 5 h*llo 6 "h[llo" 7
 +OK
 > KEYS h?llo*nomatch
-*0
+[]
 > KEYS h[^eax*[]llo
-*0
+[]
 > KEYS h[a]llo
-*1
-$5
-hallo
+["hallo"]
 > KEYS h[^a-w*[]llo
-*1
-$5
-hxllo
+["hxllo"]
 > KEYS h\*llo
-*1
-$5
-h*llo
+["h*llo"]
 > KEYS heee*
-*1
-$7
-heeello
+["heeello"]
 > KEYS ""
-*0
+[]
 > KEYS
 -ERR wrong number of arguments for 'keys' command
 > KEYS a b
@@ -391,43 +366,19 @@ heeello
 
 # scan: a large count returns everything in one page
 > SCAN 0 COUNT 1000
-*2
-$1
-0
-*0
+["0", []]
 > SET a 1
 +OK
 > SCAN 0 COUNT 1000
-*2
-$1
-0
-*1
-$1
-a
+["0", ["a"]]
 > SCAN 0 MATCH b* COUNT 1000
-*2
-$1
-0
-*0
+["0", []]
 > SCAN 0 TYPE string COUNT 1000
-*2
-$1
-0
-*1
-$1
-a
+["0", ["a"]]
 > SCAN 0 TYPE list COUNT 1000
-*2
-$1
-0
-*0
+["0", []]
 > SCAN 0 MATCH a COUNT 1000 TYPE STRING
-*2
-$1
-0
-*1
-$1
-a
+["0", ["a"]]
 > SCAN x
 -ERR invalid cursor
 > SCAN 0 COUNT 0
@@ -443,15 +394,13 @@ a
 
 # randomkey dbsize
 > RANDOMKEY
-2| $-1
-3| _
+nil
 > DBSIZE
 :0
 > SET only 1
 +OK
 > RANDOMKEY
-$4
-only
+"only"
 > DBSIZE
 :1
 
@@ -465,31 +414,17 @@ only
 > DEBUG SLEEP 0.005
 +OK
 > KEYS *
-*1
-$5
-other
+["other"]
 > RANDOMKEY
-$5
-other
+"other"
 > SCAN 0 COUNT 1000
-*2
-$1
-0
-*1
-$5
-other
+["0", ["other"]]
 > SCAN 0 TYPE string COUNT 1000
-*2
-$1
-0
-*1
-$5
-other
+["0", ["other"]]
 > EXISTS k
 :0
 > GET k
-2| $-1
-3| _
+nil
 > TTL k
 :-2
 > TYPE k
@@ -505,8 +440,7 @@ other
 > MOVE k 1
 :0
 > SET k v XX
-2| $-1
-3| _
+nil
 > APPEND k a
 :1
 > DEBUG SET-ACTIVE-EXPIRE 1
@@ -544,18 +478,11 @@ other
 > MIGRATE 127.0.0.1 1 k 0 100
 +QUEUED
 > EXEC
-*1
--ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client
+[-"ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client"]
 > COMMAND GETKEYS MIGRATE 127.0.0.1 1 k 0 100 COPY
-*1
-$1
-k
+["k"]
 > COMMAND GETKEYS MIGRATE 127.0.0.1 1 "" 0 100 AUTH KEYS KEYS a b
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > COMMAND GETKEYS MIGRATE 127.0.0.1 1 k 0 100 KEYS a
 -ERR Invalid arguments specified for command
 
@@ -573,9 +500,7 @@ b
 > WAIT 0
 -ERR wrong number of arguments for 'wait' command
 > WAITAOF 0 0 0
-*2
-:0
-:0
+[:0, :0]
 > WAITAOF 1 0 10
 -ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.
 > WAITAOF 2 0 10

@@ -9,17 +9,7 @@ pub(crate) const CASES: &str = r##"
 > LPUSH l z y
 :5
 > LRANGE l 0 -1
-*5
-$1
-y
-$1
-z
-$1
-a
-$1
-b
-$1
-c
+["y", "z", "a", "b", "c"]
 > LLEN l
 :5
 > LPUSHX l x
@@ -31,47 +21,23 @@ c
 > RPUSHX missing x
 :0
 > LPOP l
-$1
-x
+"x"
 > RPOP l
-$1
-e
+"e"
 > LPOP l 2
-*2
-$1
-y
-$1
-z
+["y", "z"]
 > RPOP l 0
-*0
+[]
 > LRANGE l 0 -1
-*4
-$1
-a
-$1
-b
-$1
-c
-$1
-d
+["a", "b", "c", "d"]
 > RPOP l 100
-*4
-$1
-d
-$1
-c
-$1
-b
-$1
-a
+["d", "c", "b", "a"]
 > EXISTS l
 :0
 > LPOP l
-2| $-1
-3| _
+nil
 > RPOP l 3
-2| *-1
-3| _
+nil-array
 > LPOP l -1
 -ERR value is out of range, must be positive
 > LPOP l x
@@ -95,20 +61,15 @@ a
 > RPUSH l a b c d e
 :5
 > LINDEX l 0
-$1
-a
+"a"
 > LINDEX l -1
-$1
-e
+"e"
 > LINDEX l 5
-2| $-1
-3| _
+nil
 > LINDEX l -6
-2| $-1
-3| _
+nil
 > LINDEX missing x
-2| $-1
-3| _
+nil
 > LINDEX l x
 -ERR value is not an integer or out of range
 > LSET l 1 B
@@ -122,29 +83,15 @@ e
 > LSET l x y
 -ERR value is not an integer or out of range
 > LRANGE l 1 2
-*2
-$1
-B
-$1
-c
+["B", "c"]
 > LRANGE l -100 100
-*5
-$1
-a
-$1
-B
-$1
-c
-$1
-d
-$1
-E
+["a", "B", "c", "d", "E"]
 > LRANGE l 3 1
-*0
+[]
 > LRANGE l x 1
 -ERR value is not an integer or out of range
 > LRANGE missing 0 -1
-*0
+[]
 > LINSERT l BEFORE c bc
 :6
 > LINSERT l after c cd
@@ -156,35 +103,11 @@ E
 > LINSERT l beside a b
 -ERR syntax error
 > LRANGE l 0 -1
-*7
-$1
-a
-$1
-B
-$2
-bc
-$1
-c
-$2
-cd
-$1
-d
-$1
-E
+["a", "B", "bc", "c", "cd", "d", "E"]
 > LTRIM l 1 -2
 +OK
 > LRANGE l 0 -1
-*5
-$1
-B
-$2
-bc
-$1
-c
-$2
-cd
-$1
-d
+["B", "bc", "c", "cd", "d"]
 > LTRIM l 5 10
 +OK
 > EXISTS l
@@ -204,23 +127,15 @@ d
 > LPOS l a RANK -1
 :4
 > LPOS l a COUNT 0
-*3
-:0
-:2
-:4
+[:0, :2, :4]
 > LPOS l a COUNT 2 RANK -1
-*2
-:4
-:2
+[:4, :2]
 > LPOS l a COUNT 0 MAXLEN 3
-*2
-:0
-:2
+[:0, :2]
 > LPOS l nowhere
-2| $-1
-3| _
+nil
 > LPOS l nowhere COUNT 1
-*0
+[]
 > LPOS l 7
 :6
 > LPOS l 07
@@ -234,10 +149,9 @@ d
 > LPOS l a RANK
 -ERR syntax error
 > LPOS missing a
-2| $-1
-3| _
+nil
 > LPOS missing a COUNT 1
-*0
+[]
 > LREM l 1 a
 :1
 > LREM l -1 a
@@ -251,15 +165,7 @@ d
 > LREM missing 0 a
 :0
 > LRANGE l 0 -1
-*4
-$1
-a
-$1
-c
-$1
-7
-$2
-07
+["a", "c", "7", "07"]
 > LREM l 0 a
 :1
 > LREM l 0 c
@@ -275,39 +181,23 @@ $2
 > RPUSH a 1 2 3
 :3
 > LMOVE a b LEFT RIGHT
-$1
-1
+"1"
 > LMOVE a b right left
-$1
-3
+"3"
 > LRANGE b 0 -1
-*2
-$1
-3
-$1
-1
+["3", "1"]
 > RPOPLPUSH a b
-$1
-2
+"2"
 > EXISTS a
 :0
 > LMOVE b b LEFT RIGHT
-$1
-2
+"2"
 > LRANGE b 0 -1
-*3
-$1
-3
-$1
-1
-$1
-2
+["3", "1", "2"]
 > LMOVE missing b LEFT LEFT
-2| $-1
-3| _
+nil
 > RPOPLPUSH missing b
-2| $-1
-3| _
+nil
 > SET s x
 +OK
 > LMOVE b s LEFT LEFT
@@ -317,32 +207,13 @@ $1
 > LMOVE b c UP DOWN
 -ERR syntax error
 > LRANGE b 0 -1
-*3
-$1
-3
-$1
-1
-$1
-2
+["3", "1", "2"]
 > LMPOP 2 missing b LEFT
-*2
-$1
-b
-*1
-$1
-3
+["b", ["3"]]
 > LMPOP 2 missing b RIGHT COUNT 10
-*2
-$1
-b
-*2
-$1
-2
-$1
-1
+["b", ["2", "1"]]
 > LMPOP 1 b LEFT
-2| *-1
-3| _
+nil-array
 > LMPOP 0 b LEFT
 -ERR numkeys should be greater than 0
 > LMPOP x b LEFT
@@ -362,24 +233,17 @@ $1
 > RPUSH l a
 :1
 > OBJECT ENCODING l
-$8
-listpack
+"listpack"
 > CONFIG SET list-max-listpack-size 2
 +OK
 > RPUSH l b c
 :3
 > OBJECT ENCODING l
-$9
-quicklist
+"quicklist"
 > LPOP l 2
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > OBJECT ENCODING l
-$8
-listpack
+"listpack"
 > CONFIG SET list-max-listpack-size -2
 +OK
 
@@ -387,36 +251,17 @@ listpack
 > RPUSH l 1 2 3 4 5
 :5
 > BLPOP missing l 0
-*2
-$1
-l
-$1
-1
+["l", "1"]
 > BRPOP l missing 0
-*2
-$1
-l
-$1
-5
+["l", "5"]
 > BLMOVE l m LEFT RIGHT 0
-$1
-2
+"2"
 > BRPOPLPUSH l m 0
-$1
-4
+"4"
 > BLMPOP 0 1 l LEFT COUNT 5
-*2
-$1
-l
-*1
-$1
-3
+["l", ["3"]]
 > LRANGE m 0 -1
-*2
-$1
-4
-$1
-2
+["4", "2"]
 > BLPOP l x
 -ERR timeout is not a float or out of range
 > BLPOP l -1
@@ -434,11 +279,9 @@ $1
 > BLPOP l -0x1
 -ERR timeout is negative
 > BLPOP l 0x1p-7
-2| *-1
-3| _
+nil-array
 > BLPOP l 1e-400
-2| *-1
-3| _
+nil-array
 > BLMOVE l m LEFT LEFT nan
 -ERR timeout is not a float or out of range
 > BLMPOP 0 0 l LEFT
@@ -448,20 +291,15 @@ $1
 > BLPOP missing s 0
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > BLPOP l 0.01
-2| *-1
-3| _
+nil-array
 > BRPOP l 0.01
-2| *-1
-3| _
+nil-array
 > BLMOVE l m LEFT LEFT 0.01
-2| *-1
-3| _
+nil-array
 > BRPOPLPUSH l m 0.01
-2| *-1
-3| _
+nil-array
 > BLMPOP 0.01 1 l LEFT
-2| *-1
-3| _
+nil-array
 
 # blocking commands do not block inside a transaction
 > MULTI
@@ -477,18 +315,7 @@ $1
 > BLMPOP 0 1 l LEFT
 +QUEUED
 > EXEC
-2| *5
-2| *-1
-2| *-1
-2| $-1
-2| $-1
-2| *-1
-3| *5
-3| _
-3| _
-3| _
-3| _
-3| _
+[nil-array, nil-array, nil, nil, nil-array]
 
 # the client that blocked first is served first
 > BLPOP l 0
@@ -503,26 +330,15 @@ $1
 4> RPUSH l 1
 :1
 1<
-*2
-$1
-l
-$1
-1
+["l", "1"]
 4> RPUSH l 2 3
 :2
 2<
-*2
-$1
-l
-$1
-3
+["l", "3"]
 3<
-$1
-2
+"2"
 4> LRANGE m 0 -1
-*1
-$1
-2
+["2"]
 4> EXISTS l
 :0
 
@@ -539,17 +355,11 @@ $1
 4> RPUSH a x
 :1
 1<
-$1
-x
+"x"
 2<
-$1
-x
+"x"
 3<
-*2
-$1
-c
-$1
-x
+["c", "x"]
 4> EXISTS a b c
 :0
 
@@ -562,11 +372,7 @@ x
 2> RENAME other l
 +OK
 1<
-*2
-$1
-l
-$1
-1
+["l", "1"]
 > BLPOP l 0
 5> PING
 +PONG
@@ -575,22 +381,14 @@ $1
 2> COPY other l
 :1
 1<
-*2
-$1
-l
-$1
-2
+["l", "2"]
 > BLPOP l 0
 5> PING
 +PONG
 2> SORT other STORE l
 :1
 1<
-*2
-$1
-l
-$1
-2
+["l", "2"]
 > BLPOP l 0
 5> PING
 +PONG
@@ -601,16 +399,9 @@ $1
 2> LPOP l
 +QUEUED
 2> EXEC
-*2
-:2
-$1
-9
+[:2, "9"]
 1<
-*2
-$1
-l
-$1
-8
+["l", "8"]
 > BLPOP l 0
 5> PING
 +PONG
@@ -621,11 +412,7 @@ $1
 2> MOVE l 0
 :1
 1<
-*2
-$1
-l
-$5
-moved
+["l", "moved"]
 > BLPOP l 0
 5> PING
 +PONG
@@ -634,11 +421,7 @@ moved
 2> SWAPDB 0 1
 +OK
 1<
-*2
-$1
-l
-$7
-swapped
+["l", "swapped"]
 
 # a key of another type does not serve blocked clients
 > BLPOP l 0
@@ -655,11 +438,7 @@ swapped
 2> RPUSH l y
 :1
 1<
-*2
-$1
-l
-$1
-y
+["l", "y"]
 
 # a list created and deleted within a transaction serves no blocked client
 > BLPOP l 0
@@ -672,15 +451,9 @@ y
 2> DEL l
 +QUEUED
 2> EXEC
-*2
-:1
-:1
+[:1, :1]
 2> RPUSH l y
 :1
 1<
-*2
-$1
-l
-$1
-y
+["l", "y"]
 "##;

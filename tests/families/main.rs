@@ -1,5 +1,4 @@
-//! Tests of all commands by family: the cases contain the commands and the exact bytes of the replies, in
-//! RESP2 and RESP3.
+//! Tests of all commands by family: the cases contain the commands and their exact replies, in RESP2 and RESP3.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +22,7 @@ mod memory;
 mod newer;
 mod observe;
 mod pubsub;
+mod replies;
 mod scripting;
 mod server;
 mod set_deadlines;
@@ -38,6 +38,8 @@ use anyhow::{Result, bail};
 use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::{Server, Setup, each_poller};
 
+use crate::replies::Protocol;
+
 /// Runs all cases of a family on one server, in both protocols.
 fn run_cases(setup: &Setup, cases: &str) -> Result<()> {
     run_cases_on(&setup.start()?, cases)
@@ -46,10 +48,7 @@ fn run_cases(setup: &Setup, cases: &str) -> Result<()> {
 fn run_cases_on(server: &Server, cases: &str) -> Result<()> {
     let mut faults = Vec::new();
     for case in case_language::parse(cases)? {
-        for protocol in [
-            case_language::Protocol::Resp2,
-            case_language::Protocol::Resp3,
-        ] {
+        for protocol in [Protocol::Resp2, Protocol::Resp3] {
             if let Err(fault) = case.run(server, protocol) {
                 faults.push(format!("{} ({protocol:?}): {fault:#}", case.name));
             }

@@ -4,15 +4,7 @@
 pub(crate) const CASES: &str = r##"
 # keys and arguments
 > EVAL "return {KEYS[1],KEYS[2],ARGV[1],#KEYS,#ARGV}" 2 a b c
-*5
-$1
-a
-$1
-b
-$1
-c
-:2
-:1
+["a", "b", "c", :2, :1]
 > EVAL "return 1" x
 -ERR value is not an integer or out of range
 > EVAL "return 1" -1
@@ -26,28 +18,19 @@ c
 > EVAL "return 3.99" 0
 :3
 > EVAL "return {1,2,nil,4}" 0
-*2
-:1
-:2
+[:1, :2]
 > EVAL "return true" 0
 :1
 > EVAL "return false" 0
-2| $-1
-3| _
+nil
 > EVAL "return {ok='fine'}" 0
 +fine
 > EVAL "return {err='MY mistake'}" 0
 -MY mistake
 > EVAL "return {double=0.5}" 0
-2| $3
-2| 0.5
-3| ,0.5
+double"0.5"
 > EVAL "return {map={a=1}}" 0
-2| *2
-3| %1
-$1
-a
-:1
+{"a" => :1}
 > EVAL "redis.setresp(3) return true" 0
 2| :1
 3| #t
@@ -56,17 +39,11 @@ a
 
 # conversion of replies to lua values
 > EVAL "return type(redis.call('SET','k','v')) .. ' ' .. redis.call('SET','k','v').ok" 0
-$8
-table OK
+"table OK"
 > EVAL "return {redis.call('GET','k'), tostring(redis.call('GET','missing'))}" 0
-*2
-$1
-v
-$5
-false
+["v", "false"]
 > EVAL "redis.setresp(3) return tostring(redis.call('GET','missing'))" 0
-$3
-nil
+"nil"
 > EVAL "return redis.call('INCR','n') + 1" 0
 :2
 
@@ -110,18 +87,11 @@ nil
 > EVAL "return 2" 0
 +QUEUED
 > EXEC
-*4
-:1
-+OK
--NOSCRIPT No matching script. Please use EVAL.
-:2
+[:1, +OK, -"NOSCRIPT No matching script. Please use EVAL.", :2]
 
 # KEYS and ARGV behave like normal tables
 > EVAL "return {tostring(getmetatable(KEYS)), select('#', getmetatable(KEYS))}" 1 k
-*2
-$3
-nil
-:1
+["nil", :1]
 > EVAL "KEYS[nil] = 1" 1 k
 -ERR user_script:1: table index is nil script: {*}
 
@@ -137,11 +107,7 @@ nil
 > SET text abc
 +OK
 > EVAL "local ok,e = pcall(redis.call,'INCR','text') return {type(e),e}" 0
-*2
-$6
-string
-$43
-ERR value is not an integer or out of range
+["string", "ERR value is not an integer or out of range"]
 > EVAL "return 1 +" 0
 -ERR Error compiling script (new function): user_script:1: unexpected symbol near '<eof>'
 
@@ -155,31 +121,25 @@ ERR value is not an integer or out of range
 > EVAL "table.insert(_G,1) return 1" 0
 -ERR Attempt to modify a readonly table script: {*}
 > EVAL "return tostring(rawget(_G,1))" 0
-$3
-nil
+"nil"
 
 # scripts have no access to files or the system, and cannot load or dump byte code
 > EVAL "local t={} for _,n in ipairs{'io','require','dofile','loadfile','debug','package','print','newproxy','getfenv','setfenv'} do t[#t+1]=tostring(rawget(_G,n)) end return table.concat(t,' ')" 0
-$39
-nil nil nil nil nil nil nil nil nil nil
+"nil nil nil nil nil nil nil nil nil nil"
 > EVAL "return string.dump(function() end)" 0
 -ERR user_script:1: unable to dump given function script: {*}
 > EVAL "local f,e = loadstring('\27Lua') return tostring(f)" 0
-$3
-nil
+"nil"
 
 # script load exists flush
 > SCRIPT LOAD "return 1"
-$40
-e0e1f9fabfc9d4800c877a703b823ac0578ff8db
+"e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 > EVALSHA E0E1F9FABFC9D4800C877A703B823AC0578FF8DB 0
 :1
 > EVALSHA_RO e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
 :1
 > SCRIPT EXISTS e0e1f9fabfc9d4800c877a703b823ac0578ff8db nothing
-*2
-:1
-:0
+[:1, :0]
 > SCRIPT FLUSH
 +OK
 > EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
@@ -243,59 +203,39 @@ e0e1f9fabfc9d4800c877a703b823ac0578ff8db
 > GET m
 +QUEUED
 > EXEC
-*3
-:1
--ERR Unknown Redis command called from script script: {*}
-$1
-1
+[:1, -"ERR Unknown Redis command called from script script: {*}", "1"]
 
 # lua libraries
 > EVAL "return cjson.encode({a='x',b={1,2,{c=true}}})" 0
-$30
-\x7b"a":"x","b":[1,2,\x7b"c":true}]}
+"\x7b\"a\":\"x\",\"b\":[1,2,\x7b\"c\":true}]}"
 > EVAL "return cjson.decode('[1,{\"a\":\"x\"}]')[2].a" 0
-$1
-x
+"x"
 > EVAL "return cjson.decode('[1,')" 0
 -ERR user_script:1: Expected value but found T_END at character 4 script: {*}
 > EVAL "return cmsgpack.unpack(cmsgpack.pack({1,{2}}))[2][1]" 0
 :2
 > EVAL "return {struct.unpack('>I2s',struct.pack('>I2s',258,'x'))}" 0
-*3
-:258
-$1
-x
-:5
+[:258, "x", :5]
 > EVAL "return {bit.band(7,3),bit.tohex(255,-4)}" 0
-*2
-:3
-$4
-00FF
+[:3, "00FF"]
 > EVAL "return redis.sha1hex('')" 0
-$40
-da39a3ee5e6b4b0d3255bfef95601890afd80709
+"da39a3ee5e6b4b0d3255bfef95601890afd80709"
 > EVAL "return server.sha1hex('') == redis.sha1hex('')" 0
 :1
 
 # an error of a function that pcall calls itself has no position and no name
 > EVAL "local ok,e=pcall(cjson.decode,'x') return e" 0
-$53
-Expected value but found invalid token at character 1
+"Expected value but found invalid token at character 1"
 > EVAL "local ok,e=pcall(math.random,0) return e" 0
-$42
-bad argument #1 to '?' (interval is empty)
+"bad argument #1 to '?' (interval is empty)"
 > EVAL "local ok,e=pcall(string.rep,1) return e" 0
-$54
-bad argument #2 to '?' (number expected, got no value)
+"bad argument #2 to '?' (number expected, got no value)"
 > EVAL "local ok,e=pcall(error,'boo') return e" 0
-$3
-boo
+"boo"
 > EVAL "local ok,e=pcall(struct.unpack,'I',1) return e" 0
-$46
-bad argument #2 to '?' (data string too short)
+"bad argument #2 to '?' (data string too short)"
 > EVAL "local ok,e=pcall(function() cjson.decode('x') end) return e" 0
-$68
-user_script:1: Expected value but found invalid token at character 1
+"user_script:1: Expected value but found invalid token at character 1"
 > EVAL "local f=cjson.decode f()" 0
 -ERR user_script:1: bad argument #1 to 'f' (expected 1 argument) script: {*}
 
@@ -303,31 +243,11 @@ user_script:1: Expected value but found invalid token at character 1
 > SADD colours red blue ochre tan
 :4
 > EVAL "return redis.call('SORT',KEYS[1],'BY','nosort')" 1 colours
-*4
-$4
-blue
-$5
-ochre
-$3
-red
-$3
-tan
+["blue", "ochre", "red", "tan"]
 > EVAL "return redis.call('SORT_RO',KEYS[1],'BY','nosort','DESC','LIMIT',0,2)" 1 colours
-*2
-$3
-tan
-$3
-red
+["tan", "red"]
 > EVAL "return redis.call('SORT',KEYS[1],'BY','missing_*','ALPHA')" 1 colours
-*4
-$4
-blue
-$5
-ochre
-$3
-red
-$3
-tan
+["blue", "ochre", "red", "tan"]
 
 # recursion and nesting are limited
 > EVAL "local function f() return f() + 1 end return f()" 0
@@ -349,8 +269,7 @@ tan
 > PING
 +QUEUED
 > EXEC
-2| *-1
-3| _
+nil-array
 
 # arguments out of range are refused
 > EVAL "return {unpack({},-2147483648,2147483647)}" 0
@@ -362,7 +281,5 @@ tan
 > EVAL "table.insert(redis,1)" 0
 -ERR Attempt to modify a readonly table script: {*}
 > EVAL "local t={2,1} table.sort(t) table.insert(t,9) table.remove(t,1) return t" 0
-*2
-:2
-:9
+[:2, :9]
 "##;

@@ -40,13 +40,11 @@ pub(crate) const CASES: &str = r##"
 > SWAPDB 0 1
 +OK
 > GET a
-2| $-1
-3| _
+nil
 > SELECT 1
 +OK
 > GET a
-$1
-1
+"1"
 > SWAPDB 0 0
 +OK
 > SWAPDB 0 16
@@ -62,41 +60,13 @@ $1
 
 # config get
 > CONFIG GET maxmemory-policy
-2| *2
-2| $16
-2| maxmemory-policy
-2| $10
-2| noeviction
-3| %1
-3| $16
-3| maxmemory-policy
-3| $10
-3| noeviction
+{"maxmemory-policy" => "noeviction"}
 > CONFIG GET MAXMEMORY-POLICY
-2| *2
-2| $16
-2| MAXMEMORY-POLICY
-2| $10
-2| noeviction
-3| %1
-3| $16
-3| MAXMEMORY-POLICY
-3| $10
-3| noeviction
+{"MAXMEMORY-POLICY" => "noeviction"}
 > CONFIG GET nosuch
-2| *0
-3| %0
+{}
 > CONFIG GET databases
-2| *2
-2| $9
-2| databases
-2| $2
-2| 16
-3| %1
-3| $9
-3| databases
-3| $2
-3| 16
+{"databases" => "16"}
 > CONFIG GET
 -ERR wrong number of arguments for 'config|get' command
 
@@ -104,16 +74,7 @@ $1
 > CONFIG SET timeout 10 hz 20
 +OK
 > CONFIG GET timeout
-2| *2
-2| $7
-2| timeout
-2| $2
-2| 10
-3| %1
-3| $7
-3| timeout
-3| $2
-3| 10
+{"timeout" => "10"}
 > CONFIG SET timeout 0 hz 10
 +OK
 > CONFIG SET timeout x
@@ -123,16 +84,7 @@ $1
 > CONFIG SET timeout 1 nosuch 1
 -ERR Unknown option or number of arguments for CONFIG SET - 'nosuch' (CONFIG INFO * describes all directives)
 > CONFIG GET timeout
-2| *2
-2| $7
-2| timeout
-2| $1
-2| 0
-3| %1
-3| $7
-3| timeout
-3| $1
-3| 0
+{"timeout" => "0"}
 > CONFIG SET timeout 1 timeout 2
 -ERR CONFIG SET failed (possibly related to argument 'timeout') - duplicate parameter
 > CONFIG SET nosuch 1
@@ -150,16 +102,7 @@ $1
 > CONFIG SET maxmemory 100mb
 +OK
 > CONFIG GET maxmemory
-2| *2
-2| $9
-2| maxmemory
-2| $9
-2| 104857600
-3| %1
-3| $9
-3| maxmemory
-3| $9
-3| 104857600
+{"maxmemory" => "104857600"}
 > CONFIG SET maxmemory 1tb
 -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value (CONFIG INFO maxmemory describes it)
 > CONFIG SET maxmemory 0
@@ -171,16 +114,7 @@ $1
 > CONFIG SET hz 100000
 +OK
 > CONFIG GET hz
-2| *2
-2| $2
-2| hz
-2| $3
-2| 500
-3| %1
-3| $2
-3| hz
-3| $3
-3| 500
+{"hz" => "500"}
 > CONFIG SET hz 10
 +OK
 > CONFIG FOO
@@ -198,8 +132,7 @@ $1
 
 # hotkeys
 > HOTKEYS GET
-2| $-1
-3| _
+nil
 > HOTKEYS START METRICS 2 CPU NET SAMPLE 1
 +OK
 > SET key 12345
@@ -207,67 +140,21 @@ $1
 > HOTKEYS START METRICS 1 CPU
 -ERR hotkey tracking session already in progress
 > HOTKEYS GET
-2| *1
-2| *24
-3| *1
-3| %12
-$15
-tracking-active
-:1
-$12
-sample-ratio
-:1
-$14
-selected-slots
-*1
-*2
-:0
-:16383
-$25
-all-commands-all-slots-us
-:{n}
-$32
-net-bytes-all-commands-all-slots
-:38
-$29
-collection-start-time-unix-ms
-:{n}
-$22
-collection-duration-ms
-:{n}
-$22
-total-cpu-time-user-ms
-:{n}
-$21
-total-cpu-time-sys-ms
-:{n}
-$15
-total-net-bytes
-:38
-$14
-by-cpu-time-us
-*2
-$3
-key
-:{n}
-$12
-by-net-bytes
-*2
-$3
-key
-:38
+[{"tracking-active" => :1, "sample-ratio" => :1, "selected-slots" => [[:0, :16383]],
+  "all-commands-all-slots-us" => :{n}, "net-bytes-all-commands-all-slots" => :38,
+  "collection-start-time-unix-ms" => :{n}, "collection-duration-ms" => :{n}, "total-cpu-time-user-ms" => :{n},
+  "total-cpu-time-sys-ms" => :{n}, "total-net-bytes" => :38, "by-cpu-time-us" => ["key", :{n}],
+  "by-net-bytes" => ["key", :38]}]
 > HOTKEYS RESET
 -ERR hotkey tracking session in progress, stop tracking first
 > HOTKEYS STOP
 +OK
 > HOTKEYS STOP
-2| $-1
-3| _
+nil
 > HOTKEYS RESET
 +OK
 > HOTKEYS GET
-2| $-1
-3| _
+nil
 > HOTKEYS START METRICS 2 CPU COUNT
 -ERR METRICS no valid metrics passed. Supported: CPU|NET
 > HOTKEYS START METRICS 1 CPU SLOTS 1 5
@@ -275,29 +162,11 @@ key
 
 # config: client-output-buffer-limit
 > CONFIG GET client-output-buffer-limit
-2| *2
-2| $26
-2| client-output-buffer-limit
-2| $67
-2| normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60
-3| %1
-3| $26
-3| client-output-buffer-limit
-3| $67
-3| normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60
+{"client-output-buffer-limit" => "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"}
 > CONFIG SET client-output-buffer-limit "normal 1mb 0 0"
 +OK
 > CONFIG GET client-output-buffer-limit
-2| *2
-2| $26
-2| client-output-buffer-limit
-2| $73
-2| normal 1048576 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60
-3| %1
-3| $26
-3| client-output-buffer-limit
-3| $73
-3| normal 1048576 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60
+{"client-output-buffer-limit" => "normal 1048576 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"}
 > CONFIG SET client-output-buffer-limit "normal 0 0 0"
 +OK
 > CONFIG SET client-output-buffer-limit "wrong 0 0 0"
@@ -313,20 +182,11 @@ key
 > COMMAND COUNT x
 -ERR wrong number of arguments for 'command|count' command
 > COMMAND INFO nosuch
-2| *1
-2| $-1
-3| *1
-3| _
+[nil]
 > COMMAND GETKEYS GET a
-*1
-$1
-a
+["a"]
 > COMMAND GETKEYS MSET a 1 b 2
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > COMMAND GETKEYS PING
 -ERR The command has no key arguments
 > COMMAND GETKEYS
@@ -336,77 +196,21 @@ b
 > COMMAND GETKEYS nosuch x
 -ERR Invalid command specified
 > COMMAND GETKEYSANDFLAGS SET a 1
-2| *1
-2| *2
-2| $1
-2| a
-2| *2
-2| +OW
-2| +update
-3| *1
-3| *2
-3| $1
-3| a
-3| ~2
-3| +OW
-3| +update
+[["a", ~[+OW, +update]]]
 > COMMAND GETKEYSANDFLAGS COPY a b
-2| *2
-2| *2
-2| $1
-2| a
-2| *2
-2| +RO
-2| +access
-2| *2
-2| $1
-2| b
-2| *2
-2| +OW
-2| +update
-3| *2
-3| *2
-3| $1
-3| a
-3| ~2
-3| +RO
-3| +access
-3| *2
-3| $1
-3| b
-3| ~2
-3| +OW
-3| +update
+[["a", ~[+RO, +access]], ["b", ~[+OW, +update]]]
 > COMMAND GETKEYSANDFLAGS SET a 1 GET
-2| *1
-2| *2
-2| $1
-2| a
-2| *3
-2| +RW
-2| +access
-2| +update
-3| *1
-3| *2
-3| $1
-3| a
-3| ~3
-3| +RW
-3| +access
-3| +update
+[["a", ~[+RW, +access, +update]]]
 > COMMAND DOCS nosuch
-2| *0
-3| %0
+{}
 > COMMAND LIST FILTERBY MODULE nosuch
-*0
+[]
 > COMMAND LIST FILTERBY ACLCAT nosuch
-*0
+[]
 > COMMAND LIST FILTERBY PATTERN nosuch*
-*0
+[]
 > COMMAND LIST FILTERBY PATTERN getse?
-*1
-$6
-getset
+["getset"]
 > COMMAND LIST FILTERBY FOO x
 -ERR syntax error
 > COMMAND LIST FILTERBY
@@ -416,19 +220,19 @@ getset
 > SLOWLOG RESET
 +OK
 > SLOWLOG GET
-*0
+[]
 > SLOWLOG LEN
 :0
 > SLOWLOG GET 10
-*0
+[]
 > SLOWLOG GET -1
-*0
+[]
 > SLOWLOG GET -2
 -ERR count should be greater than or equal to -1
 > SLOWLOG GET x
 -ERR count should be greater than or equal to -1
 > SLOWLOG TIMES
-*0
+[]
 > SLOWLOG TIMES -2
 -ERR count should be greater than or equal to -1
 > SLOWLOG TIMES 1 2
@@ -448,18 +252,7 @@ getset
 > PING
 +PONG
 > SLOWLOG GET 1
-*1
-*6
-:{n}
-:{n}
-:{n}
-*1
-$4
-PING
-${n}
-127.0.0.1:{n}
-$0
-\e
+[[:{n}, :{n}, :{n}, ["PING"], "127.0.0.1:{n}", ""]]
 > CONFIG SET slowlog-log-slower-than 10000
 +OK
 
@@ -473,9 +266,9 @@ $0
 > COMMANDLOG LEN large-reply
 :0
 > COMMANDLOG GET 10 slow
-*0
+[]
 > COMMANDLOG GET -1 large-reply
-*0
+[]
 > COMMANDLOG LEN x
 -ERR type should be one of the following: slow, large-request, large-reply
 > COMMANDLOG GET -2 slow
@@ -495,16 +288,15 @@ $0
 > LATENCY RESET
 :0
 > LATENCY LATEST
-*0
+[]
 > LATENCY HISTORY nosuch
-*0
+[]
 > LATENCY RESET nosuch
 :0
 > LATENCY GRAPH nosuch
 -ERR No samples available for event 'nosuch'
 > LATENCY HISTOGRAM nosuch
-2| *0
-3| %0
+{}
 > LATENCY FOO
 -ERR unknown subcommand 'FOO'. Try LATENCY HELP.
 > LATENCY
@@ -514,8 +306,7 @@ $0
 
 # memory
 > MEMORY USAGE missing
-2| $-1
-3| _
+nil
 > SET k v
 +OK
 > MEMORY USAGE k
@@ -537,11 +328,7 @@ $0
 
 # time lastsave
 > TIME
-*2
-${n}
-{n}
-${n}
-{n}
+["{n}", "{n}"]
 > TIME x
 -ERR wrong number of arguments for 'time' command
 > LASTSAVE
@@ -549,71 +336,38 @@ ${n}
 
 # debug protocol in every type
 > DEBUG PROTOCOL STRING
-$11
-Hello World
+"Hello World"
 > DEBUG PROTOCOL INTEGER
 :12345
 > DEBUG PROTOCOL DOUBLE
-2| $5
-2| 3.141
-3| ,3.141
+double"3.141"
 > DEBUG PROTOCOL NULL
-2| $-1
-3| _
+nil
 > DEBUG PROTOCOL ARRAY
-*3
-:0
-:1
-:2
+[:0, :1, :2]
 > DEBUG PROTOCOL SET
-2| *3
-2| :0
-2| :1
-2| :2
-3| ~3
-3| :0
-3| :1
-3| :2
+~[:0, :1, :2]
 > DEBUG PROTOCOL MAP
-2| *6
-2| :0
-2| :0
-2| :1
-2| :1
-2| :2
-2| :0
-3| %3
-3| :0
-3| #f
-3| :1
-3| #t
-3| :2
-3| #f
+2| [:0, :0, :1, :1, :2, :0]
+3| {:0 => #f, :1 => #t, :2 => #f}
 > DEBUG PROTOCOL ATTRIB
-2| $39
-2| Some real reply following the attribute
-3| |1
-3| $14
-3| key-popularity
-3| *2
-3| $7
-3| key:123
-3| :90
-3| $39
-3| Some real reply following the attribute
+2| raw $39
+2| raw Some real reply following the attribute
+3| raw |1
+3| raw $14
+3| raw key-popularity
+3| raw *2
+3| raw $7
+3| raw key:123
+3| raw :90
+3| raw $39
+3| raw Some real reply following the attribute
 > DEBUG PROTOCOL PUSH
 2| -ERR RESP2 is not supported by this command
-3| $40
-3| Some real reply following the push reply
-3| >2
-3| $16
-3| server-cpu-usage
-3| :42
+3| "Some real reply following the push reply"
+3| >["server-cpu-usage", :42]
 > DEBUG PROTOCOL VERBATIM
-2| $25
-2| This is a verbatim\nstring
-3| =29
-3| txt:This is a verbatim\nstring
+txt"This is a verbatim\nstring"
 > DEBUG PROTOCOL TRUE
 2| :1
 3| #t
@@ -621,8 +375,7 @@ Hello World
 2| :0
 3| #f
 > DEBUG PROTOCOL BIGNUM
-2| $37
-2| 1234567999999999999999999999999999999
+2| "1234567999999999999999999999999999999"
 3| (1234567999999999999999999999999999999
 > DEBUG PROTOCOL FOO
 -ERR Wrong protocol type name. Please use one of the following: string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false
@@ -641,13 +394,7 @@ Hello World
 > DEBUG POPULATE 3
 +OK
 > MGET key:0 key:1 key:2
-*3
-$7
-value:0
-$7
-value:1
-$7
-value:2
+["value:0", "value:1", "value:2"]
 > DEBUG POPULATE 2 p 5
 +OK
 > STRLEN p:1
@@ -663,15 +410,12 @@ value:2
 > DEBUG DIGEST
 +0000000000000000000000000000000000000000
 > DEBUG DIGEST-VALUE missing
-*1
-+0000000000000000000000000000000000000000
+[+0000000000000000000000000000000000000000]
 
 # info lolwut shutdown: errors
 > INFO nosuch
-2| $0
-2| \e
-3| =4
-3| txt:
+2| ""
+3| txt""
 > LOLWUT VERSION x
 -ERR value is not an integer or out of range
 > SHUTDOWN FOO
@@ -683,11 +427,11 @@ value:2
 
 # unknown commands
 > NOSUCH
--ERR unknown command 'NOSUCH', with args beginning with: \e
+-ERR unknown command 'NOSUCH', with args beginning with:\x20
 > NOSUCH a "b b" c
--ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b b' 'c' \e
+-ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b b' 'c'\x20
 > nosuch "x\r\ny"
--ERR unknown command 'nosuch', with args beginning with: 'x  y' \e
+-ERR unknown command 'nosuch', with args beginning with: 'x  y'\x20
 
 # monitor
 > PING

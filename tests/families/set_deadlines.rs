@@ -6,112 +6,66 @@ pub(crate) const CASES: &str = r##"
 > SADD s a b c
 :3
 > SEXPIRE s 100 MEMBERS 3 a b nowhere
-*3
-:1
-:1
-:-2
+[:1, :1, :-2]
 > STTL s MEMBERS 4 a b c nowhere
-*4
-:{~100}
-:{~100}
-:-1
-:-2
+[:{~100}, :{~100}, :-1, :-2]
 > SEXPIRE s 200 NX MEMBERS 2 a c
-*2
-:0
-:1
+[:0, :1]
 > SEXPIRE s 300 XX MEMBERS 2 a nowhere
-*2
-:1
-:-2
+[:1, :-2]
 > SEXPIRE s 150 GT MEMBERS 2 a c
-*2
-:0
-:0
+[:0, :0]
 > SEXPIRE s 400 GT MEMBERS 1 a
-*1
-:1
+[:1]
 > SEXPIRE s 500 LT MEMBERS 1 a
-*1
-:0
+[:0]
 > SPERSIST s MEMBERS 1 c
-*1
-:1
+[:1]
 > SPERSIST s MEMBERS 1 c
-*1
-:-1
+[:-1]
 > SEXPIRE s 100 GT MEMBERS 1 c
-*1
-:0
+[:0]
 > SEXPIRE s 100 LT MEMBERS 1 c
-*1
-:1
+[:1]
 > SEXPIRE missing 100 MEMBERS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > STTL missing MEMBERS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > SPERSIST missing MEMBERS 2 a b
-*2
-:-2
-:-2
+[:-2, :-2]
 > SPEXPIREAT s 4000000000123 MEMBERS 2 a a
-*2
-:1
-:1
+[:1, :1]
 > SPEXPIRETIME s MEMBERS 2 a a
-*2
-:4000000000123
-:4000000000123
+[:4000000000123, :4000000000123]
 > SEXPIRETIME s MEMBERS 1 a
-*1
-:4000000001
+[:4000000001]
 > SEXPIREAT s 4000000000 MEMBERS 1 b
-*1
-:1
+[:1]
 > SPEXPIRE s 100000 MEMBERS 1 a
-*1
-:1
+[:1]
 > STTL s MEMBERS 1 a
-*1
-:{~100}
+[:{~100}]
 > SPERSIST s MEMBERS 4 a b c nowhere
-*4
-:1
-:1
-:1
-:-2
+[:1, :1, :1, :-2]
 > SADD ints 1 2 3
 :3
 > SEXPIRE ints 100 MEMBERS 1 2
-*1
-:1
+[:1]
 > STTL ints MEMBERS 3 1 2 3
-*3
-:-1
-:{~100}
-:-1
+[:-1, :{~100}, :-1]
 > OBJECT ENCODING ints
-$10
-listpackex
+"listpackex"
 # sexpire: a time in the past removes members
 > SADD s a b c
 :3
 > SEXPIRE s 0 MEMBERS 2 a a
-*2
-:2
-:-2
+[:2, :-2]
 > SPEXPIREAT s 1 MEMBERS 1 b
-*1
-:2
+[:2]
 > SCARD s
 :1
 > SEXPIREAT s 0 LT MEMBERS 1 c
-*1
-:2
+[:2]
 > EXISTS s
 :0
 # sexpire: wrong arguments
@@ -151,21 +105,15 @@ listpackex
 > SADDEX s EX 100 MEMBERS 2 a c
 :1
 > STTL s MEMBERS 3 a b c
-*3
-:{~100}
-:-1
-:{~100}
+[:{~100}, :-1, :{~100}]
 > SADDEX s KEEPTTL MEMBERS 2 a d
 :1
 > STTL s MEMBERS 2 a d
-*2
-:{~100}
-:-1
+[:{~100}, :-1]
 > SADDEX s MEMBERS 1 a
 :1
 > STTL s MEMBERS 1 a
-*1
-:-1
+[:-1]
 > SADDEX s MNX MEMBERS 2 a z
 :0
 > SADDEX s MXX MEMBERS 2 a z
@@ -175,18 +123,13 @@ listpackex
 > SADDEX s MXX PXAT 4000000000123 MEMBERS 2 a b
 :0
 > SPEXPIRETIME s MEMBERS 2 a b
-*2
-:4000000000123
-:4000000000123
+[:4000000000123, :4000000000123]
 > SADDEX s PXAT 1 MEMBERS 2 a new
 :1
 > SADDEX s PXAT 1 MEMBERS 1 new
 :0
 > SMISMEMBER s a new b
-*3
-:0
-:0
-:1
+[:0, :0, :1]
 > SADDEX missing MXX MEMBERS 1 a
 :0
 > SADDEX missing PXAT 1 MEMBERS 1 a
@@ -224,125 +167,56 @@ listpackex
 > SADD s a b c
 :3
 > SEXPIRE s 100 MEMBERS 3 a b c
-*3
-:1
-:1
-:1
+[:1, :1, :1]
 > SADD s a
 :0
 > STTL s MEMBERS 1 a
-*1
-:{~100}
+[:{~100}]
 > SREM s a
 :1
 > SADD s a
 :1
 > STTL s MEMBERS 2 a b
-*2
-:-1
-:{~100}
+[:-1, :{~100}]
 > SMOVE s t b
 :1
 > STTL t MEMBERS 1 b
-*1
-:-1
+[:-1]
 > SUNIONSTORE u s t
 :3
 > STTL u MEMBERS 3 a b c
-*3
-:-1
-:-1
-:-1
+[:-1, :-1, :-1]
 > COPY s v
 :1
 > STTL v MEMBERS 2 a c
-*2
-:-1
-:{~100}
+[:-1, :{~100}]
 > RENAME v w
 +OK
 > STTL w MEMBERS 2 a c
-*2
-:-1
-:{~100}
+[:-1, :{~100}]
 # keyspace events of members with deadlines
 > CONFIG SET notify-keyspace-events Eghs
 +OK
 2> PSUBSCRIBE __keyevent*
-{p}3
-$10
-psubscribe
-$11
-__keyevent*
-:1
+>["psubscribe", "__keyevent*", :1]
 > SADDEX s EX 100 MEMBERS 1 a
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:sadd
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:sadd", "s"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:sexpire
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:sexpire", "s"]
 > SPERSIST s MEMBERS 1 a
-*1
-:1
+[:1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$23
-__keyevent@0__:spersist
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:spersist", "s"]
 > SPEXPIRE s 1 MEMBERS 1 a
-*1
-:1
+[:1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:sexpire
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:sexpire", "s"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$23
-__keyevent@0__:sexpired
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:sexpired", "s"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-s
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "s"]
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

@@ -16,29 +16,19 @@ pub(crate) const CASES: &str = r##"
 > SISMEMBER s nowhere
 :0
 > SMISMEMBER s a nowhere d
-*3
-:1
-:0
-:1
+[:1, :0, :1]
 > SMISMEMBER missing a
-*1
-:0
+[:0]
 > SREM s a nowhere
 :1
 > SREM missing a
 :0
 > SMEMBERS missing
-2| *0
-3| ~0
+~[]
 > SADD one 1
 :1
 > SMEMBERS one
-2| *1
-2| $1
-2| 1
-3| ~1
-3| $1
-3| 1
+~["1"]
 > SREM s b c d
 :3
 > EXISTS s
@@ -82,54 +72,35 @@ pub(crate) const CASES: &str = r##"
 > SADD s a
 :1
 > SRANDMEMBER s
-$1
-a
+"a"
 > SRANDMEMBER s 5
-*1
-$1
-a
+["a"]
 > SRANDMEMBER s -3
-*3
-$1
-a
-$1
-a
-$1
-a
+["a", "a", "a"]
 > SRANDMEMBER missing
-2| $-1
-3| _
+nil
 > SRANDMEMBER missing 2
-*0
+[]
 > SRANDMEMBER s x
 -ERR value is not an integer or out of range
 > SRANDMEMBER s 1 2
 -ERR syntax error
 > SPOP s 0
-2| *0
-3| ~0
+~[]
 > SPOP s -1
 -ERR value is out of range, must be positive
 > SPOP s
-$1
-a
+"a"
 > EXISTS s
 :0
 > SPOP s
-2| $-1
-3| _
+nil
 > SPOP s 2
-2| *0
-3| ~0
+~[]
 > SADD s 7
 :1
 > SPOP s 2
-2| *1
-2| $1
-2| 7
-3| ~1
-3| $1
-3| 7
+~["7"]
 > SPOP s 1 2
 -ERR syntax error
 
@@ -141,79 +112,25 @@ a
 > SADD c 3
 :1
 > SINTER a b
-2| *2
-2| $1
-2| 2
-2| $1
-2| 3
-3| ~2
-3| $1
-3| 2
-3| $1
-3| 3
+~["2", "3"]
 > SINTER a b c
-2| *1
-2| $1
-2| 3
-3| ~1
-3| $1
-3| 3
+~["3"]
 > SINTER a missing
-2| *0
-3| ~0
+~[]
 > SINTER a
-2| *3
-2| $1
-2| 1
-2| $1
-2| 2
-2| $1
-2| 3
-3| ~3
-3| $1
-3| 1
-3| $1
-3| 2
-3| $1
-3| 3
+~["1", "2", "3"]
 > SUNION c c
-2| *1
-2| $1
-2| 3
-3| ~1
-3| $1
-3| 3
+~["3"]
 > SDIFF a b
-2| *1
-2| $1
-2| 1
-3| ~1
-3| $1
-3| 1
+~["1"]
 > SDIFF a missing
-2| *3
-2| $1
-2| 1
-2| $1
-2| 2
-2| $1
-2| 3
-3| ~3
-3| $1
-3| 1
-3| $1
-3| 2
-3| $1
-3| 3
+~["1", "2", "3"]
 > SDIFF missing a
-2| *0
-3| ~0
+~[]
 > SDIFF a a
-2| *0
-3| ~0
+~[]
 > SUNION missing
-2| *0
-3| ~0
+~[]
 > SINTERCARD 2 a b
 :2
 > SINTERCARD 2 a b LIMIT 1
@@ -239,12 +156,7 @@ a
 > SDIFFSTORE d a b
 :1
 > SMEMBERS d
-2| *1
-2| $1
-2| 1
-3| ~1
-3| $1
-3| 1
+~["1"]
 > SINTERSTORE d a missing
 :0
 > EXISTS d
@@ -266,17 +178,9 @@ a
 > SADD s 1
 :1
 > SSCAN s 0
-*2
-$1
-0
-*1
-$1
-1
+["0", ["1"]]
 > SSCAN s 0 MATCH 2*
-*2
-$1
-0
-*0
+["0", []]
 > SSCAN s 0 COUNT 0
 -ERR syntax error
 > SSCAN s 0 NOVALUES
@@ -286,49 +190,39 @@ $1
 > SSCAN s x
 -ERR invalid cursor
 > SSCAN missing 0
-*2
-$1
-0
-*0
+["0", []]
 
 # encodings of sets
 > SADD s 1 2
 :2
 > OBJECT ENCODING s
-$6
-intset
+"intset"
 > SADD s a
 :1
 > OBJECT ENCODING s
-$8
-listpack
+"listpack"
 > SREM s a
 :1
 > OBJECT ENCODING s
-$8
-listpack
+"listpack"
 > CONFIG SET set-max-intset-entries 2 set-max-listpack-entries 2
 +OK
 > SADD i 1 2
 :2
 > OBJECT ENCODING i
-$6
-intset
+"intset"
 > SADD i 3
 :1
 > OBJECT ENCODING i
-$9
-hashtable
+"hashtable"
 > SADD p a b
 :2
 > OBJECT ENCODING p
-$8
-listpack
+"listpack"
 > SADD p c
 :1
 > OBJECT ENCODING p
-$9
-hashtable
+"hashtable"
 > CONFIG SET set-max-intset-entries 512 set-max-listpack-entries 128 set-max-listpack-value 3
 +OK
 > SADD q a
@@ -336,8 +230,7 @@ hashtable
 > SADD q long
 :1
 > OBJECT ENCODING q
-$9
-hashtable
+"hashtable"
 > CONFIG SET set-max-listpack-value 64
 +OK
 "##;

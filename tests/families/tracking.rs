@@ -6,32 +6,21 @@ pub(crate) const CASES: &str = r##"
 > CLIENT TRACKING on
 +OK
 > MGET a b
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 2> SET a 1
 +OK
 2> SET a 2
 +OK
 > PING
-3| >2
-3| $10
-3| invalidate
-3| *1
-3| $1
-3| a
-+PONG
+2| +PONG
+3| >["invalidate", ["a"]]
+3| +PONG
 2> FLUSHALL
 +OK
 > PING
-3| >2
-3| $10
-3| invalidate
-3| _
-+PONG
+2| +PONG
+3| >["invalidate", nil]
+3| +PONG
 
 # messages about own changes follow the reply
 > CLIENT TRACKING on
@@ -39,13 +28,9 @@ pub(crate) const CASES: &str = r##"
 > EXISTS a
 :0
 > SET a 1
-+OK
-3| >2
-3| $10
-3| invalidate
-3| *1
-3| $1
-3| a
+2| +OK
+3| +OK
+3| >["invalidate", ["a"]]
 > CLIENT TRACKING off
 +OK
 > SET a 2
@@ -57,34 +42,15 @@ pub(crate) const CASES: &str = r##"
 2> MSET user:2 1 other 1 user:1 1
 +OK
 > PING
-3| >2
-3| $10
-3| invalidate
-3| *2
-3| $6
-3| user:1
-3| $6
-3| user:2
-+PONG
+2| +PONG
+3| >["invalidate", ["user:1", "user:2"]]
+3| +PONG
 
 # the state of a client
 > CLIENT GETREDIR
 :-1
 > CLIENT TRACKINGINFO
-2| *6
-3| %3
-$5
-flags
-2| *1
-3| ~1
-$3
-off
-$8
-redirect
-:-1
-$8
-prefixes
-*0
+{"flags" => ~["off"], "redirect" => :-1, "prefixes" => []}
 > CLIENT TRACKING on OPTIN NOLOOP
 +OK
 > CLIENT GETREDIR
@@ -94,26 +60,7 @@ prefixes
 > CLIENT CACHING YES
 +OK
 > CLIENT TRACKINGINFO
-2| *6
-3| %3
-$5
-flags
-2| *4
-3| ~4
-$2
-on
-$5
-optin
-$11
-caching-yes
-$6
-noloop
-$8
-redirect
-:0
-$8
-prefixes
-*0
+{"flags" => ~["on", "optin", "caching-yes", "noloop"], "redirect" => :0, "prefixes" => []}
 > CLIENT TRACKING on BCAST
 -ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it with a different mode.
 > RESET

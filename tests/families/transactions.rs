@@ -14,19 +14,9 @@ pub(crate) const CASES: &str = r##"
 > PING
 +QUEUED
 > EXEC
-2| *4
-2| +OK
-2| :2
-2| $-1
-2| +PONG
-3| *4
-3| +OK
-3| :2
-3| _
-3| +PONG
+[+OK, :2, nil, +PONG]
 > GET a
-$1
-2
+"2"
 
 # discard
 > MULTI
@@ -36,8 +26,7 @@ $1
 > DISCARD
 +OK
 > GET a
-2| $-1
-3| _
+nil
 
 # a command that cannot be queued aborts the transaction
 > MULTI
@@ -45,12 +34,11 @@ $1
 > SET a 1
 +QUEUED
 > NOSUCH
--ERR unknown command 'NOSUCH', with args beginning with: \e
+-ERR unknown command 'NOSUCH', with args beginning with:\x20
 > EXEC
 -EXECABORT Transaction discarded because of previous errors.
 > GET a
-2| $-1
-3| _
+nil
 > MULTI
 +OK
 > GET
@@ -70,12 +58,9 @@ $1
 > SET b 1
 +QUEUED
 > EXEC
-*2
--ERR value is not an integer or out of range
-+OK
+[-"ERR value is not an integer or out of range", +OK]
 > GET b
-$1
-1
+"1"
 
 # exec without multi, and nested multi
 > EXEC
@@ -89,7 +74,7 @@ $1
 > WATCH a
 -ERR WATCH inside MULTI is not allowed
 > EXEC
-*0
+[]
 > UNWATCH
 +OK
 > WATCH
@@ -107,8 +92,7 @@ $1
 > SET c 1
 +QUEUED
 > EXEC
-2| *-1
-3| _
+nil-array
 > EXISTS c
 :0
 > MULTI
@@ -116,8 +100,7 @@ $1
 > SET c 1
 +QUEUED
 > EXEC
-*1
-+OK
+[+OK]
 
 # watch: an unchanged key does not abort the transaction
 > SET a 1
@@ -125,8 +108,7 @@ $1
 > WATCH a missing
 +OK
 2> GET a
-$1
-1
+"1"
 2> SET other 1
 +OK
 > MULTI
@@ -134,9 +116,7 @@ $1
 > GET a
 +QUEUED
 > EXEC
-*1
-$1
-1
+["1"]
 
 # unwatch, discard and reset remove all watched keys
 > WATCH a
@@ -150,8 +130,7 @@ $1
 > PING
 +QUEUED
 > EXEC
-*1
-+PONG
+[+PONG]
 > WATCH a
 +OK
 2> SET a 2
@@ -165,8 +144,7 @@ $1
 > PING
 +QUEUED
 > EXEC
-*1
-+PONG
+[+PONG]
 > WATCH a
 +OK
 2> SET a 3
@@ -178,8 +156,7 @@ $1
 > PING
 +QUEUED
 > EXEC
-*1
-+PONG
+[+PONG]
 
 # watch: commands that count as a change
 > SET a 1
@@ -191,8 +168,7 @@ $1
 > MULTI
 +OK
 > EXEC
-2| *-1
-3| _
+nil-array
 > WATCH a
 +OK
 2> RENAME a b
@@ -200,8 +176,7 @@ $1
 > MULTI
 +OK
 > EXEC
-2| *-1
-3| _
+nil-array
 > SET a 1
 +OK
 > WATCH a
@@ -211,8 +186,7 @@ $1
 > MULTI
 +OK
 > EXEC
-2| *-1
-3| _
+nil-array
 > WATCH a
 +OK
 2> SWAPDB 0 1
@@ -220,7 +194,7 @@ $1
 > MULTI
 +OK
 > EXEC
-*0
+[]
 2> SWAPDB 0 1
 +OK
 > SET a 1
@@ -236,8 +210,7 @@ $1
 > MULTI
 +OK
 > EXEC
-2| *-1
-3| _
+nil-array
 
 # watch: a key aborts the transaction only once it has expired
 > SET a 1 EX 100
@@ -249,7 +222,7 @@ $1
 > MULTI
 +OK
 > EXEC
-*0
+[]
 
 # commands refused inside multi
 > MULTI
@@ -269,24 +242,19 @@ $1
 > SELECT 0
 +QUEUED
 > EXEC
-*3
-+OK
-+OK
-+OK
+[+OK, +OK, +OK]
 > GET a
-2| $-1
-3| _
+nil
 > SELECT 1
 +OK
 > GET a
-$1
-1
+"1"
 
 # an empty transaction
 > MULTI
 +OK
 > EXEC
-*0
+[]
 
 # reset ends a transaction
 > MULTI
@@ -308,16 +276,7 @@ $1
 > SET missing v XX
 +QUEUED
 > EXEC
-2| *3
-2| $-1
-2| *1
-2| $-1
-2| $-1
-3| *3
-3| _
-3| *1
-3| _
-3| _
+[nil, [nil], nil]
 
 # subscribe inside multi
 > MULTI
@@ -325,11 +284,5 @@ $1
 > SUBSCRIBE c
 +QUEUED
 > EXEC
-*1
-{p}3
-$9
-subscribe
-$1
-c
-:1
+[>["subscribe", "c", :1]]
 "##;

@@ -7,119 +7,34 @@ pub(crate) const CASES: &str = r##"
 > GEOADD k 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 12.5 41.9 Rome
 :3
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS 200 km ASC
-*2
-$7
-Catania
-$7
-Palermo
+["Catania", "Palermo"]
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS 200 km DESC
-*2
-$7
-Palermo
-$7
-Catania
+["Palermo", "Catania"]
 > GEOSEARCH k FROMMEMBER Palermo BYRADIUS 200 km WITHCOORD WITHDIST WITHHASH ASC
-2| *2
-2| *4
-2| $7
-2| Palermo
-2| $6
-2| 0.0000
-2| :3479099956230698
-2| *2
-2| $18
-2| 13.361389338970184
-2| $16
-2| 38.1155563954963
-2| *4
-2| $7
-2| Catania
-2| $8
-2| 166.2742
-2| :3479447370796909
-2| *2
-2| $18
-2| 15.087267458438873
-2| $17
-2| 37.50266842333162
-3| *2
-3| *4
-3| $7
-3| Palermo
-3| $6
-3| 0.0000
-3| :3479099956230698
-3| *2
-3| ,13.361389338970184
-3| ,38.1155563954963
-3| *4
-3| $7
-3| Catania
-3| $8
-3| 166.2742
-3| :3479447370796909
-3| *2
-3| ,15.087267458438873
-3| ,37.50266842333162
+[["Palermo", "0.0000", :3479099956230698, [double"13.361389338970184", double"38.1155563954963"]],
+  ["Catania", "166.2742", :3479447370796909, [double"15.087267458438873", double"37.50266842333162"]]]
 > GEOSEARCH k FROMMEMBER Palermo BYRADIUS 0 m WITHDIST
-*1
-*2
-$7
-Palermo
-$6
-0.0000
+[["Palermo", "0.0000"]]
 > GEOSEARCH k FROMLONLAT 15 37 BYBOX 400 400 km WITHDIST ASC
-*2
-*2
-$7
-Catania
-$7
-56.4413
-*2
-$7
-Palermo
-$8
-190.4424
+[["Catania", "56.4413"], ["Palermo", "190.4424"]]
 > GEOSEARCH k FROMLONLAT 15 37 BYBOX 10 400 km WITHDIST ASC
-*0
+[]
 > GEOSEARCH k FROMLONLAT 15 37 BYBOX 400 10 km WITHDIST ASC
-*0
+[]
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS 300 mi COUNT 1
-*1
-$7
-Catania
+["Catania"]
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS 600 km COUNT 2 DESC
-*2
-$4
-Rome
-$7
-Palermo
+["Rome", "Palermo"]
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS 600 km COUNT 5 ANY ASC
-*3
-$7
-Catania
-$7
-Palermo
-$4
-Rome
+["Catania", "Palermo", "Rome"]
 > GEOSEARCH k FROMLONLAT 15 37 BYRADIUS inf km ASC
-*3
-$7
-Catania
-$7
-Palermo
-$4
-Rome
+["Catania", "Palermo", "Rome"]
 > GEOSEARCH k FROMLONLAT 100 37 BYRADIUS 200 km ASC
-*0
+[]
 > GEOSEARCH k FROMLONLAT 1 2 FROMLONLAT 15 37 BYRADIUS 1 km BYRADIUS 200 km DESC ASC
-*2
-$7
-Catania
-$7
-Palermo
+["Catania", "Palermo"]
 > GEOSEARCH missing FROMMEMBER a BYRADIUS 1 km
-*0
+[]
 
 # geosearch refuses
 > GEOADD k 1 2 a
@@ -181,66 +96,18 @@ Palermo
 > GEOSEARCHSTORE d k FROMLONLAT 15 37 BYRADIUS 200 km
 :2
 > ZRANGE d 0 -1 WITHSCORES
-2| *4
-2| $7
-2| Palermo
-2| $16
-2| 3479099956230698
-2| $7
-2| Catania
-2| $16
-2| 3479447370796909
-3| *2
-3| *2
-3| $7
-3| Palermo
-3| ,3479099956230698
-3| *2
-3| $7
-3| Catania
-3| ,3479447370796909
+2| ["Palermo", "3479099956230698", "Catania", "3479447370796909"]
+3| [["Palermo", double"3479099956230698"], ["Catania", double"3479447370796909"]]
 > GEOSEARCHSTORE d k FROMLONLAT 15 37 BYBOX 1000 2000 km STOREDIST
 :3
 > ZRANGE d 0 -1 WITHSCORES
-2| *6
-2| $7
-2| Catania
-2| $16
-2| 56.4412578701582
-2| $7
-2| Palermo
-2| $18
-2| 190.44242984775784
-2| $4
-2| Rome
-2| $17
-2| 585.7044377570833
-3| *3
-3| *2
-3| $7
-3| Catania
-3| ,56.4412578701582
-3| *2
-3| $7
-3| Palermo
-3| ,190.44242984775784
-3| *2
-3| $4
-3| Rome
-3| ,585.7044377570833
+2| ["Catania", "56.4412578701582", "Palermo", "190.44242984775784", "Rome", "585.7044377570833"]
+3| [["Catania", double"56.4412578701582"], ["Palermo", double"190.44242984775784"], ["Rome", double"585.7044377570833"]]
 > GEOSEARCHSTORE d k FROMLONLAT 15 37 BYRADIUS 600 mi STOREDIST COUNT 1
 :1
 > ZRANGE d 0 -1 WITHSCORES
-2| *2
-2| $7
-2| Catania
-2| $18
-2| 35.071058862737644
-3| *1
-3| *2
-3| $7
-3| Catania
-3| ,35.071058862737644
+2| ["Catania", "35.071058862737644"]
+3| [["Catania", double"35.071058862737644"]]
 > GEOSEARCHSTORE k k FROMLONLAT 15 37 BYRADIUS 200 km
 :2
 > ZCARD k
@@ -268,100 +135,25 @@ Palermo
 > GEOADD k 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 12.5 41.9 Rome
 :3
 > GEORADIUS k 15 37 200 km ASC
-*2
-$7
-Catania
-$7
-Palermo
+["Catania", "Palermo"]
 > GEORADIUS k 15 37 200 km WITHDIST WITHCOORD WITHHASH COUNT 1
-2| *1
-2| *4
-2| $7
-2| Catania
-2| $7
-2| 56.4413
-2| :3479447370796909
-2| *2
-2| $18
-2| 15.087267458438873
-2| $17
-2| 37.50266842333162
-3| *1
-3| *4
-3| $7
-3| Catania
-3| $7
-3| 56.4413
-3| :3479447370796909
-3| *2
-3| ,15.087267458438873
-3| ,37.50266842333162
+[["Catania", "56.4413", :3479447370796909, [double"15.087267458438873", double"37.50266842333162"]]]
 > GEORADIUS_RO k 15 37 200 km DESC
-*2
-$7
-Palermo
-$7
-Catania
+["Palermo", "Catania"]
 > GEORADIUSBYMEMBER k Palermo 200 km WITHDIST ASC
-*2
-*2
-$7
-Palermo
-$6
-0.0000
-*2
-$7
-Catania
-$8
-166.2742
+[["Palermo", "0.0000"], ["Catania", "166.2742"]]
 > GEORADIUSBYMEMBER_RO k Palermo 200 km ASC
-*2
-$7
-Palermo
-$7
-Catania
+["Palermo", "Catania"]
 > GEORADIUS k 15 37 200 km STORE d
 :2
 > ZRANGE d 0 -1 WITHSCORES
-2| *4
-2| $7
-2| Palermo
-2| $16
-2| 3479099956230698
-2| $7
-2| Catania
-2| $16
-2| 3479447370796909
-3| *2
-3| *2
-3| $7
-3| Palermo
-3| ,3479099956230698
-3| *2
-3| $7
-3| Catania
-3| ,3479447370796909
+2| ["Palermo", "3479099956230698", "Catania", "3479447370796909"]
+3| [["Palermo", double"3479099956230698"], ["Catania", double"3479447370796909"]]
 > GEORADIUSBYMEMBER k Rome 500 km STORE x STOREDIST d
 :2
 > ZRANGE d 0 -1 WITHSCORES
-2| *4
-2| $4
-2| Rome
-2| $1
-2| 0
-2| $7
-2| Palermo
-2| $18
-2| 427.27161624222447
-3| *2
-3| *2
-3| $4
-3| Rome
-3| ,0
-3| *2
-3| $7
-3| Palermo
-3| ,427.27161624222447
+2| ["Rome", "0", "Palermo", "427.27161624222447"]
+3| [["Rome", double"0"], ["Palermo", double"427.27161624222447"]]
 > EXISTS x
 :0
 > GEORADIUS k 100 37 200 km STORE d
@@ -369,9 +161,9 @@ Catania
 > EXISTS d
 :0
 > GEORADIUS missing 15 37 200 km
-*0
+[]
 > GEORADIUSBYMEMBER missing a 200 km
-*0
+[]
 > GEORADIUS_RO k 15 37 200 km STORE d
 -ERR syntax error
 > GEORADIUSBYMEMBER_RO k Palermo 200 km STOREDIST d
@@ -401,52 +193,15 @@ Catania
 > GEOADD k 1 1 a 2 2 b 3 1 c 1 3 d 5 5 e
 :5
 > GEOSEARCH k BYPOLYGON 3 0 0 4 0 2 4 WITHDIST ASC
-*3
-*2
-$1
-b
-$10
-74117.4003
-*2
-$1
-c
-$11
-117231.3812
-*2
-$1
-a
-$11
-117231.4063
+[["b", "74117.4003"], ["c", "117231.3812"], ["a", "117231.4063"]]
 > GEOSEARCH k BYPOLYGON 4 0 0 4 0 4 1 0 4 WITHDIST DESC
-*4
-*2
-$1
-d
-$11
-224153.9415
-*2
-$1
-a
-$11
-114766.6546
-*2
-$1
-c
-$11
-114520.0340
-*2
-$1
-b
-$10
-83358.9663
+[["d", "224153.9415"], ["a", "114766.6546"], ["c", "114520.0340"], ["b", "83358.9663"]]
 > GEOSEARCH k BYPOLYGON 3 0 0 4 0 2 4 COUNT 1
-*1
-$1
-b
+["b"]
 > GEOSEARCHSTORE near k BYPOLYGON 3 0 0 4 0 2 4
 :3
 > GEOSEARCH missing BYPOLYGON 3 0 0 4 0 2 4
-*0
+[]
 > GEOSEARCH k BYPOLYGON 2 0 0 4 0
 -ERR GEOSEARCH BYPOLYGON must have at least 3 vertices
 > GEOSEARCH k BYPOLYGON 4 0 0 4 0 2 4
@@ -472,104 +227,33 @@ b
 > GEOADD k 179.9 1 a 180 1 b -180 1 c -179.8 1 d 10 85.05112878 e -170 85 f
 :6
 > GEOSEARCH k FROMLONLAT 179.94 1 BYRADIUS 30 km ASC COUNT 9
-*4
-$1
-a
-$1
-b
-$1
-c
-$1
-d
+["a", "b", "c", "d"]
 > GEOSEARCH k FROMMEMBER b BYBOX 50 2 km ASC
-*4
-$1
-b
-$1
-c
-$1
-a
-$1
-d
+["b", "c", "a", "d"]
 > GEOSEARCH k FROMLONLAT -180 1 BYRADIUS 1 km ASC
-*2
-$1
-b
-$1
-c
+["b", "c"]
 > GEOSEARCH k BYPOLYGON 4 179 0 -179 0 -179 2 179 2 ASC
-*4
-$1
-b
-$1
-c
-$1
-a
-$1
-d
+["b", "c", "a", "d"]
 > GEOSEARCH k FROMMEMBER e BYRADIUS 1200 km ASC
-*2
-$1
-e
-$1
-f
+["e", "f"]
 > GEOSEARCH k FROMLONLAT 0 0 BYRADIUS 30000 km COUNT 1 DESC
-*1
-$1
-b
+["b"]
 
 # keyspace events of places
 > CONFIG SET notify-keyspace-events E$znmg
 +OK
 2> PSUBSCRIBE __keyevent*
-{p}3
-$10
-psubscribe
-$11
-__keyevent*
-:1
+>["psubscribe", "__keyevent*", :1]
 > GEOADD k 1 1 a
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:new
-$1
-k
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zadd
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:new", "k"]
+>["pmessage", "__keyevent*", "__keyevent@0__:zadd", "k"]
 > GEOSEARCHSTORE k missing FROMLONLAT 1 1 BYRADIUS 1 km
 :0
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:keymiss
-$7
-missing
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:keymiss", "missing"]
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "k"]
 > GEOADD k 1 1 a
 :1
 > GEOSEARCHSTORE k k FROMLONLAT 1 1 BYRADIUS 1 km
@@ -577,42 +261,10 @@ k
 > GEORADIUS k 1 1 1 km STORE k
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:new
-$1
-k
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zadd
-$1
-k
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$29
-__keyevent@0__:geosearchstore
-$1
-k
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$29
-__keyevent@0__:georadiusstore
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:new", "k"]
+>["pmessage", "__keyevent*", "__keyevent@0__:zadd", "k"]
+>["pmessage", "__keyevent*", "__keyevent@0__:geosearchstore", "k"]
+>["pmessage", "__keyevent*", "__keyevent@0__:georadiusstore", "k"]
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

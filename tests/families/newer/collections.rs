@@ -6,102 +6,47 @@ pub(crate) const CASES: &str = r##"
 > RPUSH src 1 2 3
 :3
 > LMOVEM src dst LEFT RIGHT
-*1
-$1
-1
+["1"]
 > LMOVEM src dst RIGHT LEFT
-*1
-$1
-3
+["3"]
 > LRANGE dst 0 -1
-*2
-$1
-3
-$1
-1
+["3", "1"]
 > LMOVEM missing dst LEFT RIGHT
-2| *-1
-3| _
+nil-array
 
 # lmovem: one by one or as a whole, to every end
 > RPUSH a 1 2 3 4
 :4
 > LMOVEM a b LEFT LEFT COUNT 2 OBO
-*2
-$1
-2
-$1
-1
+["2", "1"]
 > LMOVEM a b LEFT LEFT COUNT 9 BULK
-*2
-$1
-3
-$1
-4
+["3", "4"]
 > EXISTS a
 :0
 > LRANGE b 0 -1
-*4
-$1
-3
-$1
-4
-$1
-2
-$1
-1
+["3", "4", "2", "1"]
 > LMOVEM b c RIGHT RIGHT COUNT 2 OBO
-*2
-$1
-1
-$1
-2
+["1", "2"]
 > LMOVEM b c RIGHT RIGHT COUNT 2 BULK
-*2
-$1
-3
-$1
-4
+["3", "4"]
 > LMOVEM c d RIGHT LEFT COUNT 2 OBO
-*2
-$1
-3
-$1
-4
+["3", "4"]
 > LMOVEM c d LEFT RIGHT COUNT 2 BULK
-*2
-$1
-1
-$1
-2
+["1", "2"]
 > LRANGE d 0 -1
-*4
-$1
-3
-$1
-4
-$1
-1
-$1
-2
+["3", "4", "1", "2"]
 
 # lmovem: exactly as many as wanted
 > RPUSH src a b
 :2
 > LMOVEM src dst LEFT RIGHT EXACTLY 3 BULK
-2| *-1
-3| _
+nil-array
 > LMOVEM missing dst LEFT RIGHT EXACTLY 1 BULK
-2| *-1
-3| _
+nil-array
 > LLEN src
 :2
 > LMOVEM src dst LEFT RIGHT EXACTLY 2 OBO
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > EXISTS src
 :0
 
@@ -111,69 +56,19 @@ b
 > EXPIRE l 100
 :1
 > LMOVEM l l LEFT LEFT COUNT 3 BULK
-*3
-$1
-1
-$1
-2
-$1
-3
+["1", "2", "3"]
 > LMOVEM l l LEFT LEFT COUNT 3 OBO
-*3
-$1
-3
-$1
-2
-$1
-1
+["3", "2", "1"]
 > LRANGE l 0 -1
-*4
-$1
-3
-$1
-2
-$1
-1
-$1
-4
+["3", "2", "1", "4"]
 > LMOVEM l l RIGHT RIGHT COUNT 9 OBO
-*4
-$1
-4
-$1
-1
-$1
-2
-$1
-3
+["4", "1", "2", "3"]
 > LMOVEM l l LEFT RIGHT COUNT 9 OBO
-*4
-$1
-4
-$1
-1
-$1
-2
-$1
-3
+["4", "1", "2", "3"]
 > LMOVEM l l LEFT RIGHT COUNT 3 OBO
-*3
-$1
-4
-$1
-1
-$1
-2
+["4", "1", "2"]
 > LRANGE l 0 -1
-*4
-$1
-3
-$1
-4
-$1
-1
-$1
-2
+["3", "4", "1", "2"]
 > TTL l
 :{~100}
 
@@ -219,35 +114,23 @@ $1
 3> RPUSH q a
 :1
 2<
-*1
-$1
-a
+["a"]
 3> RPUSH q b c
 :2
 3> RPUSH q d e
 :4
 1<
-*3
-$1
-b
-$1
-c
-$1
-d
+["b", "c", "d"]
 3> LRANGE q 0 -1
-*1
-$1
-e
+["e"]
 
 # blmovem: null after the timeout and in transactions
 > BLMOVEM q d LEFT RIGHT 0.01
-2| *-1
-3| _
+nil-array
 > RPUSH q a
 :1
 > BLMOVEM q d LEFT RIGHT 0.01 EXACTLY 2 OBO
-2| *-1
-3| _
+nil-array
 > MULTI
 +OK
 > BLMOVEM q d LEFT RIGHT 0 EXACTLY 2 OBO
@@ -257,18 +140,7 @@ e
 > BLMOVEM q d LEFT RIGHT 0
 +QUEUED
 > EXEC
-2| *3
-2| *-1
-2| *1
-2| $1
-2| a
-2| *-1
-3| *3
-3| _
-3| *1
-3| $1
-3| a
-3| _
+[nil-array, ["a"], nil-array]
 
 # sunioncard sdiffcard
 > SADD a 1 2 3 x
@@ -364,38 +236,12 @@ e
 > SADD s y
 :1
 > ZUNION 3 a b s AGGREGATE COUNT WITHSCORES
-2| *6
-2| $1
-2| x
-2| $1
-2| 1
-2| $1
-2| z
-2| $1
-2| 1
-2| $1
-2| y
-2| $1
-2| 3
-3| *3
-3| *2
-3| $1
-3| x
-3| ,1
-3| *2
-3| $1
-3| z
-3| ,1
-3| *2
-3| $1
-3| y
-3| ,3
+2| ["x", "1", "z", "1", "y", "3"]
+3| [["x", double"1"], ["z", double"1"], ["y", double"3"]]
 > ZINTERSTORE d 2 a b WEIGHTS 2 0.5 AGGREGATE COUNT
 :1
 > ZSCORE d y
-2| $3
-2| 2.5
-3| ,2.5
+double"2.5"
 > ZUNIONSTORE d 2 a b AGGREGATE COUNT
 :3
 > ZUNIONSTORE d 1 missing AGGREGATE COUNT
@@ -411,93 +257,23 @@ e
 > ZADD dst 9 a
 :1
 > ZMOVE src dst MIN
-2| *1
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| *1
-3| *2
-3| $1
-3| a
-3| ,1
+[["a", double"1"]]
 > ZMOVE src dst MAX COUNT 2
-2| *2
-2| *2
-2| $1
-2| f
-2| $1
-2| 5
-2| *2
-2| $1
-2| e
-2| $1
-2| 5
-3| *2
-3| *2
-3| $1
-3| f
-3| ,5
-3| *2
-3| $1
-3| e
-3| ,5
+[["f", double"5"], ["e", double"5"]]
 > ZMOVE src dst BYSCORE (2 +inf COUNT 1
-2| *1
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-3| *1
-3| *2
-3| $1
-3| c
-3| ,3
+[["c", double"3"]]
 > ZMOVE src dst BYSCORE 7 8
-2| *-1
-3| _
+nil-array
 > ZMOVE src dst MIN COUNT 0
-2| *-1
-3| _
+nil-array
 > ZMOVE src src MIN
-2| *-1
-3| _
+nil-array
 > ZMOVE missing dst MIN
-2| *-1
-3| _
+nil-array
 > ZRANGE dst 0 -1
-*4
-$1
-a
-$1
-c
-$1
-e
-$1
-f
+["a", "c", "e", "f"]
 > ZMOVE src dst BYSCORE -inf +inf
-2| *2
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-2| *2
-2| $1
-2| d
-2| $1
-2| 4
-3| *2
-3| *2
-3| $1
-3| b
-3| ,2
-3| *2
-3| $1
-3| d
-3| ,4
+[["b", double"2"], ["d", double"4"]]
 > EXISTS src
 :0
 > SET s v
@@ -507,8 +283,7 @@ f
 > ZMOVE dst s MIN
 -WRONGTYPE Operation against a key holding the wrong kind of value
 > ZMOVE missing s MIN
-2| *-1
-3| _
+nil-array
 > ZMOVE dst d FIRST
 -ERR syntax error
 > ZMOVE dst d MIN COUNT
@@ -533,29 +308,9 @@ f
 > ZADD src 1 a 2 b 3 c
 :3
 2<
-2| *2
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-3| *2
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $1
-3| b
-3| ,2
+[["c", double"3"], ["b", double"2"]]
 > BZMOVE missing dst MIN 0.01
-2| *-1
-3| _
+nil-array
 > BZMOVE src dst MIN 0 COUNT 0
 -ERR count should be greater than 0
 > BZMOVE src dst BYSCORE 0
@@ -571,59 +326,17 @@ f
 > ZADD dst 9 b
 :1
 > ZMOVEMEMBER src dst NX MEMBERS 4 d b missing d
-2| *1
-2| *2
-2| $1
-2| d
-2| $1
-2| 4
-3| *1
-3| *2
-3| $1
-3| d
-3| ,4
+[["d", double"4"]]
 > ZMOVEMEMBER src dst XX MEMBERS 2 a b
-2| *1
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-3| *1
-3| *2
-3| $1
-3| b
-3| ,2
+[["b", double"2"]]
 > ZMOVEMEMBER src dst MEMBERS 1 d
-2| *-1
-3| _
+nil-array
 > ZMOVEMEMBER src src MEMBERS 1 a
-2| *-1
-3| _
+nil-array
 > ZMOVEMEMBER missing dst MEMBERS 1 a
-2| *-1
-3| _
+nil-array
 > ZMOVEMEMBER src dst MEMBERS 2 c a
-2| *2
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| *2
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $1
-3| a
-3| ,1
+[["c", double"3"], ["a", double"1"]]
 > EXISTS src
 :0
 > ZMOVEMEMBER dst d MEMBERS 0 a
@@ -641,27 +354,21 @@ f
 > ZADD z 1 a
 :1
 > ZRANGE missing 0 -1 XX
-2| *-1
-3| _
+nil-array
 > ZRANGE missing 0 -1
-*0
+[]
 > ZRANGE z 5 9 XX
-*0
+[]
 > ZREVRANGE missing 0 -1 XX
-2| *-1
-3| _
+nil-array
 > ZRANGEBYSCORE missing 0 1 XX LIMIT 0 1
-2| *-1
-3| _
+nil-array
 > ZREVRANGEBYSCORE missing 1 0 XX
-2| *-1
-3| _
+nil-array
 > ZRANGEBYLEX missing - + XX
-2| *-1
-3| _
+nil-array
 > ZREVRANGEBYLEX missing + - XX
-2| *-1
-3| _
+nil-array
 > ZRANGESTORE d missing 0 -1 XX
 -ERR syntax error
 "##;

@@ -6,284 +6,77 @@ pub(crate) const CASES: &str = r##"
 > CONFIG SET notify-keyspace-events Eg$lz
 +OK
 2> PSUBSCRIBE __keyevent*
-{p}3
-$10
-psubscribe
-$11
-__keyevent*
-:1
+>["psubscribe", "__keyevent*", :1]
 > INCREX k EX 100
-*2
-:1
-:1
+[:1, :1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$21
-__keyevent@0__:incrby
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:incrby", "k"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$21
-__keyevent@0__:expire
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:expire", "k"]
 > INCREX k PERSIST
-*2
-:2
-:1
+[:2, :1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$21
-__keyevent@0__:incrby
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:incrby", "k"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@0__:persist
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:persist", "k"]
 > INCREX k UBOUND 1
-*2
-:2
-:0
+[:2, :0]
 > INCREX k EXAT 1
-*2
-:3
-:1
+[:3, :1]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$21
-__keyevent@0__:incrby
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:incrby", "k"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "k"]
 > SET k v IFNE w
 +OK
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:set
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:set", "k"]
 > DELEX k IFNE w
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "k"]
 > RPUSH l 1 2 3
 :3
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$20
-__keyevent@0__:rpush
-$1
-l
+>["pmessage", "__keyevent*", "__keyevent@0__:rpush", "l"]
 > LMOVEM l m LEFT RIGHT COUNT 9 BULK
-*3
-$1
-1
-$1
-2
-$1
-3
+["1", "2", "3"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$20
-__keyevent@0__:rpush
-$1
-m
+>["pmessage", "__keyevent*", "__keyevent@0__:rpush", "m"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:lpop
-$1
-l
+>["pmessage", "__keyevent*", "__keyevent@0__:lpop", "l"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-l
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "l"]
 > ZADD z 1 a
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zadd
-$1
-z
+>["pmessage", "__keyevent*", "__keyevent@0__:zadd", "z"]
 > ZMOVE z y MIN
-*1
-*2
-$1
-a
-2| $1
-2| 1
-3| ,1
+[["a", double"1"]]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zadd
-$1
-y
+>["pmessage", "__keyevent*", "__keyevent@0__:zadd", "y"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zrem
-$1
-z
+>["pmessage", "__keyevent*", "__keyevent@0__:zrem", "z"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-z
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "z"]
 > ZMOVEMEMBER y z MEMBERS 1 a
-*1
-*2
-$1
-a
-2| $1
-2| 1
-3| ,1
+[["a", double"1"]]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zadd
-$1
-z
+>["pmessage", "__keyevent*", "__keyevent@0__:zadd", "z"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$19
-__keyevent@0__:zrem
-$1
-y
+>["pmessage", "__keyevent*", "__keyevent@0__:zrem", "y"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:del
-$1
-y
+>["pmessage", "__keyevent*", "__keyevent@0__:del", "y"]
 > SET k v
 +OK
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$18
-__keyevent@0__:set
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:set", "k"]
 > MOVE k 1 REPLACE
 :1
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$24
-__keyevent@0__:move_from
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@0__:move_from", "k"]
 2<
-{p}4
-$8
-pmessage
-$11
-__keyevent*
-$22
-__keyevent@1__:move_to
-$1
-k
+>["pmessage", "__keyevent*", "__keyevent@1__:move_to", "k"]
 > CONFIG SET notify-keyspace-events ""
 +OK
 "##;

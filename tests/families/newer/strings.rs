@@ -6,18 +6,16 @@ pub(crate) const CASES: &str = r##"
 > SET k "Hello world"
 +OK
 > DIGEST k
-$16
-b6acb9d84a38ff74
+"b6acb9d84a38ff74"
 > SET k 12
 +OK
 > SET same "12"
 +OK
 > DIGEST k
-$16
-{*}
+raw $16
+raw {*}
 > DIGEST missing
-2| $-1
-3| _
+nil
 > RPUSH l a
 :1
 > DIGEST l
@@ -31,25 +29,19 @@ $16
 > SET k v1 IFNE v1
 +OK
 > SET k v2 IFNE v1
-2| $-1
-3| _
+nil
 > SET k v2 IFNE v0
 +OK
 > SET k v3 IFNE v2 GET
-$2
-v2
+"v2"
 > SET k v3 IFNE v1 GET
-$2
-v2
+"v2"
 > GET k
-$2
-v3
+"v3"
 > SET n v IFNE v GET
-2| $-1
-3| _
+nil
 > GET n
-$1
-v
+"v"
 > RPUSH l a
 :1
 > SET l v IFNE v
@@ -69,11 +61,9 @@ v
 > SET k "Hello world"
 +OK
 > SET k a IFDNE b6acb9d84a38ff74
-2| $-1
-3| _
+nil
 > SET k a IFDEQ b6acb9d84a38ff75
-2| $-1
-3| _
+nil
 > SET k a IFDEQ B6ACB9D84A38FF74 EX 100
 +OK
 > TTL k
@@ -83,8 +73,7 @@ v
 > TTL k
 :{~100}
 > SET n v IFDEQ b6acb9d84a38ff74
-2| $-1
-3| _
+nil
 > SET n v IFDNE b6acb9d84a38ff74
 +OK
 > SET k a IFDEQ b6acb9d84a38ff7
@@ -154,25 +143,17 @@ v
 > MSETEX 3 a 1 b 2 a 3 PX 100000 NX
 :1
 > GET a
-$1
-3
+"3"
 
 # increx: integers
 > INCREX k
-*2
-:1
-:1
+[:1, :1]
 > INCREX k BYINT 5
-*2
-:6
-:5
+[:6, :5]
 > INCREX k BYINT -10
-*2
-:-4
-:-10
+[:-4, :-10]
 > GET k
-$2
--4
+"-4"
 > INCREX k BYINT x
 -ERR value is not an integer or out of range
 > INCREX k BYINT 1.5
@@ -190,45 +171,27 @@ $2
 
 # increx: bounds
 > INCREX k UBOUND 2
-*2
-:1
-:1
+[:1, :1]
 > INCREX k UBOUND 2
-*2
-:2
-:1
+[:2, :1]
 > INCREX k UBOUND 2 EX 100
-*2
-:2
-:0
+[:2, :0]
 > TTL k
 :-1
 > INCREX k BYINT 9 UBOUND 5 SATURATE EX 100
-*2
-:5
-:3
+[:5, :3]
 > TTL k
 :{~100}
 > INCREX k LBOUND 10
-*2
-:5
-:0
+[:5, :0]
 > INCREX k BYINT 5 LBOUND 10
-*2
-:10
-:5
+[:10, :5]
 > INCREX k BYINT -5 LBOUND 8 SATURATE
-*2
-:8
-:-2
+[:8, :-2]
 > INCREX k UBOUND 5 SATURATE
-*2
-:5
-:-3
+[:5, :-3]
 > INCREX new BYINT 7 UBOUND 5
-*2
-:0
-:0
+[:0, :0]
 > EXISTS new
 :0
 > INCREX k LBOUND 2 UBOUND 1
@@ -238,63 +201,29 @@ $2
 > SET k 9223372036854775800
 +OK
 > INCREX k BYINT 10
-*2
-:9223372036854775800
-:0
+[:9223372036854775800, :0]
 > INCREX k BYINT 10 SATURATE
-*2
-:9223372036854775807
-:7
+[:9223372036854775807, :7]
 > INCREX k UBOUND -2 SATURATE
 -ERR increment or decrement would overflow
 > GET k
-$19
-9223372036854775807
+"9223372036854775807"
 
 # increx: floating-point numbers
 > INCREX k BYFLOAT 10.5
-2| *2
-2| $4
-2| 10.5
-2| $4
-2| 10.5
-3| *2
-3| ,10.5
-3| ,10.5
+[double"10.5", double"10.5"]
 > INCREX k BYFLOAT 0.1 UBOUND 10.55
-2| *2
-2| $4
-2| 10.5
-2| $1
-2| 0
-3| *2
-3| ,10.5
-3| ,0
+[double"10.5", double"0"]
 > INCREX k BYFLOAT 0.1 UBOUND 10.55 SATURATE
-2| *2
-2| $5
-2| 10.55
-2| $4
-2| 0.05
-3| *2
-3| ,10.55
-3| ,0.05
+[double"10.55", double"0.05"]
 > GET k
-$5
-10.55
+"10.55"
 > INCREX k
 -ERR value is not an integer or out of range
 > SET k 3
 +OK
 > INCREX k BYFLOAT -1e0
-2| *2
-2| $1
-2| 2
-2| $2
-2| -1
-3| *2
-3| ,2
-3| ,-1
+[double"2", double"-1"]
 > INCREX k BYFLOAT inf
 -ERR increment would produce NaN or Infinity
 > INCREX k BYFLOAT nan
@@ -306,56 +235,35 @@ $5
 > SET k 1e308
 +OK
 > INCREX k BYFLOAT 1e308
-2| *2
-2| $6
-2| 1e+308
-2| $1
-2| 0
-3| *2
-3| ,1e+308
-3| ,0
+[double"1e+308", double"0"]
 
 # increx: expire times
 > INCREX k EX 100 ENX
-*2
-:1
-:1
+[:1, :1]
 > TTL k
 :{~100}
 > INCREX k EX 900 ENX
-*2
-:2
-:1
+[:2, :1]
 > TTL k
 :{~100}
 > INCREX k EX 900
-*2
-:3
-:1
+[:3, :1]
 > TTL k
 :{~900}
 > INCREX k
-*2
-:4
-:1
+[:4, :1]
 > TTL k
 :{~900}
 > INCREX k PERSIST
-*2
-:5
-:1
+[:5, :1]
 > TTL k
 :-1
 > INCREX k PXAT 4000000000123
-*2
-:6
-:1
+[:6, :1]
 > PEXPIRETIME k
 :4000000000123
 > INCREX k EXAT 1
-*2
-:7
-:1
+[:7, :1]
 > EXISTS k
 :0
 > INCREX k EX 0
@@ -381,37 +289,23 @@ $5
 
 # increx: NX and XX
 > INCREX k XX
-*2
-:0
-:0
+[:0, :0]
 > INCREX k NX
-*2
-:1
-:1
+[:1, :1]
 > INCREX k NX
-*2
-:1
-:0
+[:1, :0]
 > INCREX k XX
-*2
-:2
-:1
+[:2, :1]
 > INCREX k NX XX
 -ERR syntax error
 
 # increx: the limit of a window
 > INCREX user:7 UBOUND 2 EX 60 ENX
-*2
-:1
-:1
+[:1, :1]
 > INCREX user:7 UBOUND 2 EX 60 ENX
-*2
-:2
-:1
+[:2, :1]
 > INCREX user:7 UBOUND 2 EX 60 ENX
-*2
-:2
-:0
+[:2, :0]
 > TTL user:7
 :{~60}
 
@@ -439,8 +333,7 @@ $5
 > SELECT 1
 +OK
 > GET k
-$3
-one
+"one"
 > TTL k
 :{~100}
 > MOVE k 0 replace
@@ -452,8 +345,7 @@ one
 > INCR n
 +QUEUED
 > EXEC NX lock XX k
-2| *-1
-3| _
+nil-array
 > SET k v
 +OK
 > MULTI
@@ -461,22 +353,19 @@ one
 > INCR n
 +QUEUED
 > EXEC NX lock XX k IFEQ k v IFNE k w IFNE missing w
-*1
-:1
+[:1]
 > MULTI
 +OK
 > INCR n
 +QUEUED
 > EXEC IFEQ k w
-2| *-1
-3| _
+nil-array
 > MULTI
 +OK
 > INCR n
 +QUEUED
 > EXEC IFEQ missing w
-2| *-1
-3| _
+nil-array
 > MULTI
 +OK
 > INCR n
@@ -496,89 +385,14 @@ one
 > EXEC
 -ERR EXEC without MULTI
 > GET n
-$1
-1
+"1"
 
 # config info: describes directives
 > CONFIG INFO maxmemory-policy nosuch
-2| *1
-2| *18
-2| $4
-2| name
-2| $16
-2| maxmemory-policy
-2| $4
-2| type
-2| $4
-2| enum
-2| $5
-2| flags
-2| $10
-2| modifiable
-2| $5
-2| alias
-2| $0
-2| 
-2| $6
-2| values
-2| {*}
-2| {*}
-2| $5
-2| range
-2| $0
-2| 
-2| $6
-2| syntax
-2| {*}
-2| {*}
-2| $7
-2| default
-2| $10
-2| noeviction
-2| $7
-2| summary
-2| {*}
-2| {*}
-3| *1
-3| %9
-3| $4
-3| name
-3| $16
-3| maxmemory-policy
-3| $4
-3| type
-3| $4
-3| enum
-3| $5
-3| flags
-3| $10
-3| modifiable
-3| $5
-3| alias
-3| $0
-3| 
-3| $6
-3| values
-3| {*}
-3| {*}
-3| $5
-3| range
-3| $0
-3| 
-3| $6
-3| syntax
-3| {*}
-3| {*}
-3| $7
-3| default
-3| $10
-3| noeviction
-3| $7
-3| summary
-3| {*}
-3| {*}
+[{"name" => "maxmemory-policy", "type" => "enum", "flags" => "modifiable", "alias" => "", "values" => "{*}",
+  "range" => "", "syntax" => "{*}", "default" => "noeviction", "summary" => "{*}"}]
 > CONFIG INFO nosuch
-*0
+[]
 > CONFIG INFO
 -ERR wrong number of arguments for 'config|info' command
 

@@ -36,70 +36,10 @@ pub(crate) const CASES: &str = r##"
 > XGROUP CREATECONSUMER s nog c
 -NOGROUP No such consumer group 'nog' for key name 's'
 > XINFO GROUPS s
-*2
-2| *12
-3| %6
-$4
-name
-$1
-g
-$9
-consumers
-:1
-$7
-pending
-:0
-$17
-last-delivered-id
-$3
-0-0
-$12
-entries-read
-2| $-1
-3| _
-$3
-lag
-:0
-2| *12
-3| %6
-$4
-name
-$1
-h
-$9
-consumers
-:0
-$7
-pending
-:0
-$17
-last-delivered-id
-$3
-5-5
-$12
-entries-read
-2| $-1
-3| _
-$3
-lag
-:0
+[{"name" => "g", "consumers" => :1, "pending" => :0, "last-delivered-id" => "0-0", "entries-read" => nil, "lag" => :0},
+  {"name" => "h", "consumers" => :0, "pending" => :0, "last-delivered-id" => "5-5", "entries-read" => nil, "lag" => :0}]
 > XINFO CONSUMERS s g
-*1
-2| *8
-3| %4
-$4
-name
-$1
-c
-$7
-pending
-:0
-$4
-idle
-:{n}
-$8
-inactive
-:-1
+[{"name" => "c", "pending" => :0, "idle" => :{n}, "inactive" => :-1}]
 > XINFO CONSUMERS s nog
 -NOGROUP No such consumer group 'nog' for key name 's'
 > XINFO CONSUMERS missing nog
@@ -127,237 +67,46 @@ inactive
 
 # xreadgroup xack xpending
 > XADD s 1-1 a 1
-$3
-1-1
+"1-1"
 > XADD s 1-2 a 2
-$3
-1-2
+"1-2"
 > XADD s 1-3 a 3
-$3
-1-3
+"1-3"
 > XGROUP CREATE s g 0
 +OK
 > XREADGROUP GROUP g alice COUNT 2 STREAMS s >
-2| *1
-2| *2
-2| $1
-2| s
-2| *2
-2| *2
-2| $3
-2| 1-1
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-2| *2
-2| $3
-2| 1-2
-2| *2
-2| $1
-2| a
-2| $1
-2| 2
-3| %1
-3| $1
-3| s
-3| *2
-3| *2
-3| $3
-3| 1-1
-3| *2
-3| $1
-3| a
-3| $1
-3| 1
-3| *2
-3| $3
-3| 1-2
-3| *2
-3| $1
-3| a
-3| $1
-3| 2
+2| [["s", [["1-1", ["a", "1"]], ["1-2", ["a", "2"]]]]]
+3| {"s" => [["1-1", ["a", "1"]], ["1-2", ["a", "2"]]]}
 > XREADGROUP GROUP g bob STREAMS s >
-2| *1
-2| *2
-2| $1
-2| s
-2| *1
-2| *2
-2| $3
-2| 1-3
-2| *2
-2| $1
-2| a
-2| $1
-2| 3
-3| %1
-3| $1
-3| s
-3| *1
-3| *2
-3| $3
-3| 1-3
-3| *2
-3| $1
-3| a
-3| $1
-3| 3
+2| [["s", [["1-3", ["a", "3"]]]]]
+3| {"s" => [["1-3", ["a", "3"]]]}
 > XREADGROUP GROUP g bob STREAMS s >
-2| *-1
-3| _
+nil-array
 > XPENDING s g
-*4
-:3
-$3
-1-1
-$3
-1-3
-*2
-*2
-$5
-alice
-$1
-2
-*2
-$3
-bob
-$1
-1
+[:3, "1-1", "1-3", [["alice", "2"], ["bob", "1"]]]
 > XPENDING s g - + 10
-*3
-*4
-$3
-1-1
-$5
-alice
-:{n}
-:1
-*4
-$3
-1-2
-$5
-alice
-:{n}
-:1
-*4
-$3
-1-3
-$3
-bob
-:{n}
-:1
+[["1-1", "alice", :{n}, :1], ["1-2", "alice", :{n}, :1], ["1-3", "bob", :{n}, :1]]
 > XPENDING s g (1-1 + 1
-*1
-*4
-$3
-1-2
-$5
-alice
-:{n}
-:1
+[["1-2", "alice", :{n}, :1]]
 > XPENDING s g IDLE 0 - + 10 bob
-*1
-*4
-$3
-1-3
-$3
-bob
-:{n}
-:1
+[["1-3", "bob", :{n}, :1]]
 > XPENDING s g - + 10 nobody
-*0
+[]
 > XPENDING s g IDLE 100000000 - + 10
-*0
+[]
 > XDEL s 1-2
 :1
 > XREADGROUP GROUP g alice STREAMS s 0
-2| *1
-2| *2
-2| $1
-2| s
-2| *2
-2| *2
-2| $3
-2| 1-1
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-2| *2
-2| $3
-2| 1-2
-2| *-1
-3| %1
-3| $1
-3| s
-3| *2
-3| *2
-3| $3
-3| 1-1
-3| *2
-3| $1
-3| a
-3| $1
-3| 1
-3| *2
-3| $3
-3| 1-2
-3| _
+2| [["s", [["1-1", ["a", "1"]], ["1-2", nil-array]]]]
+3| {"s" => [["1-1", ["a", "1"]], ["1-2", nil]]}
 > XREADGROUP GROUP g alice STREAMS s 1-1
-2| *1
-2| *2
-2| $1
-2| s
-2| *1
-2| *2
-2| $3
-2| 1-2
-2| *-1
-3| %1
-3| $1
-3| s
-3| *1
-3| *2
-3| $3
-3| 1-2
-3| _
+2| [["s", [["1-2", nil-array]]]]
+3| {"s" => [["1-2", nil]]}
 > XREADGROUP GROUP g nobody STREAMS s 0
-2| *1
-2| *2
-2| $1
-2| s
-2| *0
-3| %1
-3| $1
-3| s
-3| *0
+2| [["s", []]]
+3| {"s" => []}
 > XPENDING s g - + 10
-*3
-*4
-$3
-1-1
-$5
-alice
-:{n}
-:2
-*4
-$3
-1-2
-$5
-alice
-:{n}
-:1
-*4
-$3
-1-3
-$3
-bob
-:{n}
-:1
+[["1-1", "alice", :{n}, :2], ["1-2", "alice", :{n}, :1], ["1-3", "bob", :{n}, :1]]
 > XACK s g 1-1 1-1 9-9
 :1
 > XACK s nog 1-1
@@ -367,34 +116,11 @@ bob
 > XACK s g x
 -ERR Invalid stream ID specified as stream command argument
 > XPENDING s g
-*4
-:2
-$3
-1-2
-$3
-1-3
-*2
-*2
-$5
-alice
-$1
-1
-*2
-$3
-bob
-$1
-1
+[:2, "1-2", "1-3", [["alice", "1"], ["bob", "1"]]]
 > XACK s g 1-2 1-3
 :2
 > XPENDING s g
-*4
-:0
-2| $-1
-3| _
-2| $-1
-3| _
-2| *-1
-3| _
+[:0, nil, nil, nil-array]
 > XPENDING s nog
 -NOGROUP No such key 's' or consumer group 'nog'
 > XPENDING s g -
@@ -410,302 +136,28 @@ $1
 > XREADGROUP COUNT 1 BLOCK 1 STREAMS s >
 -ERR Missing GROUP option for XREADGROUP
 > XADD s 2-1 a 4
-$3
-2-1
+"2-1"
 > XREADGROUP GROUP g c NOACK STREAMS s >
-2| *1
-2| *2
-2| $1
-2| s
-2| *1
-2| *2
-2| $3
-2| 2-1
-2| *2
-2| $1
-2| a
-2| $1
-2| 4
-3| %1
-3| $1
-3| s
-3| *1
-3| *2
-3| $3
-3| 2-1
-3| *2
-3| $1
-3| a
-3| $1
-3| 4
+2| [["s", [["2-1", ["a", "4"]]]]]
+3| {"s" => [["2-1", ["a", "4"]]]}
 > XPENDING s g
-*4
-:0
-2| $-1
-3| _
-2| $-1
-3| _
-2| *-1
-3| _
+[:0, nil, nil, nil-array]
 > XINFO GROUPS s
-*1
-2| *12
-3| %6
-$4
-name
-$1
-g
-$9
-consumers
-:4
-$7
-pending
-:0
-$17
-last-delivered-id
-$3
-2-1
-$12
-entries-read
-:4
-$3
-lag
-:0
+[{"name" => "g", "consumers" => :4, "pending" => :0, "last-delivered-id" => "2-1", "entries-read" => :4, "lag" => :0}]
 > XINFO CONSUMERS s g
-*4
-2| *8
-3| %4
-$4
-name
-$5
-alice
-$7
-pending
-:0
-$4
-idle
-:{n}
-$8
-inactive
-:{n}
-2| *8
-3| %4
-$4
-name
-$3
-bob
-$7
-pending
-:0
-$4
-idle
-:{n}
-$8
-inactive
-:{n}
-2| *8
-3| %4
-$4
-name
-$1
-c
-$7
-pending
-:0
-$4
-idle
-:{n}
-$8
-inactive
-:-1
-2| *8
-3| %4
-$4
-name
-$6
-nobody
-$7
-pending
-:0
-$4
-idle
-:{n}
-$8
-inactive
-:-1
+[{"name" => "alice", "pending" => :0, "idle" => :{n}, "inactive" => :{n}},
+  {"name" => "bob", "pending" => :0, "idle" => :{n}, "inactive" => :{n}},
+  {"name" => "c", "pending" => :0, "idle" => :{n}, "inactive" => :-1},
+  {"name" => "nobody", "pending" => :0, "idle" => :{n}, "inactive" => :-1}]
 > XINFO STREAM s FULL
-2| *30
-3| %15
-$6
-length
-:3
-$15
-radix-tree-keys
-:1
-$16
-radix-tree-nodes
-:2
-$17
-last-generated-id
-$3
-2-1
-$20
-max-deleted-entry-id
-$3
-1-2
-$13
-entries-added
-:4
-$23
-recorded-first-entry-id
-$3
-1-1
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:0
-$12
-iids-tracked
-:0
-$10
-iids-added
-:0
-$15
-iids-duplicates
-:0
-$7
-entries
-*3
-*2
-$3
-1-1
-*2
-$1
-a
-$1
-1
-*2
-$3
-1-3
-*2
-$1
-a
-$1
-3
-*2
-$3
-2-1
-*2
-$1
-a
-$1
-4
-$6
-groups
-*1
-2| *16
-3| %8
-$4
-name
-$1
-g
-$17
-last-delivered-id
-$3
-2-1
-$12
-entries-read
-:4
-$3
-lag
-:0
-$9
-pel-count
-:0
-$12
-nacked-count
-:0
-$7
-pending
-*0
-$9
-consumers
-*4
-2| *10
-3| %5
-$4
-name
-$5
-alice
-$9
-seen-time
-:{n}
-$11
-active-time
-:{n}
-$9
-pel-count
-:0
-$7
-pending
-*0
-2| *10
-3| %5
-$4
-name
-$3
-bob
-$9
-seen-time
-:{n}
-$11
-active-time
-:{n}
-$9
-pel-count
-:0
-$7
-pending
-*0
-2| *10
-3| %5
-$4
-name
-$1
-c
-$9
-seen-time
-:{n}
-$11
-active-time
-:-1
-$9
-pel-count
-:0
-$7
-pending
-*0
-2| *10
-3| %5
-$4
-name
-$6
-nobody
-$9
-seen-time
-:{n}
-$11
-active-time
-:-1
-$9
-pel-count
-:0
-$7
-pending
-*0
+{"length" => :3, "radix-tree-keys" => :1, "radix-tree-nodes" => :2, "last-generated-id" => "2-1",
+  "max-deleted-entry-id" => "1-2", "entries-added" => :4, "recorded-first-entry-id" => "1-1", "idmp-duration" => :100,
+  "idmp-maxsize" => :100, "pids-tracked" => :0, "iids-tracked" => :0, "iids-added" => :0, "iids-duplicates" => :0,
+  "entries" => [["1-1", ["a", "1"]], ["1-3", ["a", "3"]], ["2-1", ["a", "4"]]],
+  "groups" => [{"name" => "g", "last-delivered-id" => "2-1", "entries-read" => :4, "lag" => :0, "pel-count" => :0,
+  "nacked-count" => :0, "pending" => [], "consumers" => [{"name" => "alice", "seen-time" => :{n},
+  "active-time" => :{n}, "pel-count" => :0, "pending" => []},
+  {"name" => "bob", "seen-time" => :{n}, "active-time" => :{n}, "pel-count" => :0, "pending" => []},
+  {"name" => "c", "seen-time" => :{n}, "active-time" => :-1, "pel-count" => :0, "pending" => []},
+  {"name" => "nobody", "seen-time" => :{n}, "active-time" => :-1, "pel-count" => :0, "pending" => []}]}]}
 "##;

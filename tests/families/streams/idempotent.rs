@@ -4,264 +4,86 @@
 pub(crate) const CASES: &str = r##"
 # idempotent ids: an entry that is sent again is not added, and the reply is the first id
 > XADD s 99999999999999-1 a 1
-$16
-99999999999999-1
+"99999999999999-1"
 > XIDMPRECORD s p i 99999999999999-1
 +OK
 > XADD s IDMP p i * a 2
-$16
-99999999999999-1
+"99999999999999-1"
 > XADD s MAXLEN 0 idmp p i NOMKSTREAM * a 2
-$16
-99999999999999-1
+"99999999999999-1"
 > XLEN s
 :1
 > XADD s IDMP p j * a 2
-$16
-99999999999999-2
+"99999999999999-2"
 > XADD s IDMP q i * a 2
-$16
-99999999999999-3
+"99999999999999-3"
 > XADD s IDMP q i * a 2
-$16
-99999999999999-3
+"99999999999999-3"
 > XLEN s
 :3
 > XDEL s 99999999999999-1
 :1
 > XADD s IDMP p i * a 2
-$16
-99999999999999-1
+"99999999999999-1"
 > XINFO STREAM s
-2| *32
-3| %16
-$6
-length
-:2
-$15
-radix-tree-keys
-:1
-$16
-radix-tree-nodes
-:{n}
-$17
-last-generated-id
-$16
-99999999999999-3
-$20
-max-deleted-entry-id
-$16
-99999999999999-1
-$13
-entries-added
-:3
-$23
-recorded-first-entry-id
-$16
-99999999999999-2
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:2
-$12
-iids-tracked
-:3
-$10
-iids-added
-:3
-$15
-iids-duplicates
-:4
-$6
-groups
-:0
-$11
-first-entry
-*2
-$16
-99999999999999-2
-*2
-$1
-a
-$1
-2
-$10
-last-entry
-*2
-$16
-99999999999999-3
-*2
-$1
-a
-$1
-2
+{"length" => :2, "radix-tree-keys" => :1, "radix-tree-nodes" => :{n}, "last-generated-id" => "99999999999999-3",
+  "max-deleted-entry-id" => "99999999999999-1", "entries-added" => :3, "recorded-first-entry-id" => "99999999999999-2",
+  "idmp-duration" => :100, "idmp-maxsize" => :100, "pids-tracked" => :2, "iids-tracked" => :3, "iids-added" => :3,
+  "iids-duplicates" => :4, "groups" => :0, "first-entry" => ["99999999999999-2", ["a", "2"]],
+  "last-entry" => ["99999999999999-3", ["a", "2"]]}
 
 # idempotent ids: a derived id does not depend on the order of the fields
 > XADD s 99999999999999-1 a 1
-$16
-99999999999999-1
+"99999999999999-1"
 > XADD s IDMPAUTO p * a 1 b 2
-$16
-99999999999999-2
+"99999999999999-2"
 > XADD s IDMPAUTO p * b 2 a 1
-$16
-99999999999999-2
+"99999999999999-2"
 > XADD s IDMPAUTO q * b 2 a 1
-$16
-99999999999999-3
+"99999999999999-3"
 > XADD s IDMPAUTO p * a 2 b 1
-$16
-99999999999999-4
+"99999999999999-4"
 > XADD s IDMPAUTO p * a 1 b 2 b 2
-$16
-99999999999999-5
+"99999999999999-5"
 > XLEN s
 :5
 
 # idempotent ids: only the newest ones of each producer are remembered
 > XADD s 99999999999999-1 a 1
-$16
-99999999999999-1
+"99999999999999-1"
 > XCFGSET s IDMP-MAXSIZE 2 IDMP-DURATION 7
 +OK
 > XADD s IDMP p 1 * a 1
-$16
-99999999999999-2
+"99999999999999-2"
 > XADD s IDMP p 2 * a 1
-$16
-99999999999999-3
+"99999999999999-3"
 > XADD s IDMP q 1 * a 1
-$16
-99999999999999-4
+"99999999999999-4"
 > XADD s IDMP p 3 * a 1
-$16
-99999999999999-5
+"99999999999999-5"
 > XADD s IDMP p 3 * a 1
-$16
-99999999999999-5
+"99999999999999-5"
 > XADD s IDMP p 2 * a 1
-$16
-99999999999999-3
+"99999999999999-3"
 > XADD s IDMP q 1 * a 1
-$16
-99999999999999-4
+"99999999999999-4"
 > XADD s IDMP p 1 * a 1
-$16
-99999999999999-6
+"99999999999999-6"
 > XINFO STREAM s FULL
-2| *30
-3| %15
-$6
-length
-:6
-$15
-radix-tree-keys
-:1
-$16
-radix-tree-nodes
-:{n}
-$17
-last-generated-id
-$16
-99999999999999-6
-$20
-max-deleted-entry-id
-$3
-0-0
-$13
-entries-added
-:6
-$23
-recorded-first-entry-id
-$16
-99999999999999-1
-$13
-idmp-duration
-:7
-$12
-idmp-maxsize
-:2
-$12
-pids-tracked
-:2
-$12
-iids-tracked
-:3
-$10
-iids-added
-:5
-$15
-iids-duplicates
-:3
-$7
-entries
-*6
-*2
-$16
-99999999999999-1
-*2
-$1
-a
-$1
-1
-*2
-$16
-99999999999999-2
-*2
-$1
-a
-$1
-1
-*2
-$16
-99999999999999-3
-*2
-$1
-a
-$1
-1
-*2
-$16
-99999999999999-4
-*2
-$1
-a
-$1
-1
-*2
-$16
-99999999999999-5
-*2
-$1
-a
-$1
-1
-*2
-$16
-99999999999999-6
-*2
-$1
-a
-$1
-1
-$6
-groups
-*0
+{"length" => :6, "radix-tree-keys" => :1, "radix-tree-nodes" => :{n}, "last-generated-id" => "99999999999999-6",
+  "max-deleted-entry-id" => "0-0", "entries-added" => :6, "recorded-first-entry-id" => "99999999999999-1",
+  "idmp-duration" => :7, "idmp-maxsize" => :2, "pids-tracked" => :2, "iids-tracked" => :3, "iids-added" => :5,
+  "iids-duplicates" => :3, "entries" => [["99999999999999-1", ["a", "1"]], ["99999999999999-2", ["a", "1"]],
+  ["99999999999999-3", ["a", "1"]], ["99999999999999-4", ["a", "1"]], ["99999999999999-5", ["a", "1"]],
+  ["99999999999999-6", ["a", "1"]]], "groups" => []}
 > XCFGSET s IDMP-MAXSIZE 2
 +OK
 > XADD s IDMP p 1 * a 1
-$16
-99999999999999-6
+"99999999999999-6"
 > XCFGSET s IDMP-MAXSIZE 3
 +OK
 > XADD s IDMP p 1 * a 1
-$16
-99999999999999-7
+"99999999999999-7"
 
 # idempotent ids: what XADD refuses
 > XADD s IDMP p i 5-1 a 1
@@ -287,8 +109,7 @@ $16
 > XADD s IDMPAUTO "" * a 1
 -ERR syntax error, IDMPAUTO requires a non-empty producer ID
 > XADD s NOMKSTREAM IDMP p i * a 1
-2| $-1
-3| _
+nil
 > XTRIM s IDMP p i MAXLEN 1
 -ERR syntax error
 > EXISTS s
@@ -306,8 +127,7 @@ $16
 > XCFGSET s IDMP-MAXSIZE 0
 -ERR no such key
 > XADD s 1-1 a 1
-$3
-1-1
+"1-1"
 > XCFGSET s
 -ERR At least one parameter must be specified
 > XCFGSET s IDMP-DURATION 0
@@ -337,11 +157,9 @@ $3
 > XIDMPRECORD s p i 1-1
 -ERR no such key
 > XADD s 99999999999999-1 a 1
-$16
-99999999999999-1
+"99999999999999-1"
 > XADD s 99999999999999-2 a 1
-$16
-99999999999999-2
+"99999999999999-2"
 > XIDMPRECORD s p i 1-1
 -ERR No such message in stream
 > XIDMPRECORD s p i x

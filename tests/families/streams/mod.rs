@@ -9,19 +9,15 @@ pub(crate) mod read;
 pub(crate) const CASES: &str = r##"
 # xadd xlen xrange
 > XADD s 1-1 a 1 b 2
-$3
-1-1
+"1-1"
 > XADD s 1-1 a 1
 -ERR The ID specified in XADD is equal or smaller than the target stream top item
 > XADD s 1-* a 3
-$3
-1-2
+"1-2"
 > XADD s 5 a 1
-$3
-5-0
+"5-0"
 > XADD s 5-* c x a ""
-$3
-5-1
+"5-1"
 > XADD s 0-0 a 1
 -ERR The ID specified in XADD must be greater than 0-0
 > XADD s 1-a a 1
@@ -31,180 +27,34 @@ $3
 > XADD s 6-1
 -ERR wrong number of arguments for 'xadd' command
 > XADD s NOMKSTREAM 7-1 a 1
-$3
-7-1
+"7-1"
 > XADD missing NOMKSTREAM 7-1 a 1
-2| $-1
-3| _
+nil
 > XLEN s
 :5
 > XLEN missing
 :0
 > XRANGE s - +
-*5
-*2
-$3
-1-1
-*4
-$1
-a
-$1
-1
-$1
-b
-$1
-2
-*2
-$3
-1-2
-*2
-$1
-a
-$1
-3
-*2
-$3
-5-0
-*2
-$1
-a
-$1
-1
-*2
-$3
-5-1
-*4
-$1
-c
-$1
-x
-$1
-a
-$0
-\e
-*2
-$3
-7-1
-*2
-$1
-a
-$1
-1
+[["1-1", ["a", "1", "b", "2"]], ["1-2", ["a", "3"]], ["5-0", ["a", "1"]], ["5-1", ["c", "x", "a", ""]],
+  ["7-1", ["a", "1"]]]
 > XRANGE s 1 1
-*2
-*2
-$3
-1-1
-*4
-$1
-a
-$1
-1
-$1
-b
-$1
-2
-*2
-$3
-1-2
-*2
-$1
-a
-$1
-3
+[["1-1", ["a", "1", "b", "2"]], ["1-2", ["a", "3"]]]
 > XRANGE s (1-1 5
-*3
-*2
-$3
-1-2
-*2
-$1
-a
-$1
-3
-*2
-$3
-5-0
-*2
-$1
-a
-$1
-1
-*2
-$3
-5-1
-*4
-$1
-c
-$1
-x
-$1
-a
-$0
-\e
+[["1-2", ["a", "3"]], ["5-0", ["a", "1"]], ["5-1", ["c", "x", "a", ""]]]
 > XRANGE s - + COUNT 1
-*1
-*2
-$3
-1-1
-*4
-$1
-a
-$1
-1
-$1
-b
-$1
-2
+[["1-1", ["a", "1", "b", "2"]]]
 > XRANGE s - + COUNT 0
-2| *-1
-3| _
+nil-array
 > XRANGE s + -
-*0
+[]
 > XRANGE missing - +
-*0
+[]
 > XRANGE missing - + COUNT 0
-*0
+[]
 > XREVRANGE s + - COUNT 2
-*2
-*2
-$3
-7-1
-*2
-$1
-a
-$1
-1
-*2
-$3
-5-1
-*4
-$1
-c
-$1
-x
-$1
-a
-$0
-\e
+[["7-1", ["a", "1"]], ["5-1", ["c", "x", "a", ""]]]
 > XREVRANGE s 5-0 (1-1
-*2
-*2
-$3
-5-0
-*2
-$1
-a
-$1
-1
-*2
-$3
-1-2
-*2
-$1
-a
-$1
-3
+[["5-0", ["a", "1"]], ["1-2", ["a", "3"]]]
 > XRANGE s - + COUNT
 -ERR syntax error
 > XRANGE s a +
@@ -216,11 +66,9 @@ $1
 > TYPE s
 +stream
 > OBJECT ENCODING s
-$6
-stream
+"stream"
 > XADD s 18446744073709551615-18446744073709551615 a 1
-$41
-18446744073709551615-18446744073709551615
+"18446744073709551615-18446744073709551615"
 > XADD s * a 1
 -ERR The stream has exhausted the last possible ID, unable to add more items
 > SET str x
@@ -236,40 +84,19 @@ $41
 
 # xadd and xtrim: trimming
 > XADD s MAXLEN 2 1-1 a 1
-$3
-1-1
+"1-1"
 > XADD s MAXLEN 2 1-2 a 1
-$3
-1-2
+"1-2"
 > XADD s MAXLEN = 2 1-3 a 1
-$3
-1-3
+"1-3"
 > XRANGE s - +
-*2
-*2
-$3
-1-2
-*2
-$1
-a
-$1
-1
-*2
-$3
-1-3
-*2
-$1
-a
-$1
-1
+[["1-2", ["a", "1"]], ["1-3", ["a", "1"]]]
 > XADD s MINID 1-3 1-4 a 1
-$3
-1-4
+"1-4"
 > XLEN s
 :2
 > XADD s MAXLEN ~ 1 1-5 a 1
-$3
-1-5
+"1-5"
 > XLEN s
 :3
 > XTRIM s MAXLEN 1
@@ -279,68 +106,16 @@ $3
 > XTRIM missing MAXLEN 1
 :0
 > XADD s MAXLEN 0 2-1 a 1
-$3
-2-1
+"2-1"
 > XLEN s
 :0
 > EXISTS s
 :1
 > XINFO STREAM s
-2| *32
-3| %16
-$6
-length
-:0
-$15
-radix-tree-keys
-:0
-$16
-radix-tree-nodes
-:1
-$17
-last-generated-id
-$3
-2-1
-$20
-max-deleted-entry-id
-$3
-0-0
-$13
-entries-added
-:6
-$23
-recorded-first-entry-id
-$3
-0-0
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:0
-$12
-iids-tracked
-:0
-$10
-iids-added
-:0
-$15
-iids-duplicates
-:0
-$6
-groups
-:0
-$11
-first-entry
-2| $-1
-3| _
-$10
-last-entry
-2| $-1
-3| _
+{"length" => :0, "radix-tree-keys" => :0, "radix-tree-nodes" => :1, "last-generated-id" => "2-1",
+  "max-deleted-entry-id" => "0-0", "entries-added" => :6, "recorded-first-entry-id" => "0-0", "idmp-duration" => :100,
+  "idmp-maxsize" => :100, "pids-tracked" => :0, "iids-tracked" => :0, "iids-added" => :0, "iids-duplicates" => :0,
+  "groups" => :0, "first-entry" => nil, "last-entry" => nil}
 > XADD s MAXLEN -1 3-1 a 1
 -ERR The MAXLEN argument must be >= 0.
 > XADD s MAXLEN ~ 10 LIMIT -1 3-1 a 1
@@ -362,14 +137,11 @@ last-entry
 
 # xdel xsetid
 > XADD s 1-1 a 1
-$3
-1-1
+"1-1"
 > XADD s 1-2 a 1
-$3
-1-2
+"1-2"
 > XADD s 1-3 a 1
-$3
-1-3
+"1-3"
 > XDEL s 1-2 1-2 9-9
 :1
 > XDEL s x
@@ -377,91 +149,12 @@ $3
 > XDEL missing x
 :0
 > XRANGE s - +
-*2
-*2
-$3
-1-1
-*2
-$1
-a
-$1
-1
-*2
-$3
-1-3
-*2
-$1
-a
-$1
-1
+[["1-1", ["a", "1"]], ["1-3", ["a", "1"]]]
 > XINFO STREAM s
-2| *32
-3| %16
-$6
-length
-:2
-$15
-radix-tree-keys
-:1
-$16
-radix-tree-nodes
-:2
-$17
-last-generated-id
-$3
-1-3
-$20
-max-deleted-entry-id
-$3
-1-2
-$13
-entries-added
-:3
-$23
-recorded-first-entry-id
-$3
-1-1
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:0
-$12
-iids-tracked
-:0
-$10
-iids-added
-:0
-$15
-iids-duplicates
-:0
-$6
-groups
-:0
-$11
-first-entry
-*2
-$3
-1-1
-*2
-$1
-a
-$1
-1
-$10
-last-entry
-*2
-$3
-1-3
-*2
-$1
-a
-$1
-1
+{"length" => :2, "radix-tree-keys" => :1, "radix-tree-nodes" => :2, "last-generated-id" => "1-3",
+  "max-deleted-entry-id" => "1-2", "entries-added" => :3, "recorded-first-entry-id" => "1-1", "idmp-duration" => :100,
+  "idmp-maxsize" => :100, "pids-tracked" => :0, "iids-tracked" => :0, "iids-added" => :0, "iids-duplicates" => :0,
+  "groups" => :0, "first-entry" => ["1-1", ["a", "1"]], "last-entry" => ["1-3", ["a", "1"]]}
 > XSETID s 1-2
 -ERR The ID specified in XSETID is smaller than the target stream top item
 > XSETID s 5-5 ENTRIESADDED 1
@@ -477,124 +170,15 @@ $1
 > XSETID missing 1-1
 -ERR no such key
 > XINFO STREAM s
-2| *32
-3| %16
-$6
-length
-:2
-$15
-radix-tree-keys
-:1
-$16
-radix-tree-nodes
-:2
-$17
-last-generated-id
-$3
-5-5
-$20
-max-deleted-entry-id
-$3
-2-2
-$13
-entries-added
-:10
-$23
-recorded-first-entry-id
-$3
-1-1
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:0
-$12
-iids-tracked
-:0
-$10
-iids-added
-:0
-$15
-iids-duplicates
-:0
-$6
-groups
-:0
-$11
-first-entry
-*2
-$3
-1-1
-*2
-$1
-a
-$1
-1
-$10
-last-entry
-*2
-$3
-1-3
-*2
-$1
-a
-$1
-1
+{"length" => :2, "radix-tree-keys" => :1, "radix-tree-nodes" => :2, "last-generated-id" => "5-5",
+  "max-deleted-entry-id" => "2-2", "entries-added" => :10, "recorded-first-entry-id" => "1-1", "idmp-duration" => :100,
+  "idmp-maxsize" => :100, "pids-tracked" => :0, "iids-tracked" => :0, "iids-added" => :0, "iids-duplicates" => :0,
+  "groups" => :0, "first-entry" => ["1-1", ["a", "1"]], "last-entry" => ["1-3", ["a", "1"]]}
 > XDEL s 1-1 1-3
 :2
 > XINFO STREAM s FULL
-2| *30
-3| %15
-$6
-length
-:0
-$15
-radix-tree-keys
-:0
-$16
-radix-tree-nodes
-:1
-$17
-last-generated-id
-$3
-5-5
-$20
-max-deleted-entry-id
-$3
-2-2
-$13
-entries-added
-:10
-$23
-recorded-first-entry-id
-$3
-0-0
-$13
-idmp-duration
-:100
-$12
-idmp-maxsize
-:100
-$12
-pids-tracked
-:0
-$12
-iids-tracked
-:0
-$10
-iids-added
-:0
-$15
-iids-duplicates
-:0
-$7
-entries
-*0
-$6
-groups
-*0
+{"length" => :0, "radix-tree-keys" => :0, "radix-tree-nodes" => :1, "last-generated-id" => "5-5",
+  "max-deleted-entry-id" => "2-2", "entries-added" => :10, "recorded-first-entry-id" => "0-0", "idmp-duration" => :100,
+  "idmp-maxsize" => :100, "pids-tracked" => :0, "iids-tracked" => :0, "iids-added" => :0, "iids-duplicates" => :0,
+  "entries" => [], "groups" => []}
 "##;

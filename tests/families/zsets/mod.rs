@@ -25,81 +25,19 @@ pub(crate) const CASES: &str = r##"
 > ZADD z XX GT CH 9 a 9 new
 :1
 > ZADD z INCR 1.5 a
-2| $4
-2| 10.5
-3| ,10.5
+double"10.5"
 > ZADD z NX INCR 1 a
-2| $-1
-3| _
+nil
 > ZADD z XX INCR 1 missing
-2| $-1
-3| _
+nil
 > ZADD z GT INCR -1 a
-2| $-1
-3| _
+nil
 > ZADD z LT INCR -1 a
-2| $3
-2| 9.5
-3| ,9.5
+double"9.5"
 > ZRANGE z 0 -1 WITHSCORES
-2| *14
-2| $1
-2| b
-2| $1
-2| 1
-2| $1
-2| c
-2| $1
-2| 1
-2| $1
-2| d
-2| $1
-2| 5
-2| $1
-2| e
-2| $1
-2| 6
-2| $1
-2| f
-2| $1
-2| 7
-2| $1
-2| a
-2| $3
-2| 9.5
-2| $1
-2| h
-2| $2
-2| 10
-3| *7
-3| *2
-3| $1
-3| b
-3| ,1
-3| *2
-3| $1
-3| c
-3| ,1
-3| *2
-3| $1
-3| d
-3| ,5
-3| *2
-3| $1
-3| e
-3| ,6
-3| *2
-3| $1
-3| f
-3| ,7
-3| *2
-3| $1
-3| a
-3| ,9.5
-3| *2
-3| $1
-3| h
-3| ,10
+2| ["b", "1", "c", "1", "d", "5", "e", "6", "f", "7", "a", "9.5", "h", "10"]
+3| [["b", double"1"], ["c", double"1"], ["d", double"5"], ["e", double"6"], ["f", double"7"], ["a", double"9.5"],
+  ["h", double"10"]]
 > ZADD missing XX 1 a
 :0
 > EXISTS missing
@@ -125,9 +63,7 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1e400 a
 -ERR value is not a valid float
 > ZADD z INCR inf a
-2| $3
-2| inf
-3| ,inf
+double"inf"
 > ZADD z INCR -inf a
 -ERR resulting score is not a number (NaN)
 > SET s v
@@ -139,17 +75,11 @@ pub(crate) const CASES: &str = r##"
 
 # zincrby: adds to the score, also of a missing member
 > ZINCRBY z 2 a
-2| $1
-2| 2
-3| ,2
+double"2"
 > ZINCRBY z -0.5 a
-2| $3
-2| 1.5
-3| ,1.5
+double"1.5"
 > ZINCRBY z inf b
-2| $3
-2| inf
-3| ,inf
+double"inf"
 > ZINCRBY z -inf b
 -ERR resulting score is not a number (NaN)
 > ZINCRBY z x a
@@ -185,57 +115,16 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a 0.1 b 1e17 c 1e22 d 0.00001 e 123456789.123456789 f inf g -inf h 5e-324 i -3.5 j
 :10
 > ZMSCORE z a b c d e f g h i j missing
-2| *11
-2| $1
-2| 1
-2| $3
-2| 0.1
-2| $18
-2| 100000000000000000
-2| $5
-2| 1e+22
-2| $7
-2| 0.00001
-2| $21
-2| 1.2345678912345679e+8
-2| $3
-2| inf
-2| $4
-2| -inf
-2| $6
-2| 5e-324
-2| $4
-2| -3.5
-2| $-1
-3| *11
-3| ,1
-3| ,0.1
-3| ,100000000000000000
-3| ,1e+22
-3| ,0.00001
-3| ,1.2345678912345679e+8
-3| ,inf
-3| ,-inf
-3| ,5e-324
-3| ,-3.5
-3| _
+[double"1", double"0.1", double"100000000000000000", double"1e+22", double"0.00001", double"1.2345678912345679e+8",
+  double"inf", double"-inf", double"5e-324", double"-3.5", nil]
 > ZSCORE z b
-2| $3
-2| 0.1
-3| ,0.1
+double"0.1"
 > ZSCORE z missing
-2| $-1
-3| _
+nil
 > ZSCORE missing a
-2| $-1
-3| _
+nil
 > ZMSCORE missing a b
-2| *2
-2| $-1
-2| $-1
-3| *2
-3| _
-3| _
+[nil, nil]
 > ZCARD z
 :10
 > ZCARD missing
@@ -259,46 +148,18 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a
 :1
 > ZRANDMEMBER z
-$1
-a
+"a"
 > ZRANDMEMBER z 5
-*1
-$1
-a
+["a"]
 > ZRANDMEMBER z -3 WITHSCORES
-2| *6
-2| $1
-2| a
-2| $1
-2| 1
-2| $1
-2| a
-2| $1
-2| 1
-2| $1
-2| a
-2| $1
-2| 1
-3| *3
-3| *2
-3| $1
-3| a
-3| ,1
-3| *2
-3| $1
-3| a
-3| ,1
-3| *2
-3| $1
-3| a
-3| ,1
+2| ["a", "1", "a", "1", "a", "1"]
+3| [["a", double"1"], ["a", double"1"], ["a", double"1"]]
 > ZRANDMEMBER z 0
-*0
+[]
 > ZRANDMEMBER missing
-2| $-1
-3| _
+nil
 > ZRANDMEMBER missing 3
-*0
+[]
 > ZRANDMEMBER z x
 -ERR value is not an integer or out of range
 > ZRANDMEMBER z 1 foo
@@ -316,47 +177,13 @@ a
 > ZADD z 1 a 0.1 b 3 cc
 :3
 > ZSCAN z 0
-*2
-$1
-0
-*6
-$1
-b
-$3
-0.1
-$1
-a
-$1
-1
-$2
-cc
-$1
-3
+["0", ["b", "0.1", "a", "1", "cc", "3"]]
 > ZSCAN z 0 MATCH c* COUNT 5
-*2
-$1
-0
-*2
-$2
-cc
-$1
-3
+["0", ["cc", "3"]]
 > ZSCAN z 0 NOSCORES
-*2
-$1
-0
-*3
-$1
-b
-$1
-a
-$2
-cc
+["0", ["b", "a", "cc"]]
 > ZSCAN missing 0
-*2
-$1
-0
-*0
+["0", []]
 > ZSCAN z x
 -ERR invalid cursor
 > ZSCAN z 0 COUNT 0
@@ -376,60 +203,30 @@ $1
 > ZADD z 1 a 2 b 3 c
 :3
 > OBJECT ENCODING z
-$8
-listpack
+"listpack"
 > ZADD z 1 d
 :1
 > OBJECT ENCODING z
-$8
-skiplist
+"skiplist"
 > ZREM z a b c
 :3
 > OBJECT ENCODING z
-$8
-skiplist
+"skiplist"
 > ZUNIONSTORE d 1 z
 :1
 > OBJECT ENCODING d
-$8
-listpack
+"listpack"
 > ZADD d 1 longer
 :1
 > OBJECT ENCODING d
-$8
-skiplist
+"skiplist"
 > ZSCORE d longer
-2| $1
-2| 1
-3| ,1
+double"1"
 > ZRANGE d 0 -1 REV WITHSCORES
-2| *4
-2| $6
-2| longer
-2| $1
-2| 1
-2| $1
-2| d
-2| $1
-2| 1
-3| *2
-3| *2
-3| $6
-3| longer
-3| ,1
-3| *2
-3| $1
-3| d
-3| ,1
+2| ["longer", "1", "d", "1"]
+3| [["longer", double"1"], ["d", double"1"]]
 > ZSCAN d 0 MATCH lo* COUNT 100
-*2
-$1
-0
-*2
-$6
-longer
-$1
-1
+["0", ["longer", "1"]]
 > TYPE d
 +zset
 > CONFIG SET zset-max-listpack-entries 128 zset-max-listpack-value 64

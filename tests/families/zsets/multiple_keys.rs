@@ -6,63 +6,23 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a 2 b 3 c 4 d 5 e
 :5
 > ZPOPMIN z
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| *2
-3| $1
-3| a
-3| ,1
+["a", double"1"]
 > ZPOPMAX z
-2| *2
-2| $1
-2| e
-2| $1
-2| 5
-3| *2
-3| $1
-3| e
-3| ,5
+["e", double"5"]
 > ZPOPMIN z 2
-2| *4
-2| $1
-2| b
-2| $1
-2| 2
-2| $1
-2| c
-2| $1
-2| 3
-3| *2
-3| *2
-3| $1
-3| b
-3| ,2
-3| *2
-3| $1
-3| c
-3| ,3
+2| ["b", "2", "c", "3"]
+3| [["b", double"2"], ["c", double"3"]]
 > ZPOPMAX z 0
-*0
+[]
 > ZPOPMAX z 9
-2| *2
-2| $1
-2| d
-2| $1
-2| 4
-3| *1
-3| *2
-3| $1
-3| d
-3| ,4
+2| ["d", "4"]
+3| [["d", double"4"]]
 > EXISTS z
 :0
 > ZPOPMIN missing
-*0
+[]
 > ZPOPMAX missing 2
-*0
+[]
 > ZPOPMIN z -1
 -ERR value is out of range, must be positive
 > ZPOPMIN z x
@@ -80,53 +40,11 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a 2 b 3 c
 :3
 > ZMPOP 2 missing z MIN
-2| *2
-2| $1
-2| z
-2| *1
-2| *2
-2| $1
-2| a
-2| $1
-2| 1
-3| *2
-3| $1
-3| z
-3| *1
-3| *2
-3| $1
-3| a
-3| ,1
+["z", [["a", double"1"]]]
 > ZMPOP 1 z MAX COUNT 5
-2| *2
-2| $1
-2| z
-2| *2
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-3| *2
-3| $1
-3| z
-3| *2
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $1
-3| b
-3| ,2
+["z", [["c", double"3"], ["b", double"2"]]]
 > ZMPOP 1 z MIN
-2| *-1
-3| _
+nil-array
 > ZMPOP 0 z MIN
 -ERR numkeys should be greater than 0
 > ZMPOP x z MIN
@@ -148,69 +66,17 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a 2 b 3 c 4 d
 :4
 > BZPOPMIN missing z 0
-2| *3
-2| $1
-2| z
-2| $1
-2| a
-2| $1
-2| 1
-3| *3
-3| $1
-3| z
-3| $1
-3| a
-3| ,1
+["z", "a", double"1"]
 > BZPOPMAX z 0
-2| *3
-2| $1
-2| z
-2| $1
-2| d
-2| $1
-2| 4
-3| *3
-3| $1
-3| z
-3| $1
-3| d
-3| ,4
+["z", "d", double"4"]
 > BZMPOP 0 2 missing z MIN COUNT 5
-2| *2
-2| $1
-2| z
-2| *2
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-3| *2
-3| $1
-3| z
-3| *2
-3| *2
-3| $1
-3| b
-3| ,2
-3| *2
-3| $1
-3| c
-3| ,3
+["z", [["b", double"2"], ["c", double"3"]]]
 > BZPOPMIN z 0.001
-2| *-1
-3| _
+nil-array
 > BZPOPMAX z 0.001
-2| *-1
-3| _
+nil-array
 > BZMPOP 0.001 1 z MAX
-2| *-1
-3| _
+nil-array
 > BZPOPMIN z x
 -ERR timeout is not a float or out of range
 > BZPOPMAX z -1
@@ -230,12 +96,7 @@ pub(crate) const CASES: &str = r##"
 > BZMPOP 0 1 z MIN
 +QUEUED
 > EXEC
-2| *2
-2| *-1
-2| *-1
-3| *2
-3| _
-3| _
+[nil-array, nil-array]
 
 # zunion zinter zdiff: weights and aggregates
 > ZADD a 1 x 2 y 3 z
@@ -245,165 +106,31 @@ pub(crate) const CASES: &str = r##"
 > SADD p y q
 :2
 > ZUNION 2 a b WITHSCORES
-2| *8
-2| $1
-2| x
-2| $1
-2| 1
-2| $1
-2| y
-2| $2
-2| 12
-2| $1
-2| z
-2| $2
-2| 23
-2| $1
-2| w
-2| $2
-2| 30
-3| *4
-3| *2
-3| $1
-3| x
-3| ,1
-3| *2
-3| $1
-3| y
-3| ,12
-3| *2
-3| $1
-3| z
-3| ,23
-3| *2
-3| $1
-3| w
-3| ,30
+2| ["x", "1", "y", "12", "z", "23", "w", "30"]
+3| [["x", double"1"], ["y", double"12"], ["z", double"23"], ["w", double"30"]]
 > ZUNION 2 a b WEIGHTS 2 0.5 AGGREGATE MAX WITHSCORES
-2| *8
-2| $1
-2| x
-2| $1
-2| 2
-2| $1
-2| y
-2| $1
-2| 5
-2| $1
-2| z
-2| $2
-2| 10
-2| $1
-2| w
-2| $2
-2| 15
-3| *4
-3| *2
-3| $1
-3| x
-3| ,2
-3| *2
-3| $1
-3| y
-3| ,5
-3| *2
-3| $1
-3| z
-3| ,10
-3| *2
-3| $1
-3| w
-3| ,15
+2| ["x", "2", "y", "5", "z", "10", "w", "15"]
+3| [["x", double"2"], ["y", double"5"], ["z", double"10"], ["w", double"15"]]
 > ZINTER 2 a b
-*2
-$1
-y
-$1
-z
+["y", "z"]
 > ZINTER 2 a b AGGREGATE MIN WITHSCORES
-2| *4
-2| $1
-2| y
-2| $1
-2| 2
-2| $1
-2| z
-2| $1
-2| 3
-3| *2
-3| *2
-3| $1
-3| y
-3| ,2
-3| *2
-3| $1
-3| z
-3| ,3
+2| ["y", "2", "z", "3"]
+3| [["y", double"2"], ["z", double"3"]]
 > ZINTER 2 a p WEIGHTS 1 5 WITHSCORES
-2| *2
-2| $1
-2| y
-2| $1
-2| 7
-3| *1
-3| *2
-3| $1
-3| y
-3| ,7
+2| ["y", "7"]
+3| [["y", double"7"]]
 > ZINTER 2 a missing
-*0
+[]
 > ZDIFF 2 a b
-*1
-$1
-x
+["x"]
 > ZDIFF 3 a p missing WITHSCORES
-2| *4
-2| $1
-2| x
-2| $1
-2| 1
-2| $1
-2| z
-2| $1
-2| 3
-3| *2
-3| *2
-3| $1
-3| x
-3| ,1
-3| *2
-3| $1
-3| z
-3| ,3
+2| ["x", "1", "z", "3"]
+3| [["x", double"1"], ["z", double"3"]]
 > ZDIFF 2 missing a
-*0
+[]
 > ZUNION 2 a a WEIGHTS inf -inf WITHSCORES
-2| *6
-2| $1
-2| x
-2| $1
-2| 0
-2| $1
-2| y
-2| $1
-2| 0
-2| $1
-2| z
-2| $1
-2| 0
-3| *3
-3| *2
-3| $1
-3| x
-3| ,0
-3| *2
-3| $1
-3| y
-3| ,0
-3| *2
-3| $1
-3| z
-3| ,0
+2| ["x", "0", "y", "0", "z", "0"]
+3| [["x", double"0"], ["y", double"0"], ["z", double"0"]]
 > ZUNION 0 a
 -ERR at least 1 input key is needed for 'zunion' command
 > ZINTER x a
@@ -433,58 +160,18 @@ x
 > ZUNIONSTORE d 2 a b
 :3
 > ZRANGE d 0 -1 WITHSCORES
-2| *6
-2| $1
-2| x
-2| $1
-2| 1
-2| $1
-2| y
-2| $2
-2| 12
-2| $1
-2| z
-2| $2
-2| 20
-3| *3
-3| *2
-3| $1
-3| x
-3| ,1
-3| *2
-3| $1
-3| y
-3| ,12
-3| *2
-3| $1
-3| z
-3| ,20
+2| ["x", "1", "y", "12", "z", "20"]
+3| [["x", double"1"], ["y", double"12"], ["z", double"20"]]
 > ZINTERSTORE d 2 a b WEIGHTS 1 2
 :1
 > ZRANGE d 0 -1 WITHSCORES
-2| *2
-2| $1
-2| y
-2| $2
-2| 22
-3| *1
-3| *2
-3| $1
-3| y
-3| ,22
+2| ["y", "22"]
+3| [["y", double"22"]]
 > ZDIFFSTORE a 2 a b
 :1
 > ZRANGE a 0 -1 WITHSCORES
-2| *2
-2| $1
-2| x
-2| $1
-2| 1
-3| *1
-3| *2
-3| $1
-3| x
-3| ,1
+2| ["x", "1"]
+3| [["x", double"1"]]
 > SET s v
 +OK
 > ZUNIONSTORE s 1 a
@@ -539,34 +226,11 @@ x
 4> ZADD z 1 a 2 b 3 c
 :3
 1<
-*3
-$1
-z
-$1
-a
-2| $1
-2| 1
-3| ,1
+["z", "a", double"1"]
 2<
-*3
-$1
-z
-$1
-c
-2| $1
-2| 3
-3| ,3
+["z", "c", double"3"]
 3<
-*2
-$1
-z
-*1
-*2
-$1
-b
-2| $1
-2| 2
-3| ,2
+["z", [["b", double"2"]]]
 4> EXISTS z
 :0
 
@@ -579,44 +243,21 @@ b
 > ZUNIONSTORE z 1 src
 :1
 2<
-*3
-$1
-z
-$1
-m
-2| $1
-2| 5
-3| ,5
+["z", "m", double"5"]
 2> BZPOPMIN z 0
 4> PING
 +PONG
 > COPY src z
 :1
 2<
-*3
-$1
-z
-$1
-m
-2| $1
-2| 5
-3| ,5
+["z", "m", double"5"]
 2> BZMPOP 0 1 z MAX
 4> PING
 +PONG
 > RENAME src z
 +OK
 2<
-*2
-$1
-z
-*1
-*2
-$1
-m
-2| $1
-2| 5
-3| ,5
+["z", [["m", double"5"]]]
 > EXISTS z
 :0
 
@@ -635,45 +276,29 @@ m
 2> ZREM z a
 +QUEUED
 2> EXEC
-*2
-:1
-:1
+[:1, :1]
 2> ZINCRBY z 1.5 b
-2| $3
-2| 1.5
-3| ,1.5
+double"1.5"
 1<
-*3
-$1
-z
-$1
-b
-2| $3
-2| 1.5
-3| ,1.5
+["z", "b", double"1.5"]
 
 # bzpopmin: timeout
 > BZPOPMIN z 0.01
-2| *-1
-3| _
+nil-array
 > BZPOPMAX z k 0.01
-2| *-1
-3| _
+nil-array
 > BZMPOP 0.01 1 z MIN
-2| *-1
-3| _
+nil-array
 
 # sorted sets: bounds in old number formats
 > ZADD z 0x10 a
 :1
 > ZSCORE z a
-2| $2
-2| 16
-3| ,16
+double"16"
 > ZCOUNT z (0x0f 0x1p5
 :1
 > ZCOUNT z " 1" 20
 :1
 > ZRANGE z -inf +inf BYSCORE LIMIT -1 1
-*0
+[]
 "##;

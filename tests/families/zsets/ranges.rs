@@ -52,33 +52,17 @@ pub(crate) const CASES: &str = r##"
 > ZREVRANK z c
 :0
 > ZRANK z c WITHSCORE
-2| *2
-2| :2
-2| $1
-2| 3
-3| *2
-3| :2
-3| ,3
+[:2, double"3"]
 > ZREVRANK z b withscore
-2| *2
-2| :1
-2| $1
-2| 2
-3| *2
-3| :1
-3| ,2
+[:1, double"2"]
 > ZRANK z x
-2| $-1
-3| _
+nil
 > ZRANK z x WITHSCORE
-2| *-1
-3| _
+nil-array
 > ZRANK missing x
-2| $-1
-3| _
+nil
 > ZREVRANK missing x WITHSCORE
-2| *-1
-3| _
+nil-array
 > ZRANK z a foo
 -ERR syntax error
 > ZRANK z a WITHSCORE x
@@ -92,85 +76,29 @@ pub(crate) const CASES: &str = r##"
 > ZADD z 1 a 2 b 3 c 4 d
 :4
 > ZRANGE z 0 -1
-*4
-$1
-a
-$1
-b
-$1
-c
-$1
-d
+["a", "b", "c", "d"]
 > ZRANGE z 1 2 WITHSCORES
-2| *4
-2| $1
-2| b
-2| $1
-2| 2
-2| $1
-2| c
-2| $1
-2| 3
-3| *2
-3| *2
-3| $1
-3| b
-3| ,2
-3| *2
-3| $1
-3| c
-3| ,3
+2| ["b", "2", "c", "3"]
+3| [["b", double"2"], ["c", double"3"]]
 > ZRANGE z -2 100
-*2
-$1
-c
-$1
-d
+["c", "d"]
 > ZRANGE z 3 1
-*0
+[]
 > ZRANGE z 0 0 REV
-*1
-$1
-d
+["d"]
 > ZREVRANGE z 0 1 WITHSCORES
-2| *4
-2| $1
-2| d
-2| $1
-2| 4
-2| $1
-2| c
-2| $1
-2| 3
-3| *2
-3| *2
-3| $1
-3| d
-3| ,4
-3| *2
-3| $1
-3| c
-3| ,3
+2| ["d", "4", "c", "3"]
+3| [["d", double"4"], ["c", double"3"]]
 > ZREVRANGE z -1 -1
-*1
-$1
-a
+["a"]
 > ZRANGE missing 0 -1
-*0
+[]
 > ZRANGE z x 1
 -ERR value is not an integer or out of range
 > ZRANGE z 0 -1 LIMIT 0 1
 -ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX
 > ZRANGE z 0 -1 LIMIT 0 -1
-*4
-$1
-a
-$1
-b
-$1
-c
-$1
-d
+["a", "b", "c", "d"]
 > ZRANGE z 0 -1 foo
 -ERR syntax error
 > ZREVRANGE z 0 -1 REV
@@ -186,75 +114,23 @@ d
 > ZADD z 1 a 2 b 2 bb 3 c 4 d
 :5
 > ZRANGE z 2 3 BYSCORE
-*3
-$1
-b
-$2
-bb
-$1
-c
+["b", "bb", "c"]
 > ZRANGE z (2 +inf BYSCORE WITHSCORES
-2| *4
-2| $1
-2| c
-2| $1
-2| 3
-2| $1
-2| d
-2| $1
-2| 4
-3| *2
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $1
-3| d
-3| ,4
+2| ["c", "3", "d", "4"]
+3| [["c", double"3"], ["d", double"4"]]
 > ZRANGE z 3 2 BYSCORE REV
-*3
-$1
-c
-$2
-bb
-$1
-b
+["c", "bb", "b"]
 > ZRANGE z -inf +inf BYSCORE LIMIT 1 2
-*2
-$1
-b
-$2
-bb
+["b", "bb"]
 > ZRANGE z +inf -inf BYSCORE REV LIMIT 1 2 WITHSCORES
-2| *4
-2| $1
-2| c
-2| $1
-2| 3
-2| $2
-2| bb
-2| $1
-2| 2
-3| *2
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $2
-3| bb
-3| ,2
+2| ["c", "3", "bb", "2"]
+3| [["c", double"3"], ["bb", double"2"]]
 > ZRANGE z -inf +inf BYSCORE LIMIT 3 -1
-*2
-$1
-c
-$1
-d
+["c", "d"]
 > ZRANGE z -inf +inf BYSCORE LIMIT 0 0
-*0
+[]
 > ZRANGE z -inf +inf BYSCORE LIMIT 9 1
-*0
+[]
 > ZRANGE z 1 2 BYSCORE BYLEX
 -ERR syntax error
 > ZRANGE z 1 2 BYSCORE LIMIT 1
@@ -264,65 +140,19 @@ d
 > ZRANGE z a 2 BYSCORE
 -ERR min or max is not a float
 > ZRANGEBYSCORE z 2 3 WITHSCORES LIMIT 1 5
-2| *4
-2| $2
-2| bb
-2| $1
-2| 2
-2| $1
-2| c
-2| $1
-2| 3
-3| *2
-3| *2
-3| $2
-3| bb
-3| ,2
-3| *2
-3| $1
-3| c
-3| ,3
+2| ["bb", "2", "c", "3"]
+3| [["bb", double"2"], ["c", double"3"]]
 > ZRANGEBYSCORE z (1 (3
-*2
-$1
-b
-$2
-bb
+["b", "bb"]
 > ZREVRANGEBYSCORE z 3 2 WITHSCORES
-2| *6
-2| $1
-2| c
-2| $1
-2| 3
-2| $2
-2| bb
-2| $1
-2| 2
-2| $1
-2| b
-2| $1
-2| 2
-3| *3
-3| *2
-3| $1
-3| c
-3| ,3
-3| *2
-3| $2
-3| bb
-3| ,2
-3| *2
-3| $1
-3| b
-3| ,2
+2| ["c", "3", "bb", "2", "b", "2"]
+3| [["c", double"3"], ["bb", double"2"], ["b", double"2"]]
 > ZREVRANGEBYSCORE z 3 2 LIMIT 1 1
-*1
-$2
-bb
+["bb"]
 > ZRANGEBYSCORE z 1 2 REV
 -ERR syntax error
 > ZRANGEBYSCORE missing 1 2
-*0
+[]
 > ZRANGEBYSCORE z x 2
 -ERR min or max is not a float
 
@@ -330,69 +160,31 @@ bb
 > ZADD l 0 a 0 b 0 c 0 d 0 10 0 9
 :6
 > ZRANGE l - + BYLEX
-*6
-$2
-10
-$1
-9
-$1
-a
-$1
-b
-$1
-c
-$1
-d
+["10", "9", "a", "b", "c", "d"]
 > ZRANGE l [b (d BYLEX
-*2
-$1
-b
-$1
-c
+["b", "c"]
 > ZRANGE l (d [b BYLEX REV
-*2
-$1
-c
-$1
-b
+["c", "b"]
 > ZRANGE l - + BYLEX LIMIT 1 2
-*2
-$1
-9
-$1
-a
+["9", "a"]
 > ZRANGE l + - BYLEX REV LIMIT 1 2
-*2
-$1
-c
-$1
-b
+["c", "b"]
 > ZRANGE l - + BYLEX WITHSCORES
 -ERR syntax error, WITHSCORES not supported in combination with BYLEX
 > ZRANGE l a + BYLEX
 -ERR min or max not valid string range item
 > ZRANGEBYLEX l [a (c
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > ZRANGEBYLEX l - [9 LIMIT 0 1
-*1
-$2
-10
+["10"]
 > ZREVRANGEBYLEX l + [c
-*2
-$1
-d
-$1
-c
+["d", "c"]
 > ZRANGEBYLEX l - + WITHSCORES
 -ERR syntax error, WITHSCORES not supported in combination with BYLEX
 > ZREVRANGEBYLEX l c -
 -ERR min or max not valid string range item
 > ZRANGEBYLEX missing - +
-*0
+[]
 
 # zrangestore: overwrites a key of any type
 > ZADD z 1 a 2 b 3 c
@@ -402,58 +194,22 @@ c
 > ZRANGESTORE d z 0 1
 :2
 > ZRANGE d 0 -1 WITHSCORES
-2| *4
-2| $1
-2| a
-2| $1
-2| 1
-2| $1
-2| b
-2| $1
-2| 2
-3| *2
-3| *2
-3| $1
-3| a
-3| ,1
-3| *2
-3| $1
-3| b
-3| ,2
+2| ["a", "1", "b", "2"]
+3| [["a", double"1"], ["b", double"2"]]
 > ZRANGESTORE d z 0 0 REV
 :1
 > ZRANGE d 0 -1 WITHSCORES
-2| *2
-2| $1
-2| c
-2| $1
-2| 3
-3| *1
-3| *2
-3| $1
-3| c
-3| ,3
+2| ["c", "3"]
+3| [["c", double"3"]]
 > ZRANGESTORE d z (1 +inf BYSCORE LIMIT 0 1
 :1
 > ZRANGE d 0 -1 WITHSCORES
-2| *2
-2| $1
-2| b
-2| $1
-2| 2
-3| *1
-3| *2
-3| $1
-3| b
-3| ,2
+2| ["b", "2"]
+3| [["b", double"2"]]
 > ZRANGESTORE z z - [b BYLEX
 :2
 > ZRANGE z 0 -1
-*2
-$1
-a
-$1
-b
+["a", "b"]
 > ZRANGESTORE d missing 0 -1
 :0
 > EXISTS d
@@ -481,13 +237,7 @@ b
 > ZREMRANGEBYSCORE z (2 3
 :1
 > ZRANGE z 0 -1
-*3
-$1
-b
-$1
-d
-$1
-e
+["b", "d", "e"]
 > ZREMRANGEBYSCORE z -inf inf
 :3
 > EXISTS z
