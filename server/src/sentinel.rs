@@ -60,13 +60,13 @@ pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
     // Only now `dir` is the working directory, to which the paths of scripts refer.
     let sentinel_config =
         SentinelConfig::read(&all_lines, &mut is_executable).map_err(|error| {
-            let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***");
-            anyhow!("\n{headline}\n{error}")
+            let headline = dovetail_config::fatal_headline();
+            anyhow!("{headline}\n{error}")
         })?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
-        let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***");
+        let headline = dovetail_config::fatal_headline();
         return Err(anyhow!(
-            "\n{headline}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}"
+            "{headline}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}"
         ));
     }
     Ok((loaded, sentinel_config))

@@ -17,7 +17,7 @@ use crate::syslog::Syslog;
 use crate::title::Title;
 use anyhow::{Context as _, Result, anyhow};
 use dovetail_backends::sys::signal;
-use dovetail_config::{Config, REDIS_VERSION};
+use dovetail_config::{Config, fatal_headline};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_sentinel::Config as SentinelConfig;
 use std::ffi::OsString;
@@ -105,7 +105,7 @@ fn serve(
     let prepared = prepare(loaded)?;
     let log = Rc::clone(&prepared.log);
     let launcher = Rc::clone(&prepared.launcher);
-    log_start(sources, &log);
+    log_start(sources, &prepared.config, &log);
     run(prepared).map_err(|error| {
         let line = format!("{error:#}");
         log.line(log_event::START_FAILED, &line);
@@ -120,9 +120,9 @@ fn prepare(loaded: Loaded) -> Result<Prepared> {
     let log = Log::open(&config).map_err(|error| {
         let (name, why) = (&config.logging.logfile, reason(&error));
         anyhow!(
-            "\n*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***\n\
-             Can't open the log file: {why}\n\
-             Create the folder of '{name}' and let the server write there, or change logfile"
+            "{}\nCan't open the log file: {why}\n\
+             Create the folder of '{name}' and let the server write there, or change logfile",
+            fatal_headline()
         )
     })?;
     let supervisor = Supervisor::find(config.process.supervised, Environment::here());
@@ -147,8 +147,8 @@ fn prepare(loaded: Loaded) -> Result<Prepared> {
     })
 }
 
-fn log_start(sources: &Sources, log: &Log) {
-    let pid = std::process::id();
+fn log_start(sources: &Sources, config: &Config, log: &Log) {
+    let (pid, redis_version) = (std::process::id(), config.process.redis_version);
     log.line(
         log_event::STARTING,
         "oO0OoO0OoO0Oo Dovetail is starting oO0OoO0OoO0Oo",
@@ -156,7 +156,7 @@ fn log_start(sources: &Sources, log: &Log) {
     log.line(
         log_event::STARTING,
         &format!(
-            "Dovetail version={VERSION}, compatible with Redis version={REDIS_VERSION}, bits={}, \
+            "Dovetail version={VERSION}, compatible with Redis version={redis_version}, bits={}, \
              pid={pid}, just started",
             usize::BITS
         ),

@@ -39,6 +39,18 @@ fn version_and_help_are_printed_and_nothing_starts(setup: &Setup) -> Result<()> 
     Ok(())
 }
 
+fn a_configuration_error_names_the_same_version_as_the_option(setup: &Setup) -> Result<()> {
+    let printed = String::from_utf8(run(setup, &["--version"])?.stdout)?;
+    let version = printed.split(' ').find_map(|word| word.strip_prefix("v="));
+    let version = version.with_context(|| format!("no version in {printed}"))?;
+    let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {version}) ***");
+    for wrong in [["--maxclients", "abc"], ["--logfile", "no/such/folder/log"]] {
+        let said = String::from_utf8(run(setup, &wrong)?.stderr)?;
+        ensure!(said.contains(&headline), "no {headline:?} in\n{said}");
+    }
+    Ok(())
+}
+
 /// Bad configurations, with the number of the bad line and the expected reason.
 const BAD: &[(&str, u32, &str)] = &[
     (
@@ -422,6 +434,7 @@ fn the_title_of_the_process_shows_where_it_listens(setup: &Setup) -> Result<()> 
 each_poller!(
     the_title_of_the_process_shows_where_it_listens,
     version_and_help_are_printed_and_nothing_starts,
+    a_configuration_error_names_the_same_version_as_the_option,
     a_bad_configuration_stops_the_start_with_line_and_reason,
     a_bad_option_stops_the_start,
     a_missing_protection_stops_the_start_wherever_it_is_asked_for,

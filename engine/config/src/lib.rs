@@ -57,13 +57,14 @@ pub use lists::{
     Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
     OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions,
 };
-pub use load::{ConfigSource, LoadError};
+pub use load::{ConfigSource, LoadError, fatal_headline};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
 pub use rewrite::rewrite_users;
 pub use setting::{Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text};
 
-/// The version of Redis whose behaviour and texts this server follows.
+/// The version of Redis whose behaviour and texts this server follows. Files and scripts name it; clients and operators
+/// see the directive `redis-version`.
 pub const REDIS_VERSION: &str = "7.2.4";
 
 /// All settings. The default is the configuration of a server without a file and options.

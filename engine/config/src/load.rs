@@ -3,7 +3,7 @@
 use super::directive::{Directive, Visibility};
 use super::error::ConfigError;
 use super::setting::{Kind, Source};
-use super::{Config, Declarations, REDIS_VERSION, find, text};
+use super::{Config, Declarations, find, text};
 use dovetail_base::glob;
 use dovetail_base::nearest::nearest;
 use std::collections::BTreeMap;
@@ -63,21 +63,22 @@ pub enum LoadError {
     Conflict(&'static str),
 }
 
+/// The start of each report about a wrong configuration. It names the same version as `--version`.
+#[must_use]
+pub fn fatal_headline() -> String {
+    let version = Config::default().process.redis_version;
+    format!("\n*** FATAL CONFIG FILE ERROR (Redis {version}) ***")
+}
+
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let headline = |f: &mut fmt::Formatter<'_>| {
-            writeln!(
-                f,
-                "\n*** FATAL CONFIG FILE ERROR (Redis {REDIS_VERSION}) ***"
-            )
-        };
         match self {
             Self::Line {
                 number,
                 line,
                 reason,
             } => {
-                headline(f)?;
+                writeln!(f, "{}", fatal_headline())?;
                 writeln!(f, "Reading the configuration file, at line {number}")?;
                 writeln!(f, ">>> '{}'", shown(line, reason))?;
                 writeln!(f, "{reason}")?;
@@ -91,7 +92,7 @@ impl fmt::Display for LoadError {
                 writeln!(f, "Fatal error, can't open config file '{path}': {reason}")
             }
             Self::Conflict(reason) => {
-                headline(f)?;
+                writeln!(f, "{}", fatal_headline())?;
                 writeln!(f, "{reason}")
             }
         }
