@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::oracle::on_path;
 use dovetail_tests::programs::{run, run_any};
 use dovetail_tests::value::request;
-use dovetail_tests::{Server, Setup, each_poller, until};
+use dovetail_tests::{Server, Setup, each_poller, uninterrupted, until};
 
 fn tool(name: &str, server: &Server) -> Result<Command> {
     let program = on_path(name)
@@ -90,7 +90,7 @@ fn watch(command: &mut Command, lines: usize) -> Result<String> {
     let mut text = Vec::new();
     let seen = until(&format!("{lines} lines of {command:?}"), || {
         let mut byte = [0];
-        while stream.read(&mut byte)? == 1 {
+        while uninterrupted(|| stream.read(&mut byte))? == 1 {
             text.push(byte[0]);
             if text.iter().filter(|b| matches!(b, b'\n' | b'\r')).count() >= lines {
                 return Ok(Some(()));

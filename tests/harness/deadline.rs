@@ -1,5 +1,6 @@
 //! Waits for a condition by polling it until a deadline, instead of sleeping for a fixed time.
 
+use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,20 @@ pub fn until<T>(what: &str, mut check: impl FnMut() -> Result<Option<T>>) -> Res
             bail!("timed out after {} s: {what}", TIMEOUT.as_secs());
         }
         thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Repeats a blocking call, such as `read`, as long as a signal interrupts it. `read_exact` and `io::copy` do that
+/// themselves.
+///
+/// # Errors
+/// Any other error of the call.
+pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            done => return done,
+        }
     }
 }
 

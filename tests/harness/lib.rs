@@ -31,7 +31,7 @@ pub mod value;
 pub mod writes;
 
 pub use client::{Address, Client};
-pub use deadline::until;
+pub use deadline::{uninterrupted, until};
 pub use process::{Launch, Server};
 pub use setup::Setup;
 pub use value::Value;

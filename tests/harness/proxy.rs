@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::uninterrupted;
+
 /// The largest number of bytes that are forwarded at once.
 const PIECE_BYTES: usize = 16 * 1024;
 
@@ -198,7 +200,7 @@ impl Shared {
         let mut piece = vec![0; PIECE_BYTES];
         let (mut carried, mut is_silenced) = (0, false);
         loop {
-            let len = from.read(&mut piece)?;
+            let len = uninterrupted(|| from.read(&mut piece))?;
             if len == 0 {
                 return Ok(());
             }

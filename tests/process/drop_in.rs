@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::{TempDir, exit_code, free_port};
-use dovetail_tests::{Address, Client, Setup, one_poller, until};
+use dovetail_tests::{Address, Client, Setup, one_poller, uninterrupted, until};
 
 /// A program that was started with these exact arguments. It is killed when this value is dropped.
 struct Started {
@@ -155,8 +155,7 @@ fn write(root: &TempDir, name: &str, text: &str) -> Result<()> {
 fn wait_ready(socket: &UnixDatagram, started: &Started) -> Result<()> {
     socket.set_read_timeout(Some(Duration::from_secs(60)))?;
     let mut message = [0; 256];
-    let len = socket
-        .recv(&mut message)
+    let len = uninterrupted(|| socket.recv(&mut message))
         .with_context(|| format!("no notification; output:\n{}", started.output()))?;
     let text = String::from_utf8_lossy(&message[..len]).into_owned();
     ensure!(text.contains("READY=1"), "{text:?}");
@@ -213,7 +212,7 @@ fn systemd_learns_how_far_loading_has_come(setup: &Setup) -> Result<()> {
     socket.set_read_timeout(Some(Duration::from_secs(60)))?;
     let second = Started::new(setup, &root, &arguments)?;
     let mut message = [0; 256];
-    let len = socket.recv(&mut message).with_context(|| second.output())?;
+    let len = uninterrupted(|| socket.recv(&mut message)).with_context(|| second.output())?;
     let text = String::from_utf8_lossy(&message[..len]).into_owned();
     ensure!(
         text == "STATUS=Loading the data: 100%\nEXTEND_TIMEOUT_USEC=60000000\n",

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{contents, ensure_same, field};
 use dovetail_tests::oracle::redis7;
 use dovetail_tests::setup::POLLERS;
-use dovetail_tests::{Client, Server, Setup, Value, each_poller, until};
+use dovetail_tests::{Client, Server, Setup, Value, each_poller, uninterrupted, until};
 
 const READING: &str = "-IOERR error or timeout reading to target instance\r\n";
 const WRITING: &str = "-IOERR error or timeout writing to target instance\r\n";
@@ -142,7 +142,7 @@ fn read_until(line: &mut TcpStream, mark: &str) -> Result<()> {
     let mut heard = Vec::new();
     while !String::from_utf8_lossy(&heard).contains(mark) {
         let mut bytes = [0; 4096];
-        let len = line.read(&mut bytes)?;
+        let len = uninterrupted(|| line.read(&mut bytes))?;
         ensure!(len > 0, "the connection has ended before {mark}");
         heard.extend_from_slice(&bytes[..len]);
     }

@@ -13,7 +13,7 @@ use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{one_poller, until};
+use dovetail_tests::{one_poller, uninterrupted, until};
 
 one_poller! {
     a_replica_ignores_nonsense_from_its_primary,
@@ -75,7 +75,7 @@ fn talk(stream: &mut TcpStream, (ping, detail, psync): Answers) -> std::io::Resu
     let mut received = Vec::new();
     let mut piece = [0; 4096];
     loop {
-        let len = stream.read(&mut piece)?;
+        let len = uninterrupted(|| stream.read(&mut piece))?;
         if len == 0 {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use dovetail_tests::replicas::{
     await_replication, ensure_same_data, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, one_poller, until};
+use dovetail_tests::{Launch, one_poller, uninterrupted, until};
 
 use dovetail_tests::load::Load;
 
@@ -226,7 +226,7 @@ fn redis_cli_gets_snapshots_and_changes_with_plain_sync(setup: &Setup) -> Result
         let mut output = tool.stdout.take().context("its output")?;
         let (mut text, mut piece) = (String::new(), [0; 4096]);
         while !text.contains("by-tools") {
-            let len = output.read(&mut piece)?;
+            let len = uninterrupted(|| output.read(&mut piece))?;
             ensure!(len > 0, "it ends with {text}");
             text.push_str(&String::from_utf8_lossy(&piece[..len]));
         }
