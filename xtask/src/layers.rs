@@ -1,4 +1,4 @@
-//! The rules about imports that Cargo cannot check: the tables of `cargo x tidy`.
+//! The rules about imports and calls that Cargo and clippy cannot check: the tables of `cargo x tidy`.
 //!
 //! Which package may use which is in their `Cargo.toml`. When the architecture changes, change this file and
 //! ARCHITECTURE.md in the same commit.
@@ -39,47 +39,28 @@ const OUTSIDE: &[&str] = &[
     "dovetail_seam::replication",
 ];
 
-/// In how many files of its package a type may have methods of its own. Such a call needs no import, so no other rule sees
-/// that all these files depend on each other.
+/// In how many files of its package a type may have methods. A call of a method needs no import, so the rules above do not see
+/// that these files depend on each other.
 pub(crate) const FILES_OF_TYPE_MAX: usize = 6;
 
-/// The types that still have more, and how many. A number may only shrink, and no row may be added.
+/// How many files of a package may call each other's methods in a circle.
+pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
+
+/// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
 pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
     ("engine/cluster", "ClusterBus", 13),
-    // These are seven types of one name.
-    ("engine/commands", "Request", 7),
     ("engine/dataset", "Keyspace", 12),
     ("engine/memory", "Store", 10),
     ("server/sentinel", "Sentinel", 24),
 ];
 
-/// The file that may use the hash tables of the standard library, because it gives them a seed for all others.
-pub(crate) const HOME_OF_MAPS: &str = "engine/base/src/map.rs";
-
-/// Parts of the standard library that the engine must not use outside its tests.
-pub(crate) const ENGINE_BANS: &[&str] = &[
-    "std::collections::HashMap",
-    "std::collections::HashSet",
-    "std::env",
-    "std::fs",
-    "std::net::TcpListener",
-    "std::net::TcpStream",
-    "std::net::ToSocketAddrs",
-    "std::net::UdpSocket",
-    "std::os",
-    "std::process",
-    "std::sync::Condvar",
-    "std::sync::Mutex",
-    "std::sync::RwLock",
-    "std::sync::atomic",
-    "std::sync::mpsc",
-    "std::thread",
-    "std::time::Instant",
-    "std::time::SystemTime",
+/// The packages that still have a larger circle, and its files. A number may only shrink, and no row may be added.
+pub(crate) const CIRCLES: &[(&str, usize)] = &[
+    ("backends", 17),
+    ("benches", 17),
+    ("engine/cluster", 12),
+    ("engine/dataset", 25),
+    ("engine/executor", 57),
+    ("engine/memory", 19),
+    ("server/sentinel", 19),
 ];
-
-/// Folders and files that may contain `unsafe`.
-pub(crate) const UNSAFE_HOMES: &[&str] = &["engine/memory/", "backends/src/sys/"];
-
-/// Files that may have more lines than allowed, because they contain only tables.
-pub(crate) const LONG_TABLES: &[&str] = &[];

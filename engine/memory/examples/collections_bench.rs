@@ -4,6 +4,11 @@
 //! sizes, and names of measurements: members, pairs, scattered, growing, equal.
 #![expect(clippy::print_stdout, reason = "an example that prints its figures")]
 #![expect(clippy::disallowed_methods, reason = "measuring needs the clock")]
+#![expect(
+    clippy::disallowed_types,
+    unsafe_code,
+    reason = "an allocator counts the bytes"
+)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;

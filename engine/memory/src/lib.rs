@@ -80,6 +80,8 @@
 //!   prefetch(&self, hash), drain(&mut self, budget: &mut u32), check(&self, rehash), Clone
 //! ```
 
+#![expect(unsafe_code, reason = "records and tables manage their own memory")]
+
 #[macro_use]
 mod vectorized;
 

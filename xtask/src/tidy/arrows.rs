@@ -1,4 +1,4 @@
-//! Checks the imports inside the packages of the engine, and what they use of the standard library.
+//! Checks the imports inside the packages of the engine.
 //!
 //! Not here: the tables with the allowed imports, which are in `layers.rs`.
 
@@ -8,7 +8,7 @@ use super::modules::Reached;
 use super::tokens::tokens;
 use super::uses::{PathUse, contents};
 use super::{Finding, Tree};
-use crate::layers::{ENGINE_BANS, HOME_OF_MAPS, LAYERS, NEVER};
+use crate::layers::{LAYERS, NEVER};
 
 /// The crates whose paths some rule is about.
 const CRATES: [&str; 2] = ["dovetail_seam", "dovetail_context"];
@@ -23,33 +23,21 @@ pub(super) fn check(tree: &Tree, reached: &BTreeMap<String, Reached>, findings: 
         let Some(file) = tree.file(name).filter(|_| folder.starts_with("engine/")) else {
             continue;
         };
-        let is_test = place.module.iter().any(|part| part == "tests");
-        let is_source = name.starts_with(&format!("{folder}/src/"));
-        for path in contents(
-            &tokens(&file.text),
-            &place.module,
-            &CRATES.map(String::from),
-        )
-        .paths
-        {
-            let mut refuse = |rule, what| findings.push(file.finding(path.line, rule, what));
+        for path in contents(&tokens(&file.text), &place.module, &CRATES).paths {
+            let mut refuse = |what| findings.push(file.finding(path.line, "layer", what));
             if let (Some(from), [root, to, ..]) = (place.module.first(), &path.segments[..])
                 && root == "crate"
                 && modules.contains(&(place.package, to))
                 && !may_import(folder, from, to)
             {
-                refuse("layer", format!("`{from}` may not import `{to}`"));
+                refuse(format!("`{from}` may not import `{to}`"));
             }
             let never = NEVER.iter().filter(|(files, _)| name.starts_with(files));
             if let Some(import) = never
                 .flat_map(|(_, imports)| *imports)
                 .find(|it| leads(&path, it))
             {
-                refuse("layer", format!("this part never imports `{import}`"));
-            }
-            let is_free = is_test || path.in_test || !is_source || name == HOME_OF_MAPS;
-            if let Some(ban) = ENGINE_BANS.iter().find(|ban| !is_free && leads(&path, ban)) {
-                refuse("engine-ban", format!("the engine does not use {ban}"));
+                refuse(format!("this part never imports `{import}`"));
             }
         }
     }
@@ -129,14 +117,5 @@ mod tests {
         assert!(refused("use super::Shared;").is_empty());
         let never = ["this part never imports `dovetail_seam::poller`"];
         assert_eq!(refused("use dovetail_seam::poller::Event;"), never);
-    }
-
-    #[test]
-    fn a_part_of_std_that_the_engine_does_without_is_found() {
-        let refused = |text| refused("engine/base", ["time", "ids"], text);
-        let ban = ["the engine does not use std::sync::Mutex"];
-        assert_eq!(refused("use std::sync::{Arc, Mutex};"), ban);
-        assert!(refused("use std::sync::Arc;").is_empty());
-        assert!(refused("#[cfg(test)]\nmod tests { use std::sync::Mutex; }").is_empty());
     }
 }

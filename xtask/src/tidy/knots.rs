@@ -1,77 +1,276 @@
-//! Finds types whose methods are spread over many files.
+//! Finds dependencies that need no import: types with methods in many files, and files that call each other in a circle.
+//!
+//! Calls are matched by name: `.name(` is an arrow to the file that defines a method `name`, if exactly one file of the
+//! package does. So an arrow can be missing. An arrow is false if the call means a method of another package, such as
+//! `Iterator::any`; giving the own method a more specific name removes that arrow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::modules::Reached;
-use super::{Finding, Tree};
-use crate::layers::{FILES_OF_TYPE_MAX, KNOTS};
+use super::tokens::{Kind, Token, tokens};
+use super::{Finding, SourceFile, Tree};
+use crate::layers::{CIRCLES, FILES_OF_CIRCLE_MAX, FILES_OF_TYPE_MAX, KNOTS};
 
-/// Checks every type of every package, without their tests.
-pub(super) fn check(tree: &Tree, reached: &BTreeMap<String, Reached>, findings: &mut Vec<Finding>) {
-    let mut files: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
-    for (path, place) in reached {
-        let is_test = path.split(['/', '.']).any(|part| part == "tests");
-        let Some(file) = tree.file(path).filter(|_| !is_test) else {
-            continue;
+/// The names that a file defines and calls, without its unit tests.
+#[derive(Debug, Default)]
+struct Outline<'a> {
+    path: &'a str,
+    /// The structs and enums that the file declares.
+    declared: BTreeSet<&'a str>,
+    /// The types for which the file has an `impl` block, with or without a trait.
+    implemented: BTreeSet<&'a str>,
+    /// The methods in these blocks.
+    methods: BTreeSet<&'a str>,
+    /// The called methods, each with the line of its first call.
+    calls: BTreeMap<&'a str, usize>,
+}
+
+/// For each file, the files that it calls, each with the names of the called methods. A file is an index of the outlines.
+type Arrows<'a> = Vec<BTreeMap<usize, Vec<&'a str>>>;
+
+/// Checks every package, without its tests.
+pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+    for package in &tree.packages {
+        let sources = format!("{}/src/", package.dir);
+        let is_product = |file: &&SourceFile| {
+            let below = file.path.strip_prefix(&sources);
+            below.is_some_and(|below| below.split(['/', '.']).all(|part| part != "tests"))
         };
-        for name in file.text.lines().filter_map(type_with_methods) {
-            let folder = tree.packages[place.package].dir.as_str();
-            files.entry((folder, name)).or_default().insert(path);
-        }
-    }
-    for ((folder, name), files) in files {
-        let known = KNOTS.iter().find(|knot| (knot.0, knot.1) == (folder, name));
-        let (count, most) = (files.len(), known.map_or(FILES_OF_TYPE_MAX, |knot| knot.2));
-        let what = if count > most {
-            format!(
-                "`{name}` has methods in {count} files, and may have them in {most}: make a part with a state of its own"
-            )
-        } else if count < most && known.is_some() {
-            format!(
-                "`{name}` has methods in {count} files now: correct its row in xtask/src/layers.rs"
-            )
-        } else {
-            continue;
-        };
-        findings.push(Finding {
-            path: format!("{folder}/Cargo.toml"),
-            line: 0,
-            rule: "knot",
-            what,
-        });
+        let files: Vec<_> = tree.rust().filter(is_product).map(outline).collect();
+        check_types(&package.dir, &files, findings);
+        check_circles(&package.dir, &files, findings);
     }
 }
 
-/// The name of the type, if this line begins a block of its own methods, and not of those of a trait.
-fn type_with_methods(line: &str) -> Option<&str> {
-    let rest = line
-        .strip_prefix("impl")
-        .filter(|it| !it.contains(" for "))?;
-    let rest = match rest.starts_with('<') {
-        true => rest.split_once("> ")?.1,
-        false => rest.strip_prefix(' ')?,
+fn finding(path: &str, line: usize, rule: &'static str, what: String) -> Finding {
+    let path = path.to_string();
+    Finding {
+        path,
+        line,
+        rule,
+        what,
+    }
+}
+
+fn check_types(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>) {
+    let names: BTreeSet<_> = files.iter().flat_map(|file| &file.implemented).collect();
+    for &name in names {
+        let homes = files.iter().filter(|file| file.implemented.contains(name));
+        let (declaring, others): (Vec<_>, Vec<_>) =
+            homes.partition(|file| file.declared.contains(name));
+        // Files that each declare a type of this name have different types.
+        let count = others.len() + declaring.len().min(1);
+        let known = KNOTS.iter().find(|knot| (knot.0, knot.1) == (folder, name));
+        let most = known.map_or(FILES_OF_TYPE_MAX, |knot| knot.2);
+        if count > most {
+            let what = format!(
+                "`{name}` has methods in {count} files, and may have them in {most}: make a part with a state of its own"
+            );
+            findings.push(finding(&format!("{folder}/Cargo.toml"), 0, "knot", what));
+        }
+    }
+}
+
+fn check_circles(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>) {
+    let known = CIRCLES.iter().find(|circle| circle.0 == folder);
+    let most = known.map_or(FILES_OF_CIRCLE_MAX, |circle| circle.1);
+    let short = |file: usize| &files[file].path[folder.len() + "/src/".len()..];
+    let arrows = arrows(files);
+    for circle in circles(&arrows).into_iter().filter(|it| it.len() > most) {
+        let order = callers_first(circle, &arrows);
+        let names: Vec<_> = order.iter().map(|&file| short(file)).collect();
+        let what = format!(
+            "{} files call each other in a circle, and {most} may. Most calls follow this order: {}. Cut some of the calls against it, which are listed with their files. \
+             Calls are matched by name: if one means a method of another package, rename the own method",
+            order.len(),
+            names.join(", ")
+        );
+        findings.push(finding(&format!("{folder}/Cargo.toml"), 0, "circle", what));
+        for (rank, &from) in order.iter().enumerate() {
+            let is_backward = |(to, _): &(&usize, _)| order[..rank].contains(to);
+            for (&to, called) in arrows[from].iter().filter(is_backward) {
+                let what = format!(
+                    "calls `{}` of {}, against the order of the circle",
+                    called.join("`, `"),
+                    short(to)
+                );
+                let line = files[from].calls[called[0]];
+                findings.push(finding(files[from].path, line, "circle", what));
+            }
+        }
+    }
+}
+
+fn arrows<'a>(files: &[Outline<'a>]) -> Arrows<'a> {
+    let mut homes: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (index, file) in files.iter().enumerate() {
+        for name in &file.methods {
+            homes.entry(name).or_default().push(index);
+        }
+    }
+    let mut arrows: Arrows<'a> = vec![BTreeMap::new(); files.len()];
+    for (from, file) in files.iter().enumerate() {
+        for &name in file.calls.keys() {
+            if let Some(&[to]) = homes.get(name).map(Vec::as_slice)
+                && to != from
+            {
+                arrows[from].entry(to).or_default().push(name);
+            }
+        }
+    }
+    arrows
+}
+
+/// The groups of files in which each file reaches all others.
+fn circles(arrows: &Arrows<'_>) -> BTreeSet<Vec<usize>> {
+    let reached_from = |first: usize| {
+        let (mut reached, mut open) = (BTreeSet::from([first]), vec![first]);
+        while let Some(file) = open.pop() {
+            open.extend(arrows[file].keys().filter(|&&to| reached.insert(to)));
+        }
+        reached
     };
-    rest.split(['<', ' ']).next()?.rsplit("::").next()
+    let reached: Vec<_> = (0..arrows.len()).map(reached_from).collect();
+    let circle_of = |file: usize| {
+        let others = reached[file].iter().copied();
+        others.filter(|&it| reached[it].contains(&file)).collect()
+    };
+    (0..arrows.len()).map(circle_of).collect()
+}
+
+/// Orders the files of a circle so that few calls lead back to an earlier file. Without those calls there is no circle.
+fn callers_first(mut rest: Vec<usize>, arrows: &Arrows<'_>) -> Vec<usize> {
+    let calls = |from: usize, to: usize| arrows[from].get(&to).map_or(0, Vec::len);
+    let mut order = Vec::new();
+    // The share of incoming calls among all calls between a file and the remaining ones, in thousandths.
+    let share = |file: usize, rest: &[usize]| {
+        let incoming: usize = rest.iter().map(|&other| calls(other, file)).sum();
+        let outgoing: usize = rest.iter().map(|&other| calls(file, other)).sum();
+        1000 * incoming / (incoming + outgoing).max(1)
+    };
+    while let Some(next) = (0..rest.len()).min_by_key(|&at| share(rest[at], &rest)) {
+        order.push(rest.remove(next));
+    }
+    order
+}
+
+fn outline(file: &SourceFile) -> Outline<'_> {
+    let tokens = tokens(&file.text);
+    let mut found = Outline {
+        path: &file.path,
+        ..Outline::default()
+    };
+    let (mut depth, mut is_in_impl) = (0, false);
+    for at in 0..tokens.len() {
+        let text = |ahead: usize| tokens.get(at + ahead).map_or("", |token| token.text);
+        let starts_item = at == 0 || matches!(tokens[at - 1].text, "}" | ";" | "]");
+        match text(0) {
+            "{" => depth += 1,
+            "}" => {
+                depth -= 1;
+                is_in_impl &= depth > 0;
+            }
+            "mod" if depth == 0 && (text(1), text(2)) == ("tests", "{") => break,
+            "struct" | "enum" if depth == 0 => _ = found.declared.insert(text(1)),
+            "impl" if depth == 0 && starts_item => {
+                found.implemented.extend(implemented(&tokens[at + 1..]));
+                is_in_impl = true;
+            }
+            "fn" if is_in_impl && depth == 1 => _ = found.methods.insert(text(1)),
+            "." if text(2) == "(" => _ = found.calls.entry(text(1)).or_insert(tokens[at].line),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// The name of the type in the tokens after an `impl`: the last word of the head that is outside of `<>`.
+fn implemented<'a>(head: &[Token<'a>]) -> Option<&'a str> {
+    let (mut depth, mut name) = (0, None);
+    for (at, token) in head.iter().enumerate() {
+        match token.text {
+            "{" | "where" => break,
+            "<" => depth += 1,
+            ">" if head[at - 1].text != "-" => depth -= 1,
+            word if depth == 0 && token.kind == Kind::Word => name = Some(word),
+            _ => {}
+        }
+    }
+    name
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::tests::{broken, tree};
 
+    /// The findings of a package with the files `f0.rs`, `f1.rs` and so on. `text` gives the text for each number.
+    fn findings(files: usize, text: impl Fn(usize) -> String) -> Vec<String> {
+        let mods: String = (0..files).map(|n| format!("mod f{n};")).collect();
+        let root = ("engine/src/lib.rs".to_string(), format!("//! A.\n{mods}"));
+        let file = |n| {
+            (
+                format!("engine/src/f{n}.rs"),
+                format!("//! A.\n{}", text(n)),
+            )
+        };
+        let files: Vec<_> = (0..files).map(file).chain([root]).collect();
+        let files: Vec<_> = files
+            .iter()
+            .map(|(path, text)| (&**path, &**text))
+            .collect();
+        broken(&tree(&files))
+    }
+
+    /// File `n` of a circle of `files` files: it calls two methods of the next file, and the last file one of the first.
+    fn in_circle(n: usize, files: usize) -> String {
+        let calls = match n + 1 {
+            next if next < files => format!("x.a{next}().b{next}()"),
+            _ => "x.a0()".to_string(),
+        };
+        format!("impl T{n} {{ fn a{n}() {{}}\nfn b{n}() {{ {calls} }} }}")
+    }
+
     #[test]
     fn methods_in_a_seventh_file_are_refused() {
-        let findings = |last: &str| {
-            let paths = ["a", "b", "c", "d", "e", "f"].map(|name| format!("engine/src/{name}.rs"));
-            let root = format!("//! Map.\nmod a; mod b; mod c; mod d; mod e; mod f;\n{last}\n");
-            let files = paths
-                .iter()
-                .map(|path| (path.as_str(), "//! Part.\nimpl<T> Knot<T> {}\n"));
-            let files: Vec<_> = files
-                .chain([("engine/src/lib.rs", root.as_str())])
-                .collect();
-            broken(&tree(&files))
+        let own = |_| "impl<F: Fn() -> u8> crate::Knot<F> where F: Copy {}".to_string();
+        assert!(findings(6, own).is_empty());
+        assert!(findings(7, own)[0].contains("`Knot` has methods in 7 files"));
+        let of_trait = |n| format!("impl Trait{n}<u8> for Knot {{}}");
+        assert!(findings(7, of_trait)[0].contains("`Knot` has methods in 7 files"));
+    }
+
+    #[test]
+    fn types_of_the_same_name_are_counted_apart() {
+        assert!(findings(7, |_| "struct Request; impl Request {}".into()).is_empty());
+    }
+
+    #[test]
+    fn a_circle_of_eleven_files_is_refused_with_its_weakest_arrow() {
+        assert!(findings(10, |n| in_circle(n, 10)).is_empty());
+        let expected = [
+            "engine/Cargo.toml:0: [circle] 11 files call each other in a circle, and 10 may. Most calls follow this \
+             order: f0.rs, f1.rs, f2.rs, f3.rs, f4.rs, f5.rs, f6.rs, f7.rs, f8.rs, f9.rs, f10.rs. Cut some of the calls against it, \
+             which are listed with their files. Calls are matched by name: if one means a method of another package, rename \
+             the own method",
+            "engine/src/f10.rs:3: [circle] calls `a0` of f0.rs, against the order of the circle",
+        ];
+        assert_eq!(findings(11, |n| in_circle(n, 11)), expected);
+    }
+
+    #[test]
+    fn only_a_call_in_product_code_of_a_method_with_one_home_is_an_arrow() {
+        let closes_circle = |last: &str| {
+            let text = |n| match n {
+                10 => format!("impl T {{ fn a10() {{}} }}\n{last}"),
+                _ => in_circle(n, 11),
+            };
+            !findings(11, text).is_empty()
         };
-        assert!(findings("impl Debug for Knot<u8> {}").is_empty());
-        assert!(findings("impl Knot<u8> {}")[0].contains("`Knot` has methods in 7 files"));
+        assert!(closes_circle("fn f(x: impl A) { x\n.a0() }"));
+        assert!(closes_circle("#[cfg(test)] mod tests; fn f() { x.a0() }"));
+        assert!(!closes_circle("fn f() { x.a0; \"x.a0()\" } // x.a0()"));
+        assert!(!closes_circle(
+            "#[cfg(test)] mod tests { fn f() { x.a0() } }"
+        ));
+        assert!(!closes_circle("impl U { fn a0() { x.a0() } }"));
     }
 }

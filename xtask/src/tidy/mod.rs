@@ -4,7 +4,6 @@
 //! tree, or one file, and returns findings. Every rule has a test with a text that breaks it.
 
 mod arrows;
-mod code;
 mod knots;
 mod log_events;
 mod modules;
@@ -131,13 +130,10 @@ fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in &tree.files {
         text::check(file, &mut findings);
-        if file.is_rust() {
-            code::check(file, &mut findings);
-        }
     }
     modules::check(tree, &reached, &mut findings);
     arrows::check(tree, &reached, &mut findings);
-    knots::check(tree, &reached, &mut findings);
+    knots::check(tree, &mut findings);
     log_events::check(tree, &mut findings);
     findings.sort();
     findings.dedup();

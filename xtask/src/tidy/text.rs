@@ -1,8 +1,7 @@
-//! Rules about the text of a file: length, first line, ASCII, unfinished work, paths of one
-//! machine.
+//! Rules about the text of a file: length, first line, ASCII, unfinished work, ignored tests, paths of one machine.
 
 use super::{CODE, Finding, SourceFile, has_extension};
-use crate::layers::LONG_TABLES;
+use crate::suites::SUITES;
 
 /// The highest number of lines in a source file.
 const LINES_MAX: usize = 800;
@@ -30,6 +29,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     if file.is_rust() {
         length(file, findings);
         first_line(file, findings);
+        ignored_tests(file, findings);
     }
     if has_extension(&file.path, CODE) {
         ascii(file, findings);
@@ -40,7 +40,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
 
 fn length(file: &SourceFile, findings: &mut Vec<Finding>) {
     let lines = file.text.lines().count();
-    if lines > LINES_MAX && !LONG_TABLES.contains(&file.path.as_str()) {
+    if lines > LINES_MAX {
         let what = format!("{lines} lines, at most {LINES_MAX} are allowed: split it");
         findings.push(file.finding(0, "length", what));
     }
@@ -73,6 +73,19 @@ fn leftovers(file: &SourceFile, findings: &mut Vec<Finding>) {
         let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         if let Some(word) = words.find(|word| LEFTOVERS.contains(word)) {
             findings.push(file.finding(index + 1, "leftover", format!("{word}: unfinished")));
+        }
+    }
+}
+
+/// A test may be ignored only if its reason names a suite that runs ignored tests.
+fn ignored_tests(file: &SourceFile, findings: &mut Vec<Finding>) {
+    for (index, line) in file.text.lines().enumerate() {
+        let mut suites = SUITES.iter().filter(|suite| suite.runs_ignored());
+        if line.trim_start().starts_with("#[ignore")
+            && !suites.any(|suite| line.contains(&format!("the suite {},", suite.name)))
+        {
+            let what = "an ignored test never runs: enable it, or name the suite that runs it";
+            findings.push(file.finding(index + 1, "ignored-test", what));
         }
     }
 }
@@ -150,6 +163,16 @@ mod tests {
             );
             assert_eq!(findings("a.rs", &format!("//! A.\n// {word}ED_x\n")), []);
         }
+    }
+
+    #[test]
+    fn an_ignored_test_is_found_unless_it_names_its_suite() {
+        let found = |line: &str| findings("a.rs", &format!("//! A.\n{line}\n"));
+        assert_eq!(found("    #[ignore]"), [(2, "ignored-test")]);
+        assert_eq!(found("#[ignore = \"slow\"]"), [(2, "ignored-test")]);
+        assert_eq!(found("// #[ignore]"), []);
+        let elsewhere = "#[ignore = \"the suite newer-servers, which installs it, runs it\"]";
+        assert_eq!(found(elsewhere), []);
     }
 
     #[test]

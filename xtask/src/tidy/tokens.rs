@@ -1,7 +1,7 @@
 //! Splits Rust source into tokens, to find words outside strings and comments.
 //!
 //! Shape: a flat list. Comments are dropped; a string or a number is one token, and so is `::`.
-//! Not here: the meaning of the tokens. `uses.rs` finds paths, `code.rs` finds forbidden words.
+//! Not here: the meaning of the tokens. `uses.rs` finds paths, `knots.rs` finds methods and calls.
 
 /// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

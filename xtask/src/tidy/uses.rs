@@ -1,4 +1,4 @@
-//! Finds the `mod` lines and the paths in a source file, and which parts are tests.
+//! Finds the `mod` lines and the paths in a source file.
 //!
 //! All paths count, in a `use` line or in an expression. Otherwise code could avoid the rules about
 //! layers by writing out the full path.
@@ -23,8 +23,6 @@ pub(crate) struct PathUse {
     pub(crate) segments: Vec<String>,
     /// The line of the path, counted from 1.
     pub(crate) line: usize,
-    /// Whether the path is in code under `#[cfg(test)]`.
-    pub(crate) in_test: bool,
 }
 
 /// The `mod` lines and paths of one file.
@@ -38,14 +36,13 @@ pub(crate) struct Contents {
 
 /// Reads a file whose module is `module` (without `crate`). `outside` are the names of other crates
 /// that a path may begin with.
-pub(crate) fn contents(tokens: &[Token<'_>], module: &[String], outside: &[String]) -> Contents {
+pub(crate) fn contents(tokens: &[Token<'_>], module: &[String], outside: &[&str]) -> Contents {
     let mut reader = Reader {
         tokens,
         module,
         outside,
         inline: Vec::new(),
         depth: 0,
-        test_ends: 0,
         found: Contents::default(),
     };
     let mut at = 0;
@@ -58,12 +55,10 @@ pub(crate) fn contents(tokens: &[Token<'_>], module: &[String], outside: &[Strin
 struct Reader<'a> {
     tokens: &'a [Token<'a>],
     module: &'a [String],
-    outside: &'a [String],
+    outside: &'a [&'a str],
     /// The inline modules around the current token, each with the depth of braces at which it ends.
     inline: Vec<(String, usize)>,
     depth: usize,
-    /// The index after the last token of the current test item.
-    test_ends: usize,
     found: Contents,
 }
 
@@ -81,9 +76,7 @@ impl Reader<'_> {
 
     /// Reads the token `at`. Returns the index of the next token to read.
     fn step(&mut self, at: usize) -> usize {
-        if self.is(at, "#") && is_test_attribute(self.tokens, at) {
-            self.test_ends = self.test_ends.max(item_end(self.tokens, at));
-        } else if self.is(at, "{") {
+        if self.is(at, "{") {
             self.depth += 1;
         } else if self.is(at, "}") {
             self.depth = self.depth.saturating_sub(1);
@@ -133,7 +126,7 @@ impl Reader<'_> {
             return None;
         }
         let rooted = matches!(first, "crate" | "self" | "super");
-        let foreign = matches!(first, "std" | "core" | "alloc") || self.names_crate(first);
+        let foreign = self.outside.contains(&first);
         if !rooted && !foreign {
             return None;
         }
@@ -145,17 +138,9 @@ impl Reader<'_> {
             } else {
                 segments
             };
-            self.found.paths.push(PathUse {
-                segments,
-                line,
-                in_test: at < self.test_ends,
-            });
+            self.found.paths.push(PathUse { segments, line });
         }
         Some(end)
-    }
-
-    fn names_crate(&self, name: &str) -> bool {
-        self.outside.iter().any(|outside| outside == name)
     }
 
     /// Resolves `self` and `super`, which are relative to the current module.
@@ -232,59 +217,6 @@ fn group(
     at
 }
 
-/// Whether the `#` at `at` begins `#[cfg(test)]`, `#[cfg(any(test, ...))]` or `#[test]`.
-fn is_test_attribute(tokens: &[Token<'_>], at: usize) -> bool {
-    let end = attribute_end(tokens, at);
-    let inside = tokens.get(at + 2..end).unwrap_or_default();
-    let starts = inside
-        .first()
-        .is_some_and(|token| token.is("cfg") || token.is("test"));
-    let negated = inside.iter().any(|token| token.is("not"));
-    tokens.get(at + 1).is_some_and(|token| token.is("["))
-        && starts
-        && !negated
-        && inside.iter().any(|token| token.is("test"))
-}
-
-/// The index after the attribute that begins with the `#` at `at`.
-fn attribute_end(tokens: &[Token<'_>], at: usize) -> usize {
-    let mut depth = 0_usize;
-    for (index, token) in tokens.iter().enumerate().skip(at) {
-        if token.is("[") {
-            depth += 1;
-        } else if token.is("]") {
-            depth = depth.saturating_sub(1);
-            if depth == 0 {
-                return index + 1;
-            }
-        }
-    }
-    tokens.len()
-}
-
-/// The index after the item to which the attribute at `at` belongs.
-fn item_end(tokens: &[Token<'_>], at: usize) -> usize {
-    let mut index = at;
-    while tokens.get(index).is_some_and(|token| token.is("#")) {
-        index = attribute_end(tokens, index);
-    }
-    let mut depth = 0_usize;
-    while let Some(token) = tokens.get(index) {
-        index += 1;
-        if token.is(";") && depth == 0 {
-            return index;
-        } else if token.is("{") {
-            depth += 1;
-        } else if token.is("}") {
-            depth = depth.saturating_sub(1);
-            if depth == 0 {
-                return index;
-            }
-        }
-    }
-    index
-}
-
 /// The file in the `#[path = "..."]` directly before the `mod` at `at`.
 fn path_attribute(tokens: &[Token<'_>], at: usize) -> Option<String> {
     let ends = |token: &Token<'_>| token.is(";") || token.is("{") || token.is("}");
@@ -307,7 +239,7 @@ mod tests {
 
     fn read(source: &str, module: &[&str]) -> Contents {
         let module: Vec<String> = module.iter().map(ToString::to_string).collect();
-        contents(&tokens(source), &module, &["bytes".to_string()])
+        contents(&tokens(source), &module, &["bytes"])
     }
 
     fn paths(source: &str, module: &[&str]) -> Vec<String> {
@@ -350,18 +282,6 @@ mod tests {
             "crate::v",
         ];
         assert_eq!(paths(source, &["a", "b"]), expected);
-    }
-
-    #[test]
-    fn paths_of_tests_are_marked() {
-        let source = "use crate::a; #[cfg(test)] mod tests { use crate::b; } use crate::c; \
-                      #[cfg(not(test))] use crate::d;";
-        let marks: Vec<bool> = read(source, &[])
-            .paths
-            .iter()
-            .map(|path| path.in_test)
-            .collect();
-        assert_eq!(marks, [false, true, false, false]);
     }
 
     #[test]

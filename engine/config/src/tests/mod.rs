@@ -312,6 +312,7 @@ fn set_refuses_values_that_need_a_missing_feature() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test reads the files")]
 fn generated_files_are_up_to_date() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     for (path, text) in [
