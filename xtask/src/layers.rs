@@ -50,7 +50,6 @@ pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
 pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
     ("engine/cluster", "ClusterBus", 13),
     ("engine/dataset", "Keyspace", 12),
-    ("engine/memory", "Store", 10),
     ("server/sentinel", "Sentinel", 24),
 ];
 
@@ -61,6 +60,5 @@ pub(crate) const CIRCLES: &[(&str, usize)] = &[
     ("engine/cluster", 12),
     ("engine/dataset", 25),
     ("engine/executor", 57),
-    ("engine/memory", 19),
     ("server/sentinel", 19),
 ];

@@ -1,6 +1,6 @@
 //! Captures the records of a store as they are at one instant, while the store goes on changing.
 //!
-//! Shape: the owner of the store lets [`Store::capture_some`] show the records in small steps. Before anything changes in
+//! Shape: the owner of the store lets [`Store::capture_some`](crate::Store::capture_some) show the records in small steps. Before anything changes in
 //! a home bucket whose records were not shown yet, the store shows them first. Each segment has a bit for each of its
 //! home buckets that was shown. Splitting a segment copies the bits, because a record never changes its home bucket.
 //! Long records are shown in parts, after the others of their home bucket. A locator finds such a record again, wherever
@@ -13,15 +13,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::rc::Rc;
 
-use crate::entry::EntryRef;
+use crate::entry_ref::EntryRef;
 use crate::hash::{HOME_BUCKETS, PREFIX_END, Probe};
-use crate::marking::Among;
 use crate::radix_queue::Locator;
-use crate::segment::{Place, Segment};
-use crate::store::Store;
+use crate::segment::Segment;
+use crate::table::{Among, Table};
 
 /// So many home buckets ahead, records are loaded into the processor's cache.
 const HOMES_AHEAD: usize = 3;
@@ -47,7 +45,7 @@ struct LongRecords {
 }
 
 /// A capture in progress.
-pub(crate) struct Capturing<T> {
+struct Capturing<T> {
     to: Rc<dyn Capture<T>>,
     /// Tells the bits of this capture from those of earlier ones.
     number: u64,
@@ -91,63 +89,98 @@ impl<T> Capturing<T> {
             self.show_part(locator, entry);
         }
     }
-}
 
-impl<T> fmt::Debug for Capturing<T> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Capturing")
-            .field("number", &self.number)
-            .field("next", &self.next)
-            .finish_non_exhaustive()
+    /// Shows the records of a home bucket. Long ones wait until later, except for the one at `changing`.
+    fn show_home(
+        &self,
+        table: &Table<T>,
+        segment: &Segment,
+        home: usize,
+        changing: Option<Locator>,
+    ) {
+        segment.each_of_home(home, |place| {
+            let (entry, locator) = (table.entry_ref(segment, place), segment.locator(place));
+            let may_wait = changing != Some(locator) && self.to.is_long(entry);
+            if may_wait && is_only_one(segment, home, locator) {
+                self.long.borrow_mut().waiting.insert(locator);
+            } else {
+                self.to.take(entry);
+            }
+        });
+        let shown = segment.captured(self.number) | 1 << home;
+        segment.set_captured(self.number, shown);
+    }
+
+    #[cold]
+    fn show_before_change(&self, table: &Table<T>, probe: Probe) {
+        let Some(segment) = table.directory().segment(probe) else {
+            return;
+        };
+        let (home, locator) = (probe.home(), probe.locator());
+        if !self.has_shown(segment, home) {
+            prefetch_home(table, segment, home);
+            self.show_home(table, segment, home, Some(locator));
+        } else if self.is_waiting(locator) {
+            self.show_rest(locator, long_record(table, locator));
+        }
     }
 }
 
-impl<T> Store<T> {
-    /// Begins to capture the present records for `to`. A capture that is not complete ends.
-    pub fn begin_capture(&mut self, to: Rc<dyn Capture<T>>) {
-        self.captures += 1;
+/// The captures of one store, one at a time.
+pub(crate) struct Captures<T> {
+    running: Option<Capturing<T>>,
+    /// The number of captures that have begun.
+    begun: u64,
+}
+
+impl<T> Captures<T> {
+    pub(crate) fn new() -> Self {
+        Self {
+            running: None,
+            begun: 0,
+        }
+    }
+
+    pub(crate) fn begin(&mut self, table: &Table<T>, to: Rc<dyn Capture<T>>) {
+        self.begun += 1;
         // An empty store has nothing to show. Its first segment would look like an old one.
-        self.capturing = (!self.is_empty()).then(|| Capturing {
+        self.running = (!table.is_empty()).then(|| Capturing {
             to,
-            number: self.captures,
+            number: self.begun,
             next: 0,
             long: RefCell::default(),
         });
     }
 
-    /// Whether there are records that the running capture has not shown.
     #[inline]
-    pub fn is_capturing(&self) -> bool {
-        self.capturing.is_some()
+    pub(crate) fn is_running(&self) -> bool {
+        self.running.is_some()
     }
 
-    /// Whether the running capture has shown a part of a record. Then no part of another one may be shown to the same
-    /// receiver.
-    pub fn is_capturing_record(&self) -> bool {
-        let capturing = self.capturing.as_ref();
+    /// Whether a long record is shown in part.
+    pub(crate) fn has_begun_record(&self) -> bool {
+        let capturing = self.running.as_ref();
         capturing.is_some_and(|it| it.long.borrow().begun.is_some())
     }
 
-    /// Ends the capture, whether it is complete or not.
-    pub fn end_capture(&mut self) {
-        self.capturing = None;
+    pub(crate) fn end(&mut self) {
+        self.running = None;
     }
 
-    /// Shows the next records, one home bucket or a part of a long record after the other, as long as `goes_on` returns
-    /// true. The capture ends after the last one.
-    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) {
-        while let Some(capturing) = &self.capturing {
+    /// Shows the next records as long as `goes_on` returns true.
+    pub(crate) fn show_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
+        while let Some(capturing) = &self.running {
             if let Some(locator) = capturing.next_long() {
                 if !goes_on() {
                     return;
                 }
-                capturing.show_part(locator, self.long_record(locator));
+                capturing.show_part(locator, long_record(table, locator));
                 continue;
             }
             let next = capturing.next;
-            let found = self.directory.at(next).filter(|_| next < PREFIX_END);
+            let found = table.directory().at(next).filter(|_| next < PREFIX_END);
             let Some((segment, end)) = found else {
-                self.capturing = None;
+                self.running = None;
                 return;
             };
             for home in 0..HOME_BUCKETS {
@@ -157,89 +190,46 @@ impl<T> Store<T> {
                 if !goes_on() {
                     return;
                 }
-                self.prefetch_home(segment, home + HOMES_AHEAD);
-                self.show_home(capturing, segment, home, None);
+                prefetch_home(table, segment, home + HOMES_AHEAD);
+                capturing.show_home(table, segment, home, None);
             }
-            if let Some(capturing) = &mut self.capturing {
+            if let Some(capturing) = &mut self.running {
                 capturing.next = end;
             }
         }
     }
 
-    /// Loads the records of a home bucket into the processor's cache, if there is such a bucket.
-    fn prefetch_home(&self, segment: &Segment, home: usize) {
-        if home < HOME_BUCKETS {
-            segment.each_of_home(home, |place| self.prefetch_at(segment, place));
-        }
-    }
-
-    /// The long record with this locator.
-    fn long_record(&self, locator: Locator) -> EntryRef<'_, T> {
-        let entry = self.find_at(locator, Among::All);
-        entry.expect("a long record is shown completely before it is removed")
-    }
-
-    /// Shows the records of a home bucket. Long ones wait until later, except for the one at `changing`.
-    fn show_home(
-        &self,
-        capturing: &Capturing<T>,
-        segment: &Segment,
-        home: usize,
-        changing: Option<Locator>,
-    ) {
-        segment.each_of_home(home, |place| {
-            let (entry, locator) = (self.entry_ref(segment, place), segment.locator(place));
-            let may_wait = changing != Some(locator) && capturing.to.is_long(entry);
-            if may_wait && is_only_one(segment, home, locator) {
-                capturing.long.borrow_mut().waiting.insert(locator);
-            } else {
-                capturing.to.take(entry);
-            }
-        });
-        let shown = segment.captured(capturing.number) | 1 << home;
-        segment.set_captured(capturing.number, shown);
-    }
-
     /// Must be called before the record of `probe` changes, and before it is inserted: shows what was not shown yet.
     #[inline]
-    pub(crate) fn before_change(&self, probe: Probe) {
-        if let Some(capturing) = &self.capturing {
-            self.show_before_change(capturing, probe);
-        }
-    }
-
-    #[cold]
-    fn show_before_change(&self, capturing: &Capturing<T>, probe: Probe) {
-        let Some(segment) = self.directory.segment(probe) else {
-            return;
-        };
-        let (home, locator) = (probe.home(), probe.locator());
-        if !capturing.has_shown(segment, home) {
-            self.prefetch_home(segment, home);
-            self.show_home(capturing, segment, home, Some(locator));
-        } else if capturing.is_waiting(locator) {
-            capturing.show_rest(locator, self.long_record(locator));
-        }
-    }
-
-    /// The same as [`Self::before_change`], for the record at `place`.
-    #[inline]
-    pub(crate) fn before_change_at(&self, segment: &Segment, place: Place) {
-        if self.capturing.is_some() {
-            self.before_change(Probe::of_locator(segment.locator(place)));
+    pub(crate) fn before_change(&self, table: &Table<T>, probe: Probe) {
+        if let Some(capturing) = &self.running {
+            capturing.show_before_change(table, probe);
         }
     }
 
     /// Must be called before a segment is merged with another one, whose records may be shown already.
-    pub(crate) fn before_merge(&self, segment: &Segment) {
-        if let Some(capturing) = &self.capturing {
+    pub(crate) fn before_merge(&self, table: &Table<T>, segment: &Segment) {
+        if let Some(capturing) = &self.running {
             for home in 0..HOME_BUCKETS {
                 if !capturing.has_shown(segment, home) {
-                    self.show_home(capturing, segment, home, None);
+                    capturing.show_home(table, segment, home, None);
                 }
             }
         }
     }
+}
+
+/// Loads the records of a home bucket into the processor's cache, if there is such a bucket.
+fn prefetch_home<T>(table: &Table<T>, segment: &Segment, home: usize) {
+    if home < HOME_BUCKETS {
+        segment.each_of_home(home, |place| table.prefetch_at(segment, place));
+    }
+}
+
+/// The long record with this locator.
+fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
+    let entry = table.find_at(locator, Among::All);
+    entry.expect("a long record is shown completely before it is removed")
 }
 
 /// Whether no two records of a home bucket have this locator.

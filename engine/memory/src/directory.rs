@@ -9,7 +9,7 @@
 
 use std::ptr::NonNull;
 
-use crate::hash::{PREFIX_BITS, Probe, index, low_u32};
+use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, index, low_u32};
 use crate::segment::Segment;
 
 const NODE_SLOTS_MAX: usize = 512;
@@ -323,6 +323,15 @@ impl Directory {
         let segment = self.segment(Probe::of_prefix(prefix))?;
         let span = 1 << (PREFIX_BITS - segment.depth());
         Some((segment, (prefix & !(span - 1)) + span))
+    }
+
+    /// All segments, each with its first prefix.
+    pub(crate) fn all_segments(&self) -> impl Iterator<Item = (u32, &Segment)> {
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            let (segment, end) = self.at(next).filter(|_| next < PREFIX_END)?;
+            Some((std::mem::replace(&mut next, end), segment))
+        })
     }
 
     /// Removes all segments from the directory, and frees the nodes.

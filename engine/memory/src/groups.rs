@@ -10,11 +10,11 @@
 //! search in a leaf, and about five bytes for an entry. Reading and changing entries does not concern the index.
 
 use crate::chunked_vec::heap_bytes;
-use crate::entry::EntryRef;
-use crate::hash::{GROUPS, HOME_BUCKETS, PREFIX_BITS, PREFIX_END, Probe, index, low_u32};
+use crate::entry_ref::EntryRef;
+use crate::hash::{GROUPS, HOME_BUCKETS, PREFIX_BITS, Probe, index, low_u32};
 use crate::radix_queue::Locator;
 use crate::segment::{Place, Segment};
-use crate::store::Store;
+use crate::table::Table;
 
 /// Traces in a full leaf. A removal reads up to this many, four bytes each.
 const LEAF_MAX: usize = 128;
@@ -125,12 +125,36 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
+    pub(crate) fn new(group_of: fn(&[u8]) -> u16) -> Self {
+        Self {
+            group_of,
+            blocks: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The number of entries in a group.
+    pub(crate) fn len(&self, group: u16) -> usize {
+        self.group(group).map_or(0, Node::len)
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.bytes
+    }
+
     fn group(&self, group: u16) -> Option<&Node> {
         let group = usize::from(group);
         self.blocks.get(group / BLOCK)?.get(group % BLOCK)
     }
 
-    fn insert(&mut self, group: u16, trace: Trace) {
+    /// Adds a new entry.
+    pub(crate) fn insert(&mut self, probe: Probe, key: &[u8]) {
+        let (group, trace) = (probe.group(), Trace::new(probe.locator()));
+        debug_assert_eq!(
+            group,
+            (self.group_of)(key),
+            "the hash has the group of the key"
+        );
         let mut below = TRACE_BITS;
         let mut node = make_group(&mut self.blocks, &mut self.bytes, group);
         loop {
@@ -149,7 +173,11 @@ impl Groups {
         }
     }
 
-    fn remove(&mut self, group: u16, trace: Trace) {
+    /// Removes the entry at `place`. The record must still exist.
+    #[inline(never)]
+    pub(crate) fn remove<T>(&mut self, table: &Table<T>, segment: &Segment, place: Place) {
+        let group = (self.group_of)(table.record(segment.slot(place).id()).key());
+        let trace = Trace::new(segment.locator(place));
         let mut below = TRACE_BITS;
         let mut node = make_group(&mut self.blocks, &mut self.bytes, group);
         loop {
@@ -207,6 +235,75 @@ impl Groups {
         }
         self.bytes = 0;
         true
+    }
+
+    /// See [`Store::scan_group`](crate::Store::scan_group).
+    pub(crate) fn scan<T>(
+        &self,
+        table: &Table<T>,
+        group: u16,
+        cursor: u64,
+        most: usize,
+        visit: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> u64 {
+        let from = low_u32(cursor);
+        let (leaf, mut next) = self.leaf(group, from);
+        let ahead = leaf.iter().copied().filter(|trace| trace.0 >= from);
+        let mut traces: Vec<Trace> = ahead.collect();
+        // In the order of the table. Entries with the same trace are visited together.
+        traces.sort_unstable();
+        traces.dedup();
+        if let Some(rest) = traces.get(most.max(1)) {
+            next = Some(rest.0);
+            traces.truncate(most.max(1));
+        }
+        for trace in &traces {
+            let probe = Probe::of_prefix(trace.prefixes().0);
+            if let Some(segment) = table.directory().segment(probe) {
+                segment.prefetch_home(trace.home());
+            }
+        }
+        let mut places = Vec::with_capacity(traces.len());
+        for trace in &traces {
+            each_of_trace(table, *trace, &mut |segment, place| {
+                table.prefetch_at(segment, place);
+                places.push((segment, place));
+            });
+        }
+        for (segment, place) in places {
+            let entry = table.entry_ref(segment, place);
+            if (self.group_of)(entry.key()) == group {
+                visit(entry);
+            }
+        }
+        u64::from(next.unwrap_or(0))
+    }
+
+    /// Asserts that the index has all entries. Cost: a pass over all of them.
+    pub(crate) fn check<T>(&self, table: &Table<T>) {
+        let (mut expected, mut found) = (Vec::new(), Vec::new());
+        table.each_place(|segment, place| {
+            let key = table.record(segment.slot(place).id()).key();
+            expected.push(((self.group_of)(key), Trace::new(segment.locator(place))));
+        });
+        let mut bytes = 0;
+        for (first, block) in (0..).step_by(BLOCK).zip(&self.blocks) {
+            bytes += heap_bytes(block.len() * size_of::<Node>());
+            for (group, node) in (first..).zip(block) {
+                node.check(0, TRACE_BITS);
+                node.each(&mut |part| match part {
+                    Node::Leaf(traces) => {
+                        bytes += leaf_bytes(traces);
+                        found.extend(traces.iter().map(|trace| (group, *trace)));
+                    }
+                    Node::Branch(_) => bytes += BRANCH_BYTES,
+                });
+            }
+        }
+        expected.sort_unstable();
+        found.sort_unstable();
+        assert_eq!(expected, found, "the traces of all groups");
+        assert_eq!(bytes, self.bytes, "the bytes of the index");
     }
 }
 
@@ -286,161 +383,30 @@ fn join(node: &mut Node, bytes: &mut usize) {
     *node = Node::Leaf(all);
 }
 
-/// The place of a key in the order in which [`Store::scan_group`] visits a group: a call that returns a cursor has visited
+/// The place of a key in the order in which [`Store::scan_group`](crate::Store::scan_group)
+/// visits a group: a call that returns a cursor has visited
 /// all entries at lower places. `hash`: that of the key.
 #[must_use]
 pub fn place_in_group(hash: u64) -> u64 {
     u64::from(Trace::new(Probe::new(hash).locator()).0)
 }
 
-impl<T> Store<T> {
-    /// Keeps an index of the entries by group from now on. The store must be empty.
-    ///
-    /// `group_of`: the group of a key, below [`GROUPS`]. The hash of each key must name the same group; see
-    /// [`hash_with_group`](crate::hash_with_group).
-    pub fn index_groups(&mut self, group_of: fn(&[u8]) -> u16) {
-        debug_assert!(self.is_empty(), "the index would not have these entries");
-        self.groups = Some(Groups {
-            group_of,
-            blocks: Vec::new(),
-            bytes: 0,
+/// Calls `visit` with the place of every entry that has this trace, whatever its group is.
+fn each_of_trace<'a, T>(
+    table: &'a Table<T>,
+    trace: Trace,
+    visit: &mut impl FnMut(&'a Segment, Place),
+) {
+    let (mut prefix, end) = trace.prefixes();
+    while prefix < end
+        && let Some((segment, next)) = table.directory().at(prefix)
+    {
+        segment.each_of_home(trace.home(), |place| {
+            let locator = segment.locator(place);
+            if Trace::new(locator) == trace {
+                visit(segment, place);
+            }
         });
-    }
-
-    /// The number of entries in a group. Always 0 without [`Self::index_groups`].
-    pub fn group_len(&self, group: u16) -> usize {
-        let groups = self.groups.as_ref();
-        groups.and_then(|it| it.group(group)).map_or(0, Node::len)
-    }
-
-    /// Bytes of the index by group.
-    pub fn groups_memory(&self) -> usize {
-        self.groups.as_ref().map_or(0, |groups| groups.bytes)
-    }
-
-    /// Calls `visit` for up to about `most` entries of a group, and returns the cursor for the next call; 0 at the end.
-    /// A call visits 128 entries at most, and can visit none before the end.
-    ///
-    /// `cursor`: 0 to start, then the result of the last call. Any other number is harmless. Every entry that is in the
-    /// store from the first call to the last is visited exactly once.
-    pub fn scan_group(
-        &self,
-        group: u16,
-        cursor: u64,
-        most: usize,
-        visit: &mut dyn FnMut(EntryRef<'_, T>),
-    ) -> u64 {
-        let Some(groups) = &self.groups else { return 0 };
-        let from = low_u32(cursor);
-        let (leaf, mut next) = groups.leaf(group, from);
-        let ahead = leaf.iter().copied().filter(|trace| trace.0 >= from);
-        let mut traces: Vec<Trace> = ahead.collect();
-        // In the order of the table. Entries with the same trace are visited together.
-        traces.sort_unstable();
-        traces.dedup();
-        if let Some(rest) = traces.get(most.max(1)) {
-            next = Some(rest.0);
-            traces.truncate(most.max(1));
-        }
-        for trace in &traces {
-            let probe = Probe::of_prefix(trace.prefixes().0);
-            if let Some(segment) = self.directory.segment(probe) {
-                segment.prefetch_home(trace.home());
-            }
-        }
-        let mut places = Vec::with_capacity(traces.len());
-        for trace in &traces {
-            self.each_of_trace(*trace, &mut |segment, place| {
-                self.prefetch_at(segment, place);
-                places.push((segment, place));
-            });
-        }
-        for (segment, place) in places {
-            let entry = self.entry_ref(segment, place);
-            if (groups.group_of)(entry.key()) == group {
-                visit(entry);
-            }
-        }
-        u64::from(next.unwrap_or(0))
-    }
-
-    /// Calls `visit` with the place of every entry that has this trace, whatever its group is.
-    fn each_of_trace<'a>(&'a self, trace: Trace, visit: &mut impl FnMut(&'a Segment, Place)) {
-        let (mut prefix, end) = trace.prefixes();
-        while prefix < end
-            && let Some((segment, next)) = self.directory.at(prefix)
-        {
-            segment.each_of_home(trace.home(), |place| {
-                let locator = segment.locator(place);
-                if Trace::new(locator) == trace {
-                    visit(segment, place);
-                }
-            });
-            prefix = next;
-        }
-    }
-
-    /// Adds a new entry to the index by group, if there is one.
-    #[inline]
-    pub(crate) fn enter_group(&mut self, probe: Probe, key: &[u8]) {
-        if let Some(groups) = &mut self.groups {
-            debug_assert_eq!(
-                probe.group(),
-                (groups.group_of)(key),
-                "the hash has the group of the key"
-            );
-            groups.insert(probe.group(), Trace::new(probe.locator()));
-        }
-    }
-
-    /// Removes the entry at `place` from the index by group, if there is one. The record must still exist.
-    #[inline]
-    pub(crate) fn leave_group(&mut self, segment: &Segment, place: Place) {
-        if self.groups.is_some() {
-            self.leave(segment, place);
-        }
-    }
-
-    #[inline(never)]
-    fn leave(&mut self, segment: &Segment, place: Place) {
-        let record = self.record(segment.slot(place).id());
-        let group = self.groups.as_ref().map(|it| (it.group_of)(record.key()));
-        if let Some((groups, group)) = self.groups.as_mut().zip(group) {
-            groups.remove(group, Trace::new(segment.locator(place)));
-        }
-    }
-
-    /// Asserts that the index by group has all entries. Cost: a pass over all of them.
-    pub(crate) fn check_groups(&self) {
-        let Some(groups) = &self.groups else { return };
-        let (mut expected, mut found) = (Vec::new(), Vec::new());
-        let mut prefix = 0;
-        while let Some((segment, end)) = self.directory.at(prefix)
-            && prefix < PREFIX_END
-        {
-            segment.each(|place| {
-                let key = self.record(segment.slot(place).id()).key();
-                expected.push(((groups.group_of)(key), Trace::new(segment.locator(place))));
-            });
-            prefix = end;
-        }
-        let mut bytes = 0;
-        for (first, block) in (0..).step_by(BLOCK).zip(&groups.blocks) {
-            bytes += heap_bytes(block.len() * size_of::<Node>());
-            for (group, node) in (first..).zip(block) {
-                node.check(0, TRACE_BITS);
-                node.each(&mut |part| match part {
-                    Node::Leaf(traces) => {
-                        bytes += leaf_bytes(traces);
-                        found.extend(traces.iter().map(|trace| (group, *trace)));
-                    }
-                    Node::Branch(_) => bytes += BRANCH_BYTES,
-                });
-            }
-        }
-        expected.sort_unstable();
-        found.sort_unstable();
-        assert_eq!(expected, found, "the traces of all groups");
-        assert_eq!(bytes, groups.bytes, "the bytes of the index");
+        prefix = next;
     }
 }

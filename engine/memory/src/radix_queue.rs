@@ -418,7 +418,7 @@ impl RadixQueue {
     }
 
     /// Whether `is_wanted` returns true for the locator of an item. It is not called again after that.
-    pub(crate) fn any(&self, is_wanted: &mut dyn FnMut(Locator) -> bool) -> bool {
+    pub(crate) fn any_locator(&self, is_wanted: &mut dyn FnMut(Locator) -> bool) -> bool {
         let mut buckets = self.levels.iter().flat_map(|level| level.buckets.iter());
         buckets.any(|held| {
             let mut blocks = held.blocks.iter();

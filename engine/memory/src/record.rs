@@ -237,7 +237,7 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    pub(crate) fn as_ptr(self) -> *const u8 {
+    pub(crate) fn address(self) -> *const u8 {
         self.at.as_ptr()
     }
 

@@ -1,6 +1,6 @@
 //! Editing bytes in the middle, in a vector or in the body of an entry.
 
-use crate::entry::EntryMut;
+use crate::store::EntryMut;
 
 /// A buffer of bytes whose length can change.
 pub trait Splice {

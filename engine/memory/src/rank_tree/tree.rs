@@ -280,7 +280,7 @@ impl Tree {
             Edge::First => [id, spot.leaf],
             Edge::Inside | Edge::Last => [spot.leaf, id],
         };
-        self.chain(spot.leaf, sides);
+        self.replace_in_list(spot.leaf, sides);
         self.enter(spot.leaf, sides, separator, edge);
         match edge {
             Edge::First | Edge::Last => (Spot { leaf: id, at: 0 }, None),
@@ -305,7 +305,7 @@ impl Tree {
     }
 
     /// Replaces the leaf `old` by both `sides`, of which it is one, in the list of leaves.
-    fn chain(&mut self, old: u32, sides: [u32; 2]) {
+    fn replace_in_list(&mut self, old: u32, sides: [u32; 2]) {
         let (prev, next) = (self.leaf(old).prev, self.leaf(old).next);
         for (left, right) in [(prev, sides[0]), (sides[0], sides[1]), (sides[1], next)] {
             self.link(left, right);

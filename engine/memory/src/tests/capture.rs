@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::{hash, key, mixed, new_store, put, remove};
-use crate::marking::Among;
-use crate::{Body, Capture, EntryRef, Lookup, NewBody, Store};
+use crate::{Among, Body, Capture, EntryRef, Lookup, NewBody, Store};
 
 /// Key, value and deadline of a record.
 type Item = (Vec<u8>, (i64, Option<u64>));

@@ -6,12 +6,12 @@
 //! or home bucket of an entry. So the scan visits every entry that exists from the first call to the last.
 //! Units: a cursor is less than 2^39, and 0 is both start and end.
 
-use crate::entry::EntryRef;
-use crate::hash::{HOME_BUCKETS, PREFIX_BITS, PREFIX_END, Probe, index, low_u32};
+use super::Table;
+use crate::entry_ref::EntryRef;
+use crate::hash::{HOME_BUCKETS, PREFIX_BITS, PREFIX_END, Probe, index, low_u32, mix};
 use crate::prefetch::line;
 use crate::radix_queue::Locator;
 use crate::segment::{BUCKET_SLOTS, BUCKETS, Place, SLOTS, Segment};
-use crate::store::Store;
 
 const DEPTH_SHIFT: u32 = 6;
 const PREFIX_SHIFT: u32 = 11;
@@ -20,7 +20,7 @@ const HOME_ITEMS_MAX: usize = BUCKET_SLOTS * (2 + BUCKETS - HOME_BUCKETS);
 /// How many random slots `sample` tries before it takes the next used one.
 const DRAWS: u64 = 64;
 
-impl<T> Store<T> {
+impl<T> Table<T> {
     /// Calls `visit` exactly once for every entry, with its access clock, until it fails. Where the clock does not
     /// matter, [`Self::each_in_memory_order`] is several times as fast.
     ///
@@ -175,12 +175,4 @@ fn drawn_position(random: u64, draw: u64) -> usize {
 /// All places of a segment, from `position` to the end, then from the start.
 fn places_from(position: usize) -> impl Iterator<Item = Place> {
     (position..SLOTS).chain(0..position).map(Place::at)
-}
-
-/// Number `draw` in the pseudo-random sequence of `seed` (`SplitMix64`).
-pub(crate) fn mix(seed: u64, draw: u64) -> u64 {
-    let x = seed.wrapping_add(draw.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
 }

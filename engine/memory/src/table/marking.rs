@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::ptr::NonNull;
 use std::rc::Rc;
 
+use super::Table;
 use crate::cell_pool::CellPool;
-use crate::entry::EntryRef;
-use crate::hash::{PREFIX_END, Probe};
+use crate::entry_ref::EntryRef;
+use crate::hash::PREFIX_END;
 use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
-use crate::segment::{Marks, MarksRef, Place, Segment};
-use crate::store::Store;
+use crate::segment::{Marks, MarksRef};
 
 /// The empty queue of newcomers keeps its memory up to this capacity.
 const NEWCOMERS_KEPT: usize = 1024;
@@ -28,7 +28,7 @@ pub struct AccessBits {
 }
 
 /// The marks of one store.
-pub(crate) struct Marking {
+pub(super) struct Marking {
     cells: CellPool,
     is_on: bool,
     /// All segments before this prefix have marks if `is_on` is set, and have none otherwise.
@@ -38,7 +38,7 @@ pub(crate) struct Marking {
 }
 
 impl Marking {
-    pub(crate) fn new(pages: Rc<dyn PageSource>) -> Self {
+    pub(super) fn new(pages: Rc<dyn PageSource>) -> Self {
         Self {
             cells: CellPool::new(pages, ChunkKind::Table, size_of::<Marks>()),
             is_on: false,
@@ -48,24 +48,18 @@ impl Marking {
         }
     }
 
-    /// Whether the entries have marks, or will get them.
-    #[inline]
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on
-    }
-
     /// Bytes of the marks in use.
-    pub(crate) fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.cells.used_bytes()
     }
 
     /// Bytes acquired from the page source for marks.
-    pub(crate) fn chunk_bytes(&self) -> usize {
+    pub(super) fn chunk_bytes(&self) -> usize {
         self.cells.chunk_bytes()
     }
 
     /// Allocates the marks of one segment. All are 0.
-    pub(crate) fn take(&mut self) -> MarksRef {
+    pub(super) fn take(&mut self) -> MarksRef {
         let cell: NonNull<Marks> = self.cells.take().cast();
         // SAFETY: the cell is ours and has the size of the marks.
         unsafe { cell.write_bytes(0, 1) }
@@ -76,7 +70,7 @@ impl Marking {
     /// # Safety
     ///
     /// The marks came from `take`, and no segment refers to them any longer.
-    pub(crate) unsafe fn give(&mut self, marks: MarksRef) {
+    pub(super) unsafe fn give(&mut self, marks: MarksRef) {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.give(marks.pointer().cast()) }
     }
@@ -84,14 +78,14 @@ impl Marking {
     /// # Safety
     ///
     /// No segment refers to any marks any longer.
-    pub(crate) unsafe fn clear(&mut self) {
+    pub(super) unsafe fn clear(&mut self) {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.clear() }
         self.newcomers = VecDeque::new();
     }
 
     /// Asserts that the segment from `prefix` on has marks if it must have them.
-    pub(crate) fn check_segment(&self, prefix: u32, has_marks: bool) {
+    pub(super) fn check_segment(&self, prefix: u32, has_marks: bool) {
         assert!(
             prefix >= self.done || has_marks == self.is_on,
             "the segments up to `done` have marks exactly if marks are on"
@@ -99,7 +93,7 @@ impl Marking {
     }
 
     /// Asserts the invariants. `marked`: the number of segments with marks.
-    pub(crate) fn check(&self, marked: usize) {
+    pub(super) fn check(&self, marked: usize) {
         self.cells.check();
         assert_eq!(
             self.cells.used_bytes(),
@@ -110,14 +104,6 @@ impl Marking {
             self.tells != Newcomers::Unnamed || self.newcomers.is_empty(),
             "newcomers are queued only for a policy that takes them"
         );
-    }
-
-    /// Adds an entry to the queue of newcomers, if the policy needs entries of this kind.
-    #[inline]
-    pub(crate) fn note_newcomer(&mut self, to: Newcomers, locator: Locator) {
-        if self.tells == to {
-            self.newcomers.push_back(locator);
-        }
     }
 }
 
@@ -132,29 +118,31 @@ pub enum Newcomers {
     WithDeadline,
 }
 
-/// Which entries a lookup by locator considers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Among {
-    /// All entries.
-    All,
-    /// Entries with a deadline.
-    WithDeadline,
-}
+impl<T> Table<T> {
+    /// Whether the entries have marks, or will get them.
+    #[inline]
+    pub(crate) fn has_marks(&self) -> bool {
+        self.marking.is_on
+    }
 
-impl<T> Store<T> {
-    /// Sets whether entries have marks, and which ones are queued as newcomers. [`Self::update_marks`] then
-    /// adds or removes the marks step by step.
-    pub fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
+    /// Adds an entry to the queue of newcomers, if the policy needs entries of this kind.
+    #[inline]
+    pub(crate) fn note_newcomer(&mut self, kind: Newcomers, locator: Locator) {
+        if self.marking.tells == kind {
+            self.marking.newcomers.push_back(locator);
+        }
+    }
+
+    /// See [`Store::set_marks`](crate::Store::set_marks).
+    pub(crate) fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
         self.marking.tells = newcomers;
         self.marking.newcomers = VecDeque::new();
         self.marking.is_on = wanted;
         self.marking.done = 0;
     }
 
-    /// Adds or removes the marks of further segments, up to about `steps` entries. Calls `visit` for their
-    /// entries, so that over all calls it sees every entry that existed from the first call on. Returns
-    /// whether all segments are done.
-    pub fn update_marks(
+    /// See [`Store::update_marks`](crate::Store::update_marks).
+    pub(crate) fn update_marks(
         &mut self,
         steps: &mut u32,
         visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
@@ -190,39 +178,6 @@ impl<T> Store<T> {
         true
     }
 
-    /// The locator of the key with this hash.
-    pub fn locator(hash: u64) -> Locator {
-        Probe::new(hash).locator()
-    }
-
-    /// The entry with this locator. If there are two, this always returns the same one.
-    pub fn find_at(&self, locator: Locator, among: Among) -> Option<EntryRef<'_, T>> {
-        let (segment, place) = self.place_at(locator, among)?;
-        Some(self.entry_ref(segment, place))
-    }
-
-    fn place_at(&self, locator: Locator, among: Among) -> Option<(&Segment, Place)> {
-        let (segment, _) = self.directory.at(locator.prefix())?;
-        let place = segment.find(Probe::of_locator(locator), |id| match among {
-            Among::All => true,
-            Among::WithDeadline => self.record(id).deadline().is_some(),
-        })?;
-        Some((segment, place))
-    }
-
-    /// Removes the entry that [`Self::find_at`] returns, after calling `seen` with it. Returns `None` if
-    /// there is no entry, else the object of the entry, if it had one.
-    pub fn evict_at(
-        &mut self,
-        locator: Locator,
-        among: Among,
-        seen: &mut dyn FnMut(EntryRef<'_, T>),
-    ) -> Option<Option<Box<T>>> {
-        let (segment, place) = self.place_at(locator, among)?;
-        let segment = NonNull::from(segment);
-        Some(self.remove_at(segment, place, seen))
-    }
-
     /// Applies `aged` to the access clocks of some segments, from `prefix` on. Returns the prefix for the
     /// next call; 0 is both the start and the end. Each segment uses up one of `steps`.
     pub fn age(&self, prefix: u32, steps: &mut u32, aged: &dyn Fn(u16) -> u16) -> u32 {
@@ -255,8 +210,8 @@ impl<T> Store<T> {
         self.directory.segments()
     }
 
-    /// Takes the oldest entry from the queue of newcomers. It may have been removed from the store meanwhile.
-    pub fn take_newcomer(&mut self) -> Option<Locator> {
+    /// See [`Store::take_newcomer`](crate::Store::take_newcomer).
+    pub(crate) fn take_newcomer(&mut self) -> Option<Locator> {
         let newcomers = &mut self.marking.newcomers;
         let first = newcomers.pop_front();
         if newcomers.is_empty() && newcomers.capacity() > NEWCOMERS_KEPT {

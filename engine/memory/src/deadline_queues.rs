@@ -1,0 +1,89 @@
+//! The two queues of an index by deadline: the present one, and the one that a running rebuild empties.
+
+use std::collections::BTreeMap;
+
+use crate::radix_queue::{Locator, RadixQueue};
+use crate::table::Position;
+
+/// How many steps it costs to look at the record of an item. Moving an item in a queue costs one step.
+pub(crate) const STEPS_PER_LOOK: u32 = 16;
+/// While a rebuild is running, each change moves this many items to the present queue.
+pub(crate) const REBUILT_PER_CHANGE: u32 = 4;
+/// A rebuild starts when the queue has this many items more than twice the number that it needs.
+const FEW: usize = 4096;
+
+/// The result of a search for the next expired entry.
+pub(crate) enum Search {
+    Found(Position),
+    Nothing,
+    OutOfSteps,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DeadlineQueues {
+    pub(crate) present: RadixQueue,
+    /// The queue that a rebuild replaces, with the items that it has yet to move.
+    pub(crate) old: RadixQueue,
+}
+
+impl DeadlineQueues {
+    pub(crate) fn len(&self) -> usize {
+        self.present.len() + self.old.len()
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.present.memory() + self.old.memory()
+    }
+
+    #[inline]
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        !self.old.is_empty()
+    }
+
+    /// Whether the present queue has so many more items than `needed` that a rebuild should start.
+    #[inline]
+    pub(crate) fn needs_rebuild(&self, needed: usize) -> bool {
+        self.present.len() > 2 * needed + FEW
+    }
+
+    #[cold]
+    pub(crate) fn begin_rebuild(&mut self) {
+        std::mem::swap(&mut self.present, &mut self.old);
+    }
+
+    /// Takes the next expired item of either queue.
+    pub(crate) fn take_due(&mut self, now_ms: u64, steps: &mut u32) -> Option<Locator> {
+        let old = self.old.next(now_ms, steps);
+        let (_, locator) = old.or_else(|| self.present.next(now_ms, steps))?;
+        Some(locator)
+    }
+
+    /// A lower bound of the deadlines of all items; `None` if there are none.
+    pub(crate) fn lower_bound(&self) -> Option<u64> {
+        self.old
+            .earliest()
+            .into_iter()
+            .chain(self.present.earliest())
+            .min()
+    }
+
+    /// Frees up to `budget` blocks; returns whether all are freed.
+    pub(crate) fn drain(&mut self, budget: &mut u32) -> bool {
+        self.old.drain(budget);
+        self.present.drain(budget);
+        self.old.is_empty() && self.present.is_empty()
+    }
+
+    /// Asserts the invariants of both queues. Returns the earliest item of each locator.
+    pub(crate) fn check(&self) -> BTreeMap<Locator, u64> {
+        let mut earliest = BTreeMap::new();
+        for queue in [&self.present, &self.old] {
+            queue.check();
+            queue.each(&mut |bound, locator| {
+                let known = earliest.entry(locator).or_insert(bound);
+                *known = bound.min(*known);
+            });
+        }
+        earliest
+    }
+}

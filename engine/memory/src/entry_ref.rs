@@ -1,0 +1,140 @@
+//! The handle with which callers read one entry of a store.
+
+use std::cell::Cell;
+use std::fmt;
+use std::marker::PhantomData;
+
+use crate::prefetch::line;
+use crate::record::{Body, Record};
+use crate::slab::{EntryId, Slab};
+
+/// An entry for reading.
+pub struct EntryRef<'a, T> {
+    record: Record<'a>,
+    id: EntryId,
+    access_clock: &'a Cell<u16>,
+    mark: Option<&'a Cell<u16>>,
+    slab: &'a Slab,
+    object: PhantomData<&'a T>,
+}
+
+impl<T> Clone for EntryRef<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for EntryRef<'_, T> {}
+
+impl<'a, T> EntryRef<'a, T> {
+    #[inline]
+    pub(crate) fn new(
+        record: Record<'a>,
+        id: EntryId,
+        (access_clock, mark): (&'a Cell<u16>, Option<&'a Cell<u16>>),
+        slab: &'a Slab,
+    ) -> Self {
+        Self {
+            record,
+            id,
+            access_clock,
+            mark,
+            slab,
+            object: PhantomData,
+        }
+    }
+
+    /// The key.
+    #[inline]
+    pub fn key(&self) -> &'a [u8] {
+        self.record.key()
+    }
+
+    /// The four bits that belong to the caller.
+    #[inline]
+    pub fn tag(&self) -> u8 {
+        self.record.tag()
+    }
+
+    /// The body.
+    #[inline]
+    pub fn body(&self) -> Body<'a, T> {
+        // SAFETY: a Store<T> has objects of T only, and 'a borrows the store.
+        unsafe { self.record.body() }
+    }
+
+    /// The deadline in unix milliseconds, if there is one.
+    #[inline]
+    pub fn deadline(&self) -> Option<u64> {
+        self.record.deadline()
+    }
+
+    /// The present time in unix milliseconds, as the clock of the store shows it: what is inside a value may
+    /// have expired.
+    #[inline]
+    pub fn now_ms(&self) -> u64 {
+        self.slab.clock.get()
+    }
+
+    /// The access clock: 0 for a new entry, then the value of the last `touch`.
+    #[inline]
+    pub fn access_clock(&self) -> u16 {
+        self.access_clock.get()
+    }
+
+    /// Sets the access clock, which is in the table and not in the record. Writes only if the value differs.
+    #[inline]
+    pub fn touch(&self, tick: u16) {
+        if self.access_clock.get() != tick {
+            self.access_clock.set(tick);
+        }
+    }
+
+    /// The mark of the eviction policy; 0 for a new entry, or while there are no marks.
+    #[inline]
+    pub fn mark(&self) -> u16 {
+        self.mark.map_or(0, Cell::get)
+    }
+
+    /// Sets the mark, if there are marks; writes only if it differs.
+    #[inline]
+    pub fn set_mark(&self, mark: u16) {
+        if let Some(own) = self.mark
+            && own.get() != mark
+        {
+            own.set(mark);
+        }
+    }
+
+    /// Identifies the record.
+    #[inline]
+    pub fn id(&self) -> EntryId {
+        self.id
+    }
+
+    /// Prefetches the record.
+    #[inline]
+    pub fn prefetch(&self) {
+        line(self.record.address());
+    }
+
+    /// Bytes of the record: the size of its size class or of its own block.
+    pub fn record_bytes(&self) -> usize {
+        self.slab.capacity(self.id)
+    }
+
+    /// Bytes of memory for the record, with its share of the unusable rest of the page.
+    pub fn footprint(&self) -> usize {
+        self.slab.footprint(self.id)
+    }
+}
+
+impl<T> fmt::Debug for EntryRef<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EntryRef")
+            .field("key", &self.key())
+            .field("tag", &self.tag())
+            .field("deadline", &self.deadline())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,251 @@
+//! Inserts, changes and removes one entry of a store, and keeps the indexes up to date.
+
+use std::fmt;
+use std::ptr::NonNull;
+
+use super::{EntryMut, Store};
+use crate::hash::Probe;
+use crate::inner_deadlines::Earliest;
+use crate::record::{Kind, NewBody, Plan, RecordMut};
+use crate::slab::{EntryId, Room};
+use crate::table::AccessBits;
+
+/// The result of looking up a key for writing.
+#[derive(Debug)]
+pub enum Lookup<'a, T> {
+    /// The key exists.
+    Occupied(EntryMut<'a, T>),
+    /// The key does not exist.
+    Vacant(VacantEntry<'a, T>),
+}
+
+/// A key that does not exist and can be inserted.
+pub struct VacantEntry<'a, T> {
+    store: &'a mut Store<T>,
+    probe: Probe,
+    key: &'a [u8],
+    access: AccessBits,
+}
+
+impl<'a, T> VacantEntry<'a, T> {
+    #[inline]
+    pub(super) fn new(store: &'a mut Store<T>, probe: Probe, key: &'a [u8]) -> Self {
+        Self {
+            store,
+            probe,
+            key,
+            access: AccessBits::default(),
+        }
+    }
+
+    /// Sets the access clock and the mark that the new entry begins with.
+    #[inline]
+    #[must_use]
+    pub fn with_access(self, access: AccessBits) -> Self {
+        Self { access, ..self }
+    }
+
+    /// Inserts the key with the low four bits of `tag`.
+    #[inline]
+    pub fn insert(self, tag: u8, body: NewBody<'_, T>, deadline: Option<u64>) -> EntryMut<'a, T> {
+        let (segment, place) = self.store.insert(self.probe, self.key, tag, body, deadline);
+        // SAFETY: the store just placed the item there.
+        let entry = unsafe { EntryMut::new(self.store, segment, place) };
+        entry.touch(self.access.clock);
+        if entry.store.table.has_marks() {
+            entry.as_ref().set_mark(self.access.mark);
+        }
+        entry
+    }
+}
+
+impl<T> fmt::Debug for VacantEntry<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("VacantEntry")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<T> EntryMut<'_, T> {
+    /// Call before the entry gets another tag.
+    #[inline]
+    fn count_tag(&mut self, tag: u8) {
+        let old = self.tag();
+        self.store.inner_deadlines.count(old, tag);
+    }
+
+    #[inline]
+    fn record_mut(&mut self) -> RecordMut<'_> {
+        // SAFETY: the store is exclusively ours and so are its records.
+        unsafe { RecordMut::new(self.at) }
+    }
+
+    /// Sets the low four bits of `tag`.
+    #[inline]
+    pub fn set_tag(&mut self, tag: u8) {
+        self.count_tag(tag);
+        self.record_mut().set_tag(tag);
+    }
+
+    /// Replaces tag and body and drops the old body. The deadline stays.
+    #[inline]
+    pub fn set(&mut self, tag: u8, body: NewBody<'_, T>) {
+        drop(self.replace(tag, body));
+    }
+
+    /// Replaces tag and body; the deadline stays. Returns the object it held, if any.
+    #[inline]
+    pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
+        self.count_tag(tag);
+        let old = self.record().plan();
+        let new = Plan::new(old.key_len, old.has_deadline(), &body);
+        if old == new && old.kind() != Kind::Object {
+            let mut record = self.record_mut();
+            record.set_tag(tag);
+            record.write_body(&new, body);
+            return None;
+        }
+        let deadline = self.record().deadline_word();
+        let object = self.take_object();
+        if self
+            .store
+            .table
+            .slab()
+            .stays(self.id, old.bytes(), new.bytes())
+        {
+            let mut record = self.record_mut();
+            record.slide_key(&old, &new);
+            record.write_head(&new, tag, deadline);
+            record.write_body(&new, body);
+        } else {
+            let (id, at) = self.store.table.allocate_record(new.bytes(), Room::Exact);
+            // SAFETY: the cell is fresh, ours alone, and has room for the plan.
+            let mut record = unsafe { RecordMut::new(at) };
+            record.write_head(&new, tag, deadline);
+            record.write_key(&new, self.record().key());
+            record.write_body(&new, body);
+            self.move_to(id, at);
+        }
+        self.store.table.count_reshaped(&old, &new);
+        debug_assert_eq!(
+            self.record().deadline_word(),
+            deadline,
+            "the deadline stays"
+        );
+        object
+    }
+
+    /// Sets or clears the deadline, in unix milliseconds, below 2^63.
+    pub fn set_deadline(&mut self, deadline: Option<u64>) {
+        let locator = self.segment().locator(self.place);
+        let old = self.record().plan();
+        let old_word = self.record().deadline_word();
+        let Store {
+            table, deadlines, ..
+        } = self.store;
+        let word = deadlines.note_change(table, locator, old_word, deadline);
+        match word {
+            Some(word) if old_word.is_some() => self.record_mut().write_deadline(&old, word),
+            None if old_word.is_none() => {}
+            _ => {
+                let new = old.with_deadline(word.is_some());
+                self.reshape(&old, &new, word, Room::Exact);
+            }
+        }
+        debug_assert_eq!(self.deadline(), deadline, "the record has the deadline");
+    }
+
+    /// Notes that the earliest deadline inside the value is `at`, so that [`Store::due_inside`] finds the entry.
+    /// Needed for a value with a new tag from [`INNER_TAGS`](crate::INNER_TAGS) on, and when the earliest deadline has become
+    /// earlier.
+    pub fn note_inner_deadline(&mut self, at: u64, earliest: Earliest<T>) {
+        debug_assert_eq!(
+            earliest(self.as_ref()),
+            Some(at),
+            "the entry would be found too late"
+        );
+        let locator = self.segment().locator(self.place);
+        let tag = self.store.inner_deadlines.marked_tag(self.tag());
+        self.set_tag(tag);
+        let store = &mut *self.store;
+        store
+            .inner_deadlines
+            .note_earliest(&mut store.table, locator, at, earliest);
+    }
+
+    /// The bytes in place, if the body is bytes.
+    #[inline]
+    pub fn bytes_mut(&mut self) -> Option<&mut [u8]> {
+        let plan = self.record().plan();
+        (plan.kind() == Kind::Bytes).then(|| self.record_mut().into_bytes(&plan))
+    }
+
+    /// Changes the length of the bytes. New bytes at the end are zero. `None` if the body is not bytes. A
+    /// large body that grows gets spare capacity, because it will probably grow again.
+    pub fn resize_bytes(&mut self, len: usize) -> Option<&mut [u8]> {
+        let old = self.record().plan();
+        if old.kind() != Kind::Bytes {
+            return None;
+        }
+        let new = old.with_body_len(len);
+        let room = if len > old.body_len {
+            Room::ToGrow
+        } else {
+            Room::Exact
+        };
+        let deadline = self.record().deadline_word();
+        self.reshape(&old, &new, deadline, room);
+        let mut record = self.record_mut();
+        record.zero_body(&new, old.body_len.min(len));
+        Some(record.into_bytes(&new))
+    }
+
+    /// Removes the entry and returns the object it held, if any.
+    #[inline]
+    pub fn remove(self) -> Option<Box<T>> {
+        // SAFETY: the entry is at this place, and `self` is not used again.
+        unsafe { self.store.remove_at(self.segment, self.place) }
+    }
+
+    /// Changes the layout of the record. Key and body stay.
+    fn reshape(&mut self, old: &Plan, new: &Plan, deadline_word: Option<u64>, room: Room) {
+        let tag = self.record().tag();
+        if self
+            .store
+            .table
+            .slab()
+            .stays(self.id, old.bytes(), new.bytes())
+        {
+            let mut record = self.record_mut();
+            record.slide_all(old, new);
+            record.write_head(new, tag, deadline_word);
+        } else {
+            let (id, at) = self.store.table.allocate_record(new.bytes(), room);
+            // SAFETY: the cell is fresh, ours alone, and has room for the plan.
+            let mut record = unsafe { RecordMut::new(at) };
+            record.write_head(new, tag, deadline_word);
+            record.copy_all(new, self.record(), old);
+            self.move_to(id, at);
+        }
+        debug_assert_eq!(self.record().plan(), *new, "the record has the new layout");
+        self.store.table.count_reshaped(old, new);
+    }
+
+    /// Takes the object out of a record that is about to be overwritten.
+    #[inline]
+    fn take_object(&mut self) -> Option<Box<T>> {
+        let object = self.object_pointer()?;
+        // SAFETY: it was leaked from a box; the record that names it is overwritten next.
+        Some(unsafe { Box::from_raw(object.as_ptr()) })
+    }
+
+    /// Frees the old record and puts the id of the new one into the slot.
+    fn move_to(&mut self, id: EntryId, at: NonNull<u8>) {
+        debug_assert_ne!(id, self.id, "the record gets another cell");
+        // SAFETY: the old record is live, and nothing refers to it after this.
+        unsafe { self.store.table.free_cell(self.id) }
+        self.segment().set_id(self.place, id);
+        (self.id, self.at) = (id, at);
+    }
+}

@@ -1,0 +1,148 @@
+//! The handle with which callers change one entry of a store: what it is, and how to read through it.
+
+use std::fmt;
+use std::ptr::NonNull;
+
+use super::Store;
+use crate::entry_ref::EntryRef;
+use crate::record::{Body, Kind, Record};
+use crate::segment::{Place, Segment};
+use crate::slab::EntryId;
+
+/// An entry for reading and writing.
+pub struct EntryMut<'a, T> {
+    pub(super) store: &'a mut Store<T>,
+    pub(super) segment: NonNull<Segment>,
+    pub(super) place: Place,
+    pub(super) id: EntryId,
+    pub(super) at: NonNull<u8>,
+}
+
+impl<'a, T> EntryMut<'a, T> {
+    /// # Safety
+    ///
+    /// The store's directory names `segment`, and there is an item at `place`.
+    #[inline]
+    pub(super) unsafe fn new(
+        store: &'a mut Store<T>,
+        segment: NonNull<Segment>,
+        place: Place,
+    ) -> Self {
+        // SAFETY: segments named by the directory are live.
+        let id = unsafe { segment.as_ref() }.slot(place).id();
+        // SAFETY: handles in slots are live.
+        let at = unsafe { store.table.slab().address(id) };
+        Self {
+            store,
+            segment,
+            place,
+            id,
+            at,
+        }
+    }
+
+    #[inline]
+    pub(super) fn segment(&self) -> &Segment {
+        // SAFETY: we borrow the store exclusively, and free no segment before the last use of `self`.
+        unsafe { self.segment.as_ref() }
+    }
+
+    #[inline]
+    pub(super) fn record(&self) -> Record<'_> {
+        // SAFETY: the record was written, and changing it takes `&mut self`.
+        unsafe { Record::new(self.at) }
+    }
+
+    /// The entry for reading.
+    #[inline]
+    pub fn as_ref(&self) -> EntryRef<'_, T> {
+        self.store.table.entry_ref(self.segment(), self.place)
+    }
+
+    /// The key.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        self.record().key()
+    }
+
+    /// The four bits that belong to the caller.
+    #[inline]
+    pub fn tag(&self) -> u8 {
+        self.record().tag()
+    }
+
+    /// The body.
+    #[inline]
+    pub fn body(&self) -> Body<'_, T> {
+        // SAFETY: a Store<T> has objects of T only; changing one takes `&mut self`.
+        unsafe { self.record().body() }
+    }
+
+    /// The deadline in unix milliseconds, if there is one.
+    #[inline]
+    pub fn deadline(&self) -> Option<u64> {
+        self.record().deadline()
+    }
+
+    /// The access clock: 0 for a new entry, then the value of the last `touch`.
+    #[inline]
+    pub fn access_clock(&self) -> u16 {
+        self.segment().access_clock(self.place).get()
+    }
+
+    /// Sets the access clock. Writes only if the value differs.
+    #[inline]
+    pub fn touch(&self, tick: u16) {
+        self.as_ref().touch(tick);
+    }
+
+    /// Identifies the record. A change of its size or a compaction can change the id.
+    #[inline]
+    pub fn id(&self) -> EntryId {
+        self.id
+    }
+
+    /// Bytes of the record: the size of its size class or of its own block.
+    pub fn record_bytes(&self) -> usize {
+        self.store.table.slab().capacity(self.id)
+    }
+
+    /// The object, if the body is one.
+    #[inline]
+    pub fn object_mut(&mut self) -> Option<&mut T> {
+        let mut object = self.object_pointer()?;
+        // SAFETY: the record owns the box, and we hold the store exclusively.
+        Some(unsafe { object.as_mut() })
+    }
+
+    #[inline]
+    pub(super) fn object_pointer(&self) -> Option<NonNull<T>> {
+        let plan = self.record().plan();
+        // SAFETY: the kind says that there is an object, and all objects are `T`s.
+        (plan.kind() == Kind::Object).then(|| unsafe { self.record().object::<T>(&plan) })
+    }
+
+    /// The object for as long as the store is borrowed, if the body is one.
+    #[inline]
+    pub fn into_object(self) -> Option<&'a mut T> {
+        let mut object = self.object_pointer()?;
+        // SAFETY: the record owns the box, and we held the store exclusively for 'a.
+        Some(unsafe { object.as_mut() })
+    }
+
+    /// The entry for reading, for as long as the store is borrowed.
+    #[inline]
+    pub fn into_ref(self) -> EntryRef<'a, T> {
+        let store: &'a Store<T> = self.store;
+        // SAFETY: the store is borrowed for 'a, so no segment is freed.
+        store
+            .table
+            .entry_ref(unsafe { self.segment.as_ref() }, self.place)
+    }
+}
+
+impl<T> fmt::Debug for EntryMut<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("EntryMut").field(&self.as_ref()).finish()
+    }
+}

@@ -1,0 +1,200 @@
+//! What callers ask of the indexes of a store: entries by deadline, by a deadline inside their value, and by group.
+
+use super::{EntryMut, Store};
+use crate::deadline_queues::Search;
+use crate::deadlines::Drawn;
+use crate::entry_ref::EntryRef;
+use crate::groups::Groups;
+use crate::inner_deadlines::Earliest;
+
+/// The result of [`Store::remove_due`].
+#[derive(Debug)]
+pub enum Due<T> {
+    /// An expired entry was removed. This is its object, if it had one.
+    Removed(Option<Box<T>>),
+    /// No entry has expired.
+    Nothing,
+    /// The steps are used up.
+    OutOfSteps,
+}
+
+/// The result of [`Store::draw_due`].
+#[derive(Debug)]
+pub enum Draw<T> {
+    /// The random entry had expired and was removed. This is its object, if it had one.
+    Removed(Option<Box<T>>),
+    /// The random entry has not expired.
+    Alive,
+    /// No entry has a deadline.
+    Nothing,
+}
+
+/// The result of [`Store::due_inside`].
+#[derive(Debug)]
+pub enum DueInside<'a, T> {
+    /// Something in this entry has expired. The caller removes it, and notes the next deadline inside.
+    Found(EntryMut<'a, T>),
+    /// Nothing has expired in any entry.
+    Nothing,
+    /// The steps are used up.
+    OutOfSteps,
+}
+
+impl<T> Store<T> {
+    /// Number of records with a deadline.
+    #[inline]
+    pub fn with_deadline(&self) -> usize {
+        self.deadlines.count()
+    }
+
+    /// Bytes of the indexes by deadline.
+    pub fn deadlines_memory(&self) -> usize {
+        self.deadlines.memory() + self.inner_deadlines.memory()
+    }
+
+    /// Removes one entry whose deadline is `now_ms` or earlier, after calling `seen` with it. The order is
+    /// about that of the deadlines.
+    ///
+    /// Checking an item uses up 16 of `steps`, and moving one in the queue uses up one.
+    pub fn remove_due(
+        &mut self,
+        now_ms: u64,
+        steps: &mut u32,
+        seen: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> Due<T> {
+        match self.deadlines.next_due(&mut self.table, now_ms, steps) {
+            Search::Found(position) => Due::Removed(self.show_and_remove(position, seen)),
+            Search::Nothing => Due::Nothing,
+            Search::OutOfSteps => Due::OutOfSteps,
+        }
+    }
+
+    /// Chooses a random entry with a deadline, nearly uniformly distributed. Removes it if it has expired at
+    /// `now_ms`, after calling `seen` with it.
+    pub fn draw_due(
+        &mut self,
+        random: u64,
+        now_ms: u64,
+        seen: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> Draw<T> {
+        match self.deadlines.draw(&mut self.table, random, now_ms) {
+            Drawn::Expired(position) => Draw::Removed(self.show_and_remove(position, seen)),
+            Drawn::Alive => Draw::Alive,
+            Drawn::Nothing => Draw::Nothing,
+        }
+    }
+
+    /// The entry with the nearest deadline; `None` if no entry has one, or `steps` is used up.
+    pub fn nearest_deadline(&mut self, steps: &mut u32) -> Option<EntryRef<'_, T>> {
+        self.deadlines.nearest_entry(&mut self.table, steps)
+    }
+
+    /// About how many entries have expired at `now_ms`. Outdated items may be counted as well.
+    pub fn due_len(&self, now_ms: u64) -> usize {
+        self.deadlines.due_len(now_ms)
+    }
+
+    /// A lower bound of all deadlines; `None` if the queue is empty.
+    pub fn deadlines_from(&self) -> Option<u64> {
+        self.deadlines.lower_bound()
+    }
+
+    /// About the earliest deadline, for statistics. Unlike [`Self::deadlines_from`], it looks at the entries that
+    /// are about to be removed.
+    pub fn earliest_deadline(&self) -> Option<u64> {
+        self.deadlines.estimate_earliest(&self.table)
+    }
+
+    /// A random entry with a deadline, nearly uniformly distributed. `None` if there is none. In rare cases
+    /// it is also `None` because all tried items are outdated.
+    pub fn sample_with_deadline(&self, random: u64) -> Option<EntryRef<'_, T>> {
+        self.deadlines.sample(&self.table, random)
+    }
+
+    /// The number of entries that have deadlines inside, according to their tags.
+    #[must_use]
+    pub const fn with_deadlines_inside(&self) -> usize {
+        self.inner_deadlines.entries()
+    }
+
+    /// The next entry in which something has expired at `now_ms`, roughly in the order of the deadlines.
+    ///
+    /// Looking at an entry uses up 16 of `steps`, and moving an item in the queue uses up one.
+    pub fn due_inside(
+        &mut self,
+        now_ms: u64,
+        steps: &mut u32,
+        earliest: Earliest<T>,
+    ) -> DueInside<'_, T> {
+        match self
+            .inner_deadlines
+            .next_due(&mut self.table, now_ms, steps, earliest)
+        {
+            Search::Found((segment, place)) => {
+                // SAFETY: the directory named this segment, and nothing has changed since.
+                self.before_change_at(unsafe { segment.as_ref() }, place);
+                // SAFETY: as above; showing a record changes nothing.
+                DueInside::Found(unsafe { EntryMut::new(self, segment, place) })
+            }
+            Search::Nothing => DueInside::Nothing,
+            Search::OutOfSteps => DueInside::OutOfSteps,
+        }
+    }
+
+    /// A lower bound of all deadlines inside entries; `None` if no entry has one.
+    #[must_use]
+    pub fn inner_deadlines_from(&self) -> Option<u64> {
+        self.inner_deadlines.lower_bound()
+    }
+
+    /// Whether an entry has a deadline inside. Cost: a look at the items up to the first that is not outdated, or at
+    /// all of them if no entry has a deadline any more.
+    #[must_use]
+    pub fn has_deadlines_inside(&self, earliest: Earliest<T>) -> bool {
+        self.inner_deadlines.has_any(&self.table, earliest)
+    }
+
+    /// Asserts that each entry with a deadline inside has an item that comes early enough. Cost: a pass over
+    /// all entries.
+    ///
+    /// # Panics
+    /// When the invariant is broken.
+    pub fn check_inside(&self, earliest: Earliest<T>) {
+        self.inner_deadlines.check(&self.table, earliest);
+    }
+
+    /// Keeps an index of the entries by group from now on. The store must be empty.
+    ///
+    /// `group_of`: the group of a key, below [`GROUPS`](crate::GROUPS). The hash of each key must name the same group; see
+    /// [`hash_with_group`](crate::hash_with_group).
+    pub fn index_groups(&mut self, group_of: fn(&[u8]) -> u16) {
+        debug_assert!(self.is_empty(), "the index would not have these entries");
+        self.groups = Some(Groups::new(group_of));
+    }
+
+    /// The number of entries in a group. Always 0 without [`Self::index_groups`].
+    pub fn group_len(&self, group: u16) -> usize {
+        self.groups.as_ref().map_or(0, |groups| groups.len(group))
+    }
+
+    /// Bytes of the index by group.
+    pub fn groups_memory(&self) -> usize {
+        self.groups.as_ref().map_or(0, Groups::memory)
+    }
+
+    /// Calls `visit` for up to about `most` entries of a group, and returns the cursor for the next call; 0 at the end.
+    /// A call visits 128 entries at most, and can visit none before the end.
+    ///
+    /// `cursor`: 0 to start, then the result of the last call. Any other number is harmless. Every entry that is in the
+    /// store from the first call to the last is visited exactly once.
+    pub fn scan_group(
+        &self,
+        group: u16,
+        cursor: u64,
+        most: usize,
+        visit: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> u64 {
+        let Some(groups) = &self.groups else { return 0 };
+        groups.scan(&self.table, group, cursor, most, visit)
+    }
+}

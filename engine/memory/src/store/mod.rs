@@ -1,0 +1,346 @@
+//! The records of one database: a hash table, and the parts that must learn of its changes.
+//!
+//! The store joins the [`Table`] with the indexes (`deadlines`, `inner_deadlines`, `groups`) and with `capture`. Each of
+//! these parts has its own state and sees only the table. The store tells them of each insertion, change and removal.
+//! Units: bytes; deadlines in unix milliseconds.
+
+mod change;
+mod entry;
+mod indexes;
+
+use std::cell::Cell;
+use std::fmt;
+use std::mem::ManuallyDrop;
+use std::ops::Deref;
+use std::ptr::NonNull;
+use std::rc::Rc;
+
+use crate::capture::{Capture, Captures};
+use crate::deadlines::Deadlines;
+use crate::entry_ref::EntryRef;
+use crate::groups::Groups;
+use crate::hash::Probe;
+use crate::inner_deadlines::InnerDeadlines;
+use crate::pages::PageSource;
+use crate::radix_queue::Locator;
+use crate::record::NewBody;
+use crate::segment::{Place, Segment};
+use crate::table::{Among, Newcomers, Position, Table};
+pub use change::{Lookup, VacantEntry};
+pub use entry::EntryMut;
+pub use indexes::{Draw, Due, DueInside};
+
+/// The records of one database. The methods that only read, such as [`Table::find`], are those of its [`Table`].
+pub struct Store<T> {
+    table: Table<T>,
+    deadlines: Deadlines,
+    inner_deadlines: InnerDeadlines,
+    /// The index by group, if the owner needs it.
+    groups: Option<Groups>,
+    captures: Captures<T>,
+}
+
+impl<T> Deref for Store<T> {
+    type Target = Table<T>;
+
+    #[inline]
+    fn deref(&self) -> &Table<T> {
+        &self.table
+    }
+}
+
+impl<T> Store<T> {
+    /// An empty store, which will take its memory from `pages`.
+    pub fn new(pages: Rc<dyn PageSource>) -> Self {
+        Self {
+            table: Table::new(pages),
+            deadlines: Deadlines::default(),
+            inner_deadlines: InnerDeadlines::default(),
+            groups: None,
+            captures: Captures::new(),
+        }
+    }
+
+    /// Sets the clock that entries show with [`EntryRef::now_ms`]. Without one, they show 0.
+    pub fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
+        self.table.set_clock(clock);
+    }
+
+    /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,
+    /// which come from the global allocator.
+    pub fn memory(&self) -> usize {
+        let indexes = self.deadlines_memory() + self.groups_memory();
+        self.table.slab().page_bytes() + self.table_memory() + indexes
+    }
+
+    /// Bytes of everything that the store has, except for objects. Cost: O(1).
+    pub fn total_memory(&self) -> usize {
+        self.table.chunk_bytes()
+            + self.table.slab().large().1
+            + self.deadlines_memory()
+            + self.groups_memory()
+    }
+
+    /// Looks up `key`, whose hash is `hash`, to change it.
+    #[inline]
+    pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_, T>> {
+        let probe = Probe::new(hash);
+        let (segment, place) = self.table.search(probe, key)?;
+        self.captures.before_change(&self.table, probe);
+        // SAFETY: the search just found the item there.
+        Some(unsafe { EntryMut::new(self, segment, place) })
+    }
+
+    /// Looks up `key`, whose hash is `hash`, to change or to insert it.
+    #[inline]
+    pub fn entry<'a>(&'a mut self, hash: u64, key: &'a [u8]) -> Lookup<'a, T> {
+        let probe = Probe::new(hash);
+        let Some((segment, place)) = self.table.search(probe, key) else {
+            return Lookup::Vacant(VacantEntry::new(self, probe, key));
+        };
+        self.captures.before_change(&self.table, probe);
+        // SAFETY: the search just found the item there.
+        Lookup::Occupied(unsafe { EntryMut::new(self, segment, place) })
+    }
+
+    /// Inserts `key`, which must not exist yet, with the low four bits of `tag`.
+    #[inline]
+    pub fn insert_new(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        tag: u8,
+        body: NewBody<'_, T>,
+        deadline: Option<u64>,
+    ) {
+        debug_assert!(self.find(hash, key).is_none(), "the key must not exist");
+        self.insert(Probe::new(hash), key, tag, body, deadline);
+    }
+
+    /// Inserts a key that does not exist yet.
+    #[inline]
+    fn insert(
+        &mut self,
+        probe: Probe,
+        key: &[u8],
+        tag: u8,
+        body: NewBody<'_, T>,
+        deadline: Option<u64>,
+    ) -> Position {
+        self.captures.before_change(&self.table, probe);
+        let word = deadline.map(|deadline| self.deadlines.word(deadline));
+        let position = self.table.insert(probe, key, tag, body, word);
+        self.inner_deadlines.count(0, tag);
+        if let Some(groups) = &mut self.groups {
+            groups.insert(probe, key);
+        }
+        if deadline.is_some() {
+            self.deadlines
+                .note_change(&mut self.table, probe.locator(), None, deadline);
+        }
+        position
+    }
+
+    /// Must be called before the record at `place` changes, unless a lookup by key has found it.
+    #[inline]
+    fn before_change_at(&self, segment: &Segment, place: Place) {
+        if self.is_capturing() {
+            let probe = Probe::of_locator(segment.locator(place));
+            self.captures.before_change(&self.table, probe);
+        }
+    }
+
+    /// Removes the entry at `place`, and returns its object. A running capture must have seen the entry.
+    ///
+    /// # Safety
+    ///
+    /// The directory names `segment`, and there is an item at `place`. The segment may be freed by this call.
+    #[inline]
+    unsafe fn remove_at(&mut self, segment: NonNull<Segment>, place: Place) -> Option<Box<T>> {
+        // SAFETY: by the caller's promise; the reference is not used after the slot is removed.
+        let found = unsafe { segment.as_ref() };
+        if let Some(groups) = &mut self.groups {
+            groups.remove(&self.table, found, place);
+        }
+        let freed = self.table.free_record(found.slot(place).id());
+        self.deadlines.forget(freed.had_deadline);
+        self.inner_deadlines.count(freed.tag, 0);
+        let before_merge =
+            |table: &Table<T>, merged: &Segment| self.captures.before_merge(table, merged);
+        // SAFETY: by the caller's promise; the record was just freed.
+        unsafe { self.table.remove_slot(segment, place, before_merge) }
+        self.deadlines.limit_outdated(&mut self.table);
+        freed.object
+    }
+
+    /// Removes the entry at a position that was just found, after calling `seen` with it.
+    fn show_and_remove(
+        &mut self,
+        (segment, place): Position,
+        seen: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> Option<Box<T>> {
+        // SAFETY: the directory named this segment, and nothing has changed since.
+        let found = unsafe { segment.as_ref() };
+        self.before_change_at(found, place);
+        seen(self.table.entry_ref(found, place));
+        // SAFETY: as above; showing a record changes nothing.
+        unsafe { self.remove_at(segment, place) }
+    }
+
+    /// The locator of the key with this hash.
+    pub fn locator(hash: u64) -> Locator {
+        Probe::new(hash).locator()
+    }
+
+    /// Removes the entry that [`Table::find_at`] returns, after calling `seen` with it. Returns `None` if
+    /// there is no entry, else the object of the entry, if it had one.
+    pub fn evict_at(
+        &mut self,
+        locator: Locator,
+        among: Among,
+        seen: &mut dyn FnMut(EntryRef<'_, T>),
+    ) -> Option<Option<Box<T>>> {
+        let (segment, place) = self.table.place_at(locator, among)?;
+        Some(self.show_and_remove((NonNull::from(segment), place), seen))
+    }
+
+    /// Sets whether entries have marks, and which ones are queued as newcomers. [`Self::update_marks`] then
+    /// adds or removes the marks step by step.
+    pub fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
+        self.table.set_marks(wanted, newcomers);
+    }
+
+    /// Adds or removes the marks of further segments, up to about `steps` entries. Calls `visit` for their
+    /// entries, so that over all calls it sees every entry that existed from the first call on. Returns
+    /// whether all segments are done.
+    pub fn update_marks(
+        &mut self,
+        steps: &mut u32,
+        visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
+    ) -> bool {
+        self.table.update_marks(steps, visit)
+    }
+
+    /// Takes the oldest entry from the queue of newcomers. It may have been removed from the store meanwhile.
+    pub fn take_newcomer(&mut self) -> Option<Locator> {
+        self.table.take_newcomer()
+    }
+
+    /// Begins to capture the present records for `to`. A capture that is not complete ends.
+    pub fn begin_capture(&mut self, to: Rc<dyn Capture<T>>) {
+        self.captures.begin(&self.table, to);
+    }
+
+    /// Whether there are records that the running capture has not shown.
+    #[inline]
+    pub fn is_capturing(&self) -> bool {
+        self.captures.is_running()
+    }
+
+    /// Whether the running capture has shown a part of a record. Then no part of another one may be shown to the same
+    /// receiver.
+    pub fn is_capturing_record(&self) -> bool {
+        self.captures.has_begun_record()
+    }
+
+    /// Ends the capture, whether it is complete or not.
+    pub fn end_capture(&mut self) {
+        self.captures.end();
+    }
+
+    /// Shows the next records, one home bucket or a part of a long record after the other, as long as `goes_on` returns
+    /// true. The capture ends after the last one.
+    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) {
+        self.captures.show_some(&self.table, goes_on);
+    }
+
+    /// Continues the pass of compaction, or begins one, for about `steps` steps, and subtracts those that it took. Returns
+    /// the number of records that it moved. Call it until [`Table::is_compacting`] is false.
+    pub fn compact(&mut self, steps: &mut u32) -> usize {
+        self.table.compact(steps)
+    }
+
+    /// Prepares an empty store for `keys` keys, so that it need not grow while it is filled. Does nothing if
+    /// the store has keys already.
+    ///
+    /// `keys`: limited to 2^27, so that a wrong number in a file cannot use up the memory.
+    pub fn reserve(&mut self, keys: usize) {
+        self.table.reserve(keys);
+    }
+
+    /// Like [`Table::each_in_memory_order`], and empties the store: it discards the table at once, and the memory of
+    /// records after their visit. The store is empty even if `visit` fails. Objects and the blocks of large records
+    /// are leaked.
+    ///
+    /// For a forked child process only: when the parent writes to a page that the child has discarded, the
+    /// kernel need not copy it. To free a store, use [`Self::drain`].
+    ///
+    /// # Errors
+    /// Those of `visit`.
+    pub fn drain_in_memory_order<E>(
+        &mut self,
+        visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let empty = Self::new(self.table.page_source());
+        // If `visit` panics, the rest is leaked: dropping the store would free memory that is already
+        // discarded.
+        let mut old = ManuallyDrop::new(std::mem::replace(self, empty));
+        // SAFETY: the old store is neither used again nor dropped.
+        unsafe { old.table.discard_in_memory_order(visit) }
+    }
+
+    /// Frees up to `budget` records, and subtracts their number from `budget`. Gives their objects to
+    /// `discard`. Once all records with objects or own blocks are freed, the rest is freed at once.
+    ///
+    /// This frees a large store in slices: call it until the store is empty.
+    pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
+        debug_assert!(!self.is_capturing(), "a capture would miss these records");
+        if !self.deadlines.drain(budget) || !self.inner_deadlines.drain(budget) {
+            return;
+        }
+        if self.groups.as_mut().is_some_and(|it| !it.drain(budget)) {
+            return;
+        }
+        let is_empty = self.table.drain(budget, |freed| {
+            self.deadlines.forget(freed.had_deadline);
+            self.inner_deadlines.count(freed.tag, 0);
+            freed.object.map(&mut *discard);
+        });
+        if is_empty {
+            self.deadlines = Deadlines::default();
+            self.inner_deadlines = InnerDeadlines::default();
+        }
+    }
+
+    /// Asserts all invariants except that keys are unique. Cost: a pass over all entries.
+    ///
+    /// # Panics
+    ///
+    /// When an invariant is broken.
+    pub fn check(&self) {
+        self.table.check();
+        self.deadlines.check(&self.table);
+        if let Some(groups) = &self.groups {
+            groups.check(&self.table);
+        }
+    }
+}
+
+impl<T> Drop for Store<T> {
+    fn drop(&mut self) {
+        self.end_capture();
+        self.drain(&mut u32::MAX.clone(), &mut drop);
+        while !self.is_empty() {
+            self.drain(&mut u32::MAX.clone(), &mut drop);
+        }
+    }
+}
+
+impl<T> fmt::Debug for Store<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store")
+            .field("table", &self.table)
+            .field("deadlines", &self.deadlines)
+            .finish_non_exhaustive()
+    }
+}

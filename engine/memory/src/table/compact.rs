@@ -1,0 +1,153 @@
+//! Compaction: returns memory that removed and resized records have left in partly used pages.
+//!
+//! Shape: a pass in slices. It counts the cells of each size class, chooses sparse pages, walks over the table
+//! and moves the records of these pages, and at last moves whole pages out of sparse chunks. Between two slices
+//! the store can be used without limits.
+//! Cost: a step takes a few nanoseconds. Moving costs [`RECORD_STEPS`] for a record, and a step for every
+//! [`BYTES_PER_STEP`] bytes.
+
+use crate::directory::Directory;
+use crate::hash::PREFIX_END;
+use crate::record::Record;
+use crate::slab::{Census, Slab};
+
+/// Pages that are looked at in one go.
+const PAGES_PER_SLICE: usize = 512;
+/// The steps for that.
+const PAGES_STEPS: u32 = 512;
+/// The steps for looking at all records of a segment.
+const SEGMENT_STEPS: u32 = 256;
+/// The steps for moving one record, which is rarely in the processor's cache.
+const RECORD_STEPS: u32 = 32;
+/// Bytes that are copied in one step.
+const BYTES_PER_STEP: usize = 32;
+/// Bytes of pages that are moved in one go.
+const MOVED_BYTES_PER_SLICE: usize = 64 << 10;
+
+/// The steps for copying `bytes` bytes.
+fn copy_steps(bytes: usize) -> u32 {
+    u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX)
+}
+
+/// How far a pass has come.
+#[derive(Debug)]
+enum Stage {
+    /// Counts cells, from this page on.
+    Counting(usize, Box<Census>),
+    /// Chooses the pages to be emptied, from this page on.
+    Choosing(usize, Box<Census>),
+    /// Moves the records of the chosen pages; the table is walked from this prefix on.
+    MovingRecords(u32),
+    /// Moves the pages of the chosen chunks, from this page on.
+    MovingPages(usize),
+}
+
+/// The compaction of one table.
+#[derive(Debug, Default)]
+pub(super) struct Compaction {
+    /// `None` between two passes.
+    stage: Option<Stage>,
+}
+
+impl Compaction {
+    pub(super) fn is_running(&self) -> bool {
+        self.stage.is_some()
+    }
+
+    /// Continues the pass, or begins one, for about `steps` steps. Returns the number of moved records.
+    pub(super) fn advance(
+        &mut self,
+        directory: &Directory,
+        slab: &mut Slab,
+        steps: &mut u32,
+    ) -> usize {
+        let mut moved = 0;
+        let begun = || Stage::Counting(1, Box::new(Census::new()));
+        let mut stage = self.stage.take().unwrap_or_else(begun);
+        while *steps > 0 {
+            let Some(next) = compact_slice(directory, slab, stage, steps, &mut moved) else {
+                return moved;
+            };
+            stage = next;
+        }
+        self.stage = Some(stage);
+        moved
+    }
+}
+
+/// Does one slice; returns how to continue, or `None` at the end of the pass.
+fn compact_slice(
+    directory: &Directory,
+    slab: &mut Slab,
+    stage: Stage,
+    steps: &mut u32,
+    moved: &mut usize,
+) -> Option<Stage> {
+    let mut spend = |cost: u32| *steps = steps.saturating_sub(cost);
+    match stage {
+        Stage::Counting(first, mut census) => {
+            spend(PAGES_STEPS);
+            Some(
+                match slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
+                    Some(next) => Stage::Counting(next, census),
+                    None => Stage::Choosing(1, census),
+                },
+            )
+        }
+        Stage::Choosing(first, mut census) => {
+            spend(PAGES_STEPS);
+            match slab.choose_pages(first, PAGES_PER_SLICE, &mut census) {
+                Some(next) => Some(Stage::Choosing(next, census)),
+                None if slab.has_leaving_pages() => Some(Stage::MovingRecords(0)),
+                None => begin_moving_pages(slab),
+            }
+        }
+        Stage::MovingRecords(prefix) => {
+            let (count, bytes, next) = move_records(directory, slab, prefix);
+            *moved += count as usize;
+            spend(SEGMENT_STEPS + RECORD_STEPS * count + copy_steps(bytes));
+            match next {
+                Some(next) if slab.has_leaving_pages() => Some(Stage::MovingRecords(next)),
+                _ => begin_moving_pages(slab),
+            }
+        }
+        Stage::MovingPages(first) => {
+            let (pages, most) = (PAGES_PER_SLICE, MOVED_BYTES_PER_SLICE);
+            let (bytes, next) = slab.move_pages(first, pages, most);
+            spend(PAGES_STEPS + copy_steps(bytes));
+            match next {
+                Some(next) => Some(Stage::MovingPages(next)),
+                // A limited number of chunks is chosen at a time.
+                None => begin_moving_pages(slab),
+            }
+        }
+    }
+}
+
+fn begin_moving_pages(slab: &mut Slab) -> Option<Stage> {
+    slab.choose_chunks().then_some(Stage::MovingPages(1))
+}
+
+/// Moves the records of one segment that are in chosen pages. Returns their number and their bytes, and the
+/// prefix of the next segment.
+fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, usize, Option<u32>) {
+    let Some((segment, end)) = directory.at(prefix) else {
+        return (0, 0, None);
+    };
+    let (mut moved, mut moved_bytes) = (0, 0);
+    segment.each(|place| {
+        let id = segment.slot(place).id();
+        if slab.is_leaving(id) {
+            // SAFETY: handles in slots are live.
+            let at = unsafe { slab.address(id) };
+            // SAFETY: live handles name written records.
+            let bytes = unsafe { Record::new(at) }.plan().bytes();
+            // SAFETY: the slot names a live record of this size, and the slab is borrowed exclusively.
+            let id = unsafe { slab.move_record(id, bytes) };
+            segment.set_id(place, id);
+            moved += 1;
+            moved_bytes += bytes;
+        }
+    });
+    (moved, moved_bytes, (end < PREFIX_END).then_some(end))
+}

@@ -1,0 +1,120 @@
+//! Finds the entries of a locator, which is how indexes and eviction policies name them, and prefetches entries.
+
+use std::ptr::NonNull;
+
+use super::Table;
+use crate::entry_ref::EntryRef;
+use crate::hash::Probe;
+use crate::prefetch::line;
+use crate::radix_queue::Locator;
+use crate::segment::{Place, Segment};
+
+/// Bytes of a cache line.
+const LINE: usize = 64;
+/// A record that starts at this offset in a cache line, or later, often ends in the next line.
+const SECOND_LINE_FROM: usize = 28;
+
+/// Which entries a lookup by locator considers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Among {
+    /// All entries.
+    All,
+    /// Entries with a deadline.
+    WithDeadline,
+}
+
+impl<T> Table<T> {
+    /// The entry with this locator. If there are two, this always returns the same one.
+    pub fn find_at(&self, locator: Locator, among: Among) -> Option<EntryRef<'_, T>> {
+        let (segment, place) = self.place_at(locator, among)?;
+        Some(self.entry_ref(segment, place))
+    }
+
+    pub(crate) fn place_at(&self, locator: Locator, among: Among) -> Option<(&Segment, Place)> {
+        let (segment, _) = self.directory.at(locator.prefix())?;
+        let place = segment.find(Probe::of_locator(locator), |id| match among {
+            Among::All => true,
+            Among::WithDeadline => self.record(id).deadline().is_some(),
+        })?;
+        Some((segment, place))
+    }
+
+    /// Calls `visit` with the place of every entry at `locator`.
+    pub(crate) fn each_located<'a>(
+        &'a self,
+        locator: Locator,
+        mut visit: impl FnMut(&'a Segment, Place),
+    ) {
+        if let Some((segment, _)) = self.directory.at(locator.prefix()) {
+            each_in_segment(segment, locator, |place| visit(segment, place));
+        }
+    }
+
+    /// Like [`Self::each_located`]. `visit` may change records in place, but must not insert or remove entries.
+    pub(crate) fn each_located_mut(
+        &mut self,
+        locator: Locator,
+        mut visit: impl FnMut(&mut Self, &Segment, Place),
+    ) {
+        let Some((segment, _)) = self.directory.at(locator.prefix()) else {
+            return;
+        };
+        let pointer = NonNull::from(segment);
+        // SAFETY: the directory named this segment; visits change neither it nor the directory.
+        let segment = unsafe { pointer.as_ref() };
+        each_in_segment(segment, locator, |place| visit(self, segment, place));
+    }
+
+    /// Calls `visit` with the place of every entry.
+    pub(crate) fn each_place(&self, mut visit: impl FnMut(&Segment, Place)) {
+        for (_, segment) in self.directory.all_segments() {
+            segment.each(|place| visit(segment, place));
+        }
+    }
+
+    /// First step of prefetching a key: loads its bucket and access clock.
+    #[inline]
+    pub fn prefetch_bucket(&self, hash: u64) {
+        let probe = Probe::new(hash);
+        if let Some(segment) = self.directory.segment(probe) {
+            let (bucket, access_clock) = segment.lines(probe);
+            line(bucket);
+            line(access_clock);
+            if self.has_marks() {
+                line(segment.end_line());
+            }
+        }
+    }
+
+    /// Second step, some time after the first: loads the record, whose address is in the bucket.
+    #[inline]
+    pub fn prefetch_record(&self, hash: u64) {
+        let probe = Probe::new(hash);
+        if let Some(segment) = self.directory.segment(probe)
+            && let Some(place) = segment.find(probe, |_| true)
+        {
+            if let Some(marks) = segment.marks() {
+                line(marks.get(place).as_ptr().cast());
+            }
+            let at = self.record(segment.slot(place).id()).address();
+            line(at);
+            if at.addr() % LINE > SECOND_LINE_FROM {
+                line(at.wrapping_add(LINE));
+            }
+        }
+    }
+
+    /// Prefetches the first cache line of the record at `place`.
+    #[inline]
+    pub(crate) fn prefetch_at(&self, segment: &Segment, place: Place) {
+        line(self.record(segment.slot(place).id()).address());
+    }
+}
+
+fn each_in_segment(segment: &Segment, locator: Locator, mut visit: impl FnMut(Place)) {
+    segment.each_of_home(locator.home(), |place| {
+        if segment.prefix(place) == locator.prefix() {
+            visit(place);
+        }
+    });
+}
