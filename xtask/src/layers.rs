@@ -49,7 +49,6 @@ pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
 /// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
 pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
     ("engine/cluster", "ClusterBus", 13),
-    ("engine/dataset", "Keyspace", 12),
     ("server/sentinel", "Sentinel", 24),
 ];
 
@@ -58,7 +57,6 @@ pub(crate) const CIRCLES: &[(&str, usize)] = &[
     ("backends", 17),
     ("benches", 17),
     ("engine/cluster", 12),
-    ("engine/dataset", 25),
     ("engine/executor", 57),
     ("server/sentinel", 19),
 ];

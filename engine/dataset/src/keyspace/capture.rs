@@ -5,12 +5,11 @@
 //! instant.
 //! Invariant: at most one value of all databases is captured in part.
 
+use super::Entry;
 use super::common::Common;
-use super::{Db, Entry, Keyspace};
 use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_memory::{Body, Capture, Store};
-use std::fmt;
+use dovetail_memory::{Body, Capture};
 use std::rc::Rc;
 
 /// Gets the records of all databases, each once.
@@ -23,7 +22,7 @@ pub trait DatasetCapture {
 }
 
 /// Passes on the records of one database.
-struct DbCapture {
+pub(super) struct DbCapture {
     db: DbIndex,
     to: Rc<dyn DatasetCapture>,
     common: Rc<Common>,
@@ -31,15 +30,18 @@ struct DbCapture {
     at_ms: u64,
 }
 
-impl fmt::Debug for DbCapture {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("DbCapture")
-            .field("db", &self.db)
-            .finish_non_exhaustive()
-    }
-}
-
 impl DbCapture {
+    /// Captures the database `db` as it is now.
+    pub(super) fn new(db: DbIndex, to: Rc<dyn DatasetCapture>, common: Rc<Common>) -> Self {
+        let at_ms = common.clock.get();
+        Self {
+            db,
+            to,
+            common,
+            at_ms,
+        }
+    }
+
     /// Calls `take` while the clock shows the instant.
     fn at_instant<R>(&self, take: impl FnOnce() -> R) -> R {
         let now_ms = self.common.clock.replace(self.at_ms);
@@ -60,52 +62,5 @@ impl Capture<Value> for DbCapture {
 
     fn take_part(&self, entry: Entry<'_>) -> bool {
         self.at_instant(|| self.to.take_part(self.db, entry))
-    }
-}
-
-impl Keyspace {
-    /// Begins to capture the present dataset for `to`.
-    pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
-        self.end_capture();
-        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
-            let capture = DbCapture {
-                db: index,
-                to: Rc::clone(to),
-                common: Rc::clone(&self.common),
-                at_ms: self.common.clock.get(),
-            };
-            db.store_mut().begin_capture(Rc::new(capture));
-        }
-    }
-
-    /// Captures more records, as long as `goes_on` returns true. Returns whether some are left.
-    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
-        let mut stores = self.stores();
-        if let Some(store) = stores.find(|store| store.is_capturing_record()) {
-            store.capture_some(goes_on);
-            if store.is_capturing() {
-                return true;
-            }
-        }
-        drop(stores);
-        // Begin with the contents of flushed databases: they use memory that is not needed for anything else.
-        for store in self.stores() {
-            store.capture_some(goes_on);
-            if store.is_capturing() {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Ends the capture, whether it is complete or not.
-    pub fn end_capture(&mut self) {
-        self.stores().for_each(Store::end_capture);
-    }
-
-    /// The stores of flushed databases, and of all others.
-    fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
-        let flushed = self.discarded.iter_mut().map(|flushed| &mut flushed.store);
-        flushed.chain(self.dbs.iter_mut().map(Db::store_mut))
     }
 }

@@ -180,24 +180,24 @@ impl Observers {
 
     /// Whether a client watches a key, waits for one, or keeps copies of keys.
     #[inline]
-    pub(super) fn any(&self) -> bool {
+    pub(super) fn has_any(&self) -> bool {
         self.any
     }
 
     /// Call after each change of the clients.
-    pub(super) fn update(&mut self) {
+    pub(super) fn note_clients(&mut self) {
         self.any = self.watch.len() + self.waiters.len() > 0 || self.has_copies;
     }
 
     pub(super) fn set_copies(&mut self, has_copies: bool) {
         self.has_copies = has_copies;
-        self.update();
+        self.note_clients();
     }
 
     /// A key was created, changed or removed.
     #[inline]
     pub(super) fn key_changed(&self, key: &[u8]) {
-        if self.any() {
+        if self.has_any() {
             self.note_change(key);
         }
     }
@@ -269,7 +269,7 @@ impl Observers {
         for conn in self.watch.watchers_where(has_changed) {
             self.common.changes.add(Change::Watched(conn));
         }
-        for key in self.waiters.keys() {
+        for key in self.waiters.sorted_keys() {
             if has_changed(key) {
                 self.key_ready(key);
             }

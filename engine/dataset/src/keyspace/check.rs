@@ -1,6 +1,5 @@
 //! What must be true of the databases between two turns. Only tests call these functions.
 
-use super::evict::Evictor;
 use super::{Db, Keyspace, Watched};
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeSet;
@@ -37,16 +36,11 @@ impl Keyspace {
     pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &BTreeSet<Waiter<'_>>) {
         self.common.changes.check();
         self.dbs.iter().for_each(Db::check_state);
-        self.check_policies();
+        self.eviction.check(&self.dbs);
         if let Some(noted) = &*self.common.own_deadlines.borrow() {
             noted.check();
         }
-        assert!(
-            self.discarded
-                .iter()
-                .all(|flushed| !flushed.store.is_empty()),
-            "an empty store waits to be destroyed"
-        );
+        self.flushed.check();
         for (conn, it) in watched {
             assert!(
                 self.peek_db(it.db).observers.watch.has(&it.key, *conn),
@@ -64,29 +58,5 @@ impl Keyspace {
         }
         let queued: usize = self.dbs.iter().map(|db| db.observers.waiters.pairs()).sum();
         assert_eq!(queued, waiters.len(), "the length of all queues of keys");
-    }
-
-    /// Asserts that each database has the policy in force, and that the next turns will tell the policy all
-    /// keys that it does not know.
-    fn check_policies(&self) {
-        let count = self.dbs.len();
-        assert!(
-            self.next_evict_db < count
-                && self.next_tidy_db < count
-                && self.refresh_cursor.0 < count,
-            "the next eviction, tidying or refreshing begins at a database that does not exist"
-        );
-        for db in &self.dbs {
-            assert_eq!(
-                db.evictor().is_some(),
-                self.can_evict(),
-                "whether a database has a policy"
-            );
-            assert!(
-                self.has_unregistered_keys
-                    || !db.evictor().is_some_and(Evictor::has_unregistered_keys),
-                "the policy will never know all keys"
-            );
-        }
     }
 }

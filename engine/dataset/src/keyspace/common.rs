@@ -1,7 +1,7 @@
 //! State that all databases share: the time, the changes that were not read yet, and discarded values.
 
 use super::access::AccessTracker;
-use super::changes::{Changes, EventClasses};
+use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::own_deadlines::OwnDeadlines;
 use crate::value::Value;
 use dovetail_base::{DbIndex, Now};
@@ -80,6 +80,27 @@ impl Common {
     pub(super) fn set_now_ms(&self, now_ms: u64) {
         self.now_ms.set(now_ms);
         self.clock.set(now_ms);
+    }
+
+    /// Adds a keyspace notification.
+    pub(super) fn add_event(
+        &self,
+        class: EventClasses,
+        event: &'static str,
+        db: DbIndex,
+        key: &[u8],
+    ) {
+        debug_assert!(
+            class.bits().is_power_of_two(),
+            "the event {event} belongs to one class"
+        );
+        let key = key.into();
+        self.changes.add(Change::Event(KeyEvent {
+            class,
+            event,
+            db,
+            key,
+        }));
     }
 
     /// A command has given `key` a deadline.

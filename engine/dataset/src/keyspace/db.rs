@@ -7,7 +7,7 @@
 use super::access;
 use super::changes::Observers;
 use super::common::Common;
-use super::evict::Evictor;
+use super::evictor::Evictor;
 use super::key::{Key, KeyHasher};
 use crate::rdb::Usage;
 use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_stored};
@@ -544,15 +544,15 @@ impl Db {
     pub(super) fn watch(&mut self, key: &Key<'_>, conn: ConnId) -> Option<bool> {
         let now_ms = self.now_ms();
         let is_new = self.observers.watch.add(key.bytes, conn, now_ms);
-        self.observers.update();
-        debug_assert!(self.observers.any(), "changes would not be noted");
+        self.observers.note_clients();
+        debug_assert!(self.observers.has_any(), "changes would not be noted");
         is_new.then(|| self.peek(key).is_some())
     }
 
     /// Ends the watch of `conn` on `key`.
     pub fn unwatch(&mut self, key: &[u8], conn: ConnId) {
         self.observers.watch.remove(key, conn);
-        self.observers.update();
+        self.observers.note_clients();
     }
 
     /// The number of watched keys.
@@ -567,13 +567,13 @@ impl Db {
         self.observers
             .waiters
             .add(key, ticket, conn, watches_removal);
-        self.observers.update();
+        self.observers.note_clients();
     }
 
     /// Removes the blocked client with this ticket from the queue of `key`.
     pub fn stop_waiting_for(&mut self, key: &[u8], ticket: u64) {
         self.observers.waiters.remove(key, ticket);
-        self.observers.update();
+        self.observers.note_clients();
     }
 
     /// The next blocked client in the queue of `key`, beginning at ticket `from`.

@@ -1,7 +1,8 @@
 //! Active expiry: removing expired keys that no command looks up, in the order of their deadlines or by
 //! random samples.
 
-use super::Keyspace;
+use super::own_deadlines::OwnDeadlines;
+use super::{Db, Keyspace};
 use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::EventClasses;
@@ -53,7 +54,7 @@ impl Keyspace {
     /// Whether the names of expired keys are needed: for propagation, notifications, or clients that watch
     /// or wait for keys.
     fn needs_expired_keys(&self, index: DbIndex) -> bool {
-        self.needs_removals(EventClasses::EXPIRED) || self.dbs[index.index()].observers.any()
+        self.needs_removals(EventClasses::EXPIRED) || self.dbs[index.index()].observers.has_any()
     }
 
     /// Finishes the removal of an expired key. `key` is its name if [`Self::needs_expired_keys`].
@@ -98,6 +99,49 @@ impl Keyspace {
                 self.finish_expiry(index, key, object);
                 Sampled::Expired
             }
+        }
+    }
+
+    /// Sets whether the deadlines that commands set from now on are noted: on a writable replica. Those of
+    /// the primary's commands never are, because they run while expiry is suspended.
+    pub fn note_own_deadlines(&mut self, is_on: bool) {
+        let noted = &mut *self.common.own_deadlines.borrow_mut();
+        if is_on != noted.is_some() {
+            *noted = is_on.then(OwnDeadlines::default);
+        }
+    }
+
+    /// Removes the keys whose noted deadline has passed.
+    pub fn expire_own_keys(&mut self) {
+        let now_ms = self.now().unix_ms();
+        loop {
+            let mut noted = self.common.own_deadlines.borrow_mut();
+            let due = noted.as_mut().and_then(|noted| noted.take_due(now_ms));
+            drop(noted);
+            let Some((at, index, key)) = due else {
+                return self.forget_stale_notes();
+            };
+            if self.has_deadline(index, &key, at) {
+                self.dbs[index.index()].remove_expired(&key);
+                debug_assert!(
+                    !self.has_deadline(index, &key, at),
+                    "an expired key is announced as removed, but it is still stored"
+                );
+                self.note_expired(index, &key);
+            }
+        }
+    }
+
+    fn has_deadline(&self, index: DbIndex, bytes: &[u8], at: u64) -> bool {
+        let key = self.key(bytes);
+        let found = self.dbs[index.index()].store().find(key.hash, bytes);
+        found.is_some_and(|entry| entry.deadline() == Some(at))
+    }
+
+    fn forget_stale_notes(&self) {
+        if let Some(noted) = &mut *self.common.own_deadlines.borrow_mut() {
+            let keys = self.dbs.iter().map(Db::with_deadline).sum();
+            noted.forget_stale(keys, |index, key, at| self.has_deadline(index, key, at));
         }
     }
 

@@ -3,14 +3,12 @@
 //! A running snapshot may still need them. Then they do not count towards `maxmemory`: evicting other keys would not free
 //! this memory sooner.
 
-use super::Keyspace;
 use crate::value::Value;
 use dovetail_memory::{Body, Store};
 
 /// The records that a database had when it was flushed.
-pub(super) struct Flushed {
-    /// The records.
-    pub(super) store: Store<Value>,
+struct Flushed {
+    store: Store<Value>,
     /// Bytes of the large values that were weighed. They are not in the memory of the store.
     weighed_bytes: u64,
     /// The cursor of the next records to weigh. `None` if no large value is left.
@@ -18,16 +16,8 @@ pub(super) struct Flushed {
 }
 
 impl Flushed {
-    pub(super) fn new(store: Store<Value>) -> Self {
-        Self {
-            next: (store.objects() > 0).then_some(0),
-            weighed_bytes: 0,
-            store,
-        }
-    }
-
     /// Whether a running snapshot needs some of the records.
-    pub(super) fn is_needed(&self) -> bool {
+    fn is_needed(&self) -> bool {
         self.store.is_capturing()
     }
 
@@ -49,24 +39,67 @@ impl Flushed {
     }
 }
 
-impl Keyspace {
-    fn needed(&self) -> impl Iterator<Item = &Flushed> {
-        self.discarded.iter().filter(|flushed| flushed.is_needed())
+/// The stores of all flushed databases. None of them is empty.
+#[derive(Default)]
+pub(super) struct FlushedStores(Vec<Flushed>);
+
+impl FlushedStores {
+    pub(super) fn add(&mut self, store: Store<Value>) {
+        self.0.push(Flushed {
+            next: (store.objects() > 0).then_some(0),
+            weighed_bytes: 0,
+            store,
+        });
     }
 
-    /// Bytes of flushed databases that stay only because a running snapshot needs them. Large values count as soon as
-    /// [`Self::weigh_flushed`] has seen them.
-    #[must_use]
-    pub fn flushed_memory(&self) -> u64 {
+    pub(super) fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
+        self.0.iter_mut().map(|flushed| &mut flushed.store)
+    }
+
+    /// Bytes of the stores that a running snapshot needs.
+    pub(super) fn needed_memory(&self) -> u64 {
+        let needed = self.0.iter().filter(|flushed| flushed.is_needed());
         let bytes = |flushed: &Flushed| flushed.store.total_memory() as u64 + flushed.weighed_bytes;
-        self.needed().map(bytes).sum()
+        needed.map(bytes).sum()
     }
 
-    /// Finds out how much memory the large values of these databases take, in up to `steps` steps. Returns whether there
-    /// was something to weigh.
-    pub fn weigh_flushed(&mut self, steps: &mut u32) -> bool {
+    /// Weighs large values of these stores in up to `steps` steps. Returns whether there was something to weigh.
+    pub(super) fn weigh_needed(&mut self, steps: &mut u32) -> bool {
         let is_unweighed = |flushed: &&mut Flushed| flushed.is_needed() && flushed.next.is_some();
-        let found = self.discarded.iter_mut().find(is_unweighed);
+        let found = self.0.iter_mut().find(is_unweighed);
         found.map(|flushed| flushed.weigh(steps)).is_some()
+    }
+
+    /// The number of records in the stores that no snapshot needs.
+    pub(super) fn unneeded_records(&self) -> usize {
+        let unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
+        unneeded.map(|flushed| flushed.store.len()).sum()
+    }
+
+    /// Frees up to `budget` of these records, and gives their objects to `discard`. Returns the number of freed records.
+    pub(super) fn free_unneeded(
+        &mut self,
+        budget: &mut u32,
+        discard: &mut dyn FnMut(Box<Value>),
+    ) -> u64 {
+        let mut freed = 0;
+        while let Some(index) = self.0.iter().rposition(|it| !it.is_needed()) {
+            let store = &mut self.0[index].store;
+            let before = store.len();
+            store.drain(budget, discard);
+            freed += (before - store.len()) as u64;
+            if !store.is_empty() {
+                break;
+            }
+            self.0.swap_remove(index);
+        }
+        freed
+    }
+
+    pub(super) fn check(&self) {
+        assert!(
+            self.0.iter().all(|flushed| !flushed.store.is_empty()),
+            "an empty store waits to be destroyed"
+        );
     }
 }

@@ -4,7 +4,6 @@
 //! Not here: commands (`commands`), the storage of records (`dovetail-memory`).
 
 pub mod access;
-mod async_load;
 mod capture;
 mod changes;
 mod check;
@@ -12,18 +11,20 @@ mod common;
 mod contents;
 mod db;
 pub mod evict;
+mod evictor;
 pub mod expire;
 mod expire_elements;
 mod flushed;
-mod hidden;
 mod key;
 mod load;
+mod memory;
 mod own_deadlines;
 mod slots;
 mod waiters;
 mod watch;
 
 pub use capture::DatasetCapture;
+use capture::DbCapture;
 pub use changes::{Change, EventClasses, KeyEvent, KeyName};
 pub use check::Waiter;
 use common::Common;
@@ -31,18 +32,20 @@ pub use common::SlowestRemovals;
 pub use contents::Contents;
 pub use db::{Db, Deadline, Edited, Entry, Stored};
 pub use evict::Evicted;
-use evict::Policy;
+use evict::Eviction;
 pub use expire_elements::{ElementUse, ExpiredElements};
-use flushed::Flushed;
+use flushed::FlushedStores;
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
+use slots::HiddenSlots;
 pub use watch::Watched;
 
+use crate::value::Value;
 use ahash::RandomState;
+use dovetail_base::hash_slot::SLOTS;
 use dovetail_base::map::Set;
 use dovetail_base::{ConnId, DbIndex, Now};
-use dovetail_memory::PageSource;
-use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry};
+use dovetail_memory::{PageSource, Store};
 use std::rc::Rc;
 
 /// Keyspace counters for INFO.
@@ -94,28 +97,12 @@ pub struct Keyspace {
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
     /// The contents of flushed databases, destroyed in slices.
-    discarded: Vec<Flushed>,
+    flushed: FlushedStores,
     /// Whether the append-only file, replicas, or clients with copies of keys need to know which keys and elements
     /// the server itself removes.
     pub records_removed: bool,
-    /// The eviction policy in force.
-    policy: Option<Policy>,
-    /// All available eviction policies.
-    policies: &'static [PolicyEntry],
-    hidden_slots: Option<hidden::HiddenSlots>,
-    /// Seed for the random choices of policies.
-    policy_seed: u64,
-    /// The key that was evicted last. The buffer is reused.
-    evicted_key: Vec<u8>,
-    /// Some existing keys are not registered with the eviction policy yet.
-    has_unregistered_keys: bool,
-    /// The database and the position in it where the next `refresh_clocks` begins.
-    refresh_cursor: (usize, u32),
-    /// The database that the next eviction asks first. `next_tidy_db` is the same for `tidy_policies`.
-    next_evict_db: usize,
-    next_tidy_db: usize,
-    /// Large policies that were replaced, waiting to be destroyed.
-    retired_policies: Vec<Box<dyn EvictionPolicy>>,
+    eviction: Eviction,
+    hidden_slots: HiddenSlots,
 }
 
 impl std::fmt::Debug for Keyspace {
@@ -151,6 +138,7 @@ impl Keyspace {
         Self {
             dbs,
             async_load: Vec::new(),
+            eviction: Eviction::new(seed.rotate_left(32), Rc::clone(&common)),
             common,
             now: Now::default(),
             hasher,
@@ -161,18 +149,9 @@ impl Keyspace {
             keeps_expired: false,
             is_expiry_suspended: false,
             active_expire: true,
-            discarded: Vec::new(),
+            flushed: FlushedStores::default(),
             records_removed: false,
-            policy: None,
-            policies: &[],
-            hidden_slots: None,
-            policy_seed: seed.rotate_left(32),
-            evicted_key: Vec::new(),
-            has_unregistered_keys: false,
-            refresh_cursor: (0, 0),
-            next_evict_db: 0,
-            next_tidy_db: 0,
-            retired_policies: Vec::new(),
+            hidden_slots: HiddenSlots::default(),
         }
     }
 
@@ -328,38 +307,17 @@ impl Keyspace {
             // Keys that lookups found expired were gone before this event, so their `expired` event comes
             // first.
             self.remove_expired_found();
-            self.add_event(class, event, db, key);
+            debug_assert!(
+                db.index() < self.count(),
+                "{event}: there is no database {db:?}"
+            );
+            self.common.add_event(class, event, db, key);
         }
-    }
-
-    fn add_event(&self, class: EventClasses, event: &'static str, db: DbIndex, key: &[u8]) {
-        debug_assert!(
-            class.bits().is_power_of_two(),
-            "the event {event} belongs to one class"
-        );
-        debug_assert!(
-            db.index() < self.count(),
-            "{event}: there is no database {db:?}"
-        );
-        let key = key.into();
-        self.common.changes.add(Change::Event(KeyEvent {
-            class,
-            event,
-            db,
-            key,
-        }));
     }
 
     /// Whether a reader wants to know the keys that the server itself removes, with an event of `class`.
     fn needs_removals(&self, class: EventClasses) -> bool {
         self.records_removed || self.notify.contains(class)
-    }
-
-    /// Notes that the server itself has removed a key.
-    fn note_removal(&self, class: EventClasses, event: &'static str, db: DbIndex, key: &[u8]) {
-        if self.needs_removals(class) {
-            self.add_event(class, event, db, key);
-        }
     }
 
     /// Counts an expired key, and notes its removal.
@@ -369,7 +327,10 @@ impl Keyspace {
             "the log and the replicas learn that a key is gone, but it is still stored"
         );
         self.stats.expired += 1;
-        self.note_removal(EventClasses::EXPIRED, "expired", db, key);
+        if self.needs_removals(EventClasses::EXPIRED) {
+            self.common
+                .add_event(EventClasses::EXPIRED, "expired", db, key);
+        }
     }
 
     /// Removes the expired keys that lookups found.
@@ -477,86 +438,89 @@ impl Keyspace {
         self.common.count_changes(removed as u64);
         if let Some(store) = store {
             debug_assert_eq!(store.len(), removed, "the number of removed keys");
-            self.discarded.push(Flushed::new(store));
-            self.open_policy(index.index());
+            self.flushed.add(store);
+            self.eviction.open_policy(&mut self.dbs[index.index()]);
         }
         debug_assert!(self.peek_db(index).is_empty(), "keys are left");
         removed
     }
 
-    /// Frees up to `budget` discarded records and allocations of large values. Returns whether any are left that can be
-    /// freed now: those of a running capture stay until they are captured.
-    pub fn free_some(&mut self, mut budget: u32) -> bool {
-        if self.retired_policies.pop().is_some() {
-            return true;
+    /// Begins to capture the present dataset for `to`.
+    pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
+        self.end_capture();
+        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
+            let capture = DbCapture::new(index, Rc::clone(to), Rc::clone(&self.common));
+            db.store_mut().begin_capture(Rc::new(capture));
         }
-        self.stats.lazily_freed += self.common.free_objects(&mut budget);
-        while let Some(index) = self.discarded.iter().rposition(|it| !it.is_needed()) {
-            let store = &mut self.discarded[index].store;
-            let before = store.len();
-            let common = &self.common;
-            store.drain(&mut budget, &mut |object| common.discard(Some(object)));
-            self.stats.lazily_freed += (before - store.len()) as u64;
-            if !store.is_empty() {
+    }
+
+    /// Captures more records, as long as `goes_on` returns true. Returns whether some are left.
+    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+        let mut stores = self.stores();
+        if let Some(store) = stores.find(|store| store.is_capturing_record()) {
+            store.capture_some(goes_on);
+            if store.is_capturing() {
                 return true;
             }
-            self.discarded.swap_remove(index);
         }
-        self.common.discarded_len() > 0
-    }
-
-    /// Hands discarded values of more than `allocations` allocations, and replaced policies, to `take`:
-    /// another thread destroys them.
-    pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
-        for policy in self.retired_policies.drain(..) {
-            take(Box::new(policy));
+        drop(stores);
+        // Begin with the contents of flushed databases: they use memory that is not needed for anything else.
+        for store in self.stores() {
+            store.capture_some(goes_on);
+            if store.is_capturing() {
+                return true;
+            }
         }
-        let given = self
-            .common
-            .offload_objects(allocations, &mut |value| take(value));
-        self.stats.lazily_freed += given;
+        false
     }
 
-    /// Measures with `stopwatch`, which counts nanoseconds, how long it takes to destroy the values of expired
-    /// and evicted keys; with `None` nothing is measured. Returns the longest times since the last call.
-    pub fn time_removals(&self, stopwatch: Option<fn() -> u64>) -> SlowestRemovals {
-        self.common.stopwatch.set(stopwatch);
-        self.common.slowest_removals.take()
+    /// Ends the capture, whether it is complete or not.
+    pub fn end_capture(&mut self) {
+        self.stores().for_each(Store::end_capture);
     }
 
-    /// Returns up to `bytes` bytes of unused memory to the system; see [`PageSource::return_pages`].
-    pub fn return_pages(&mut self, bytes: usize) {
-        self.has_pages_to_return = self.pages.return_pages(bytes);
+    /// The stores of flushed databases, and of all others.
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
+        self.flushed
+            .stores()
+            .chain(self.dbs.iter_mut().map(Db::store_mut))
     }
 
-    /// Compacts the memory of one database for about `steps` steps. Returns the number of records that were
-    /// moved, and whether the pass is finished; see [`Store::compact`].
-    ///
-    /// # Panics
-    /// When `index` is not below [`Self::count`].
-    pub fn compact(&mut self, index: DbIndex, steps: &mut u32) -> (usize, bool) {
-        let store = self.dbs[index.index()].store_mut();
-        let keys = (store.len(), store.with_deadline());
-        let moved = store.compact(steps);
-        debug_assert_eq!(
-            (store.len(), store.with_deadline()),
-            keys,
-            "moving records must not lose keys or deadlines"
-        );
-        (moved, !store.is_compacting())
+    /// Hides the keys of these slots, and of no others, from commands that list or count keys. Slot `s` is bit `s % 8` of
+    /// byte `s / 8`.
+    pub fn hide_slots(&mut self, slots: Option<&[u8; SLOTS as usize / 8]>) {
+        self.hidden_slots = HiddenSlots::new(slots);
     }
 
-    /// Whether the last [`Self::return_pages`] left memory to return.
+    /// Whether a key is hidden.
     #[must_use]
-    pub fn has_pages_to_return(&self) -> bool {
-        self.has_pages_to_return
+    #[inline]
+    pub fn is_hidden(&self, key: &[u8]) -> bool {
+        self.hidden_slots.has_key(key)
     }
 
-    /// The number of values that wait to be destroyed, and that no capture needs any longer.
+    /// The number of hidden keys in a database.
     #[must_use]
-    pub fn pending_free(&self) -> usize {
-        let unneeded = self.discarded.iter().filter(|flushed| !flushed.is_needed());
-        let stored: usize = unneeded.map(|flushed| flushed.store.len()).sum();
-        stored + self.common.discarded_len() + self.retired_policies.len()
+    pub fn hidden_keys(&self, db: DbIndex) -> usize {
+        self.hidden_slots.count_keys(self.peek_db(db))
+    }
+
+    /// Removes up to `most` keys of a hash slot that this node has lost, or that a command empties. Returns their number,
+    /// which is 0 when the slot is empty. The log and the replicas get a DEL for each key.
+    pub fn remove_in_slot(&mut self, index: DbIndex, slot: u16, most: usize) -> usize {
+        let names = self.peek_db(index).keys_in_slot(slot, most);
+        let count = names.len();
+        for name in names {
+            let key = self.key(&name);
+            // The removal of a key that had expired is noted like all others of its kind.
+            if self.db(index).remove(&key) {
+                self.notify(EventClasses::GENERIC, "del", index, &name);
+                if self.records_removed {
+                    let name = (index, name.into_boxed_slice());
+                    self.common.changes.add(Change::Dropped(name));
+                }
+            }
+        }
+        count
     }
 }

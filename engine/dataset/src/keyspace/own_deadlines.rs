@@ -4,7 +4,6 @@
 //! clients write here, so the replica itself removes those when they expire.
 //! Invariant: only a key that still has the noted deadline is removed. The primary may have replaced it.
 
-use super::Keyspace;
 use dovetail_base::DbIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -42,7 +41,7 @@ impl OwnDeadlines {
     }
 
     /// Removes and returns the earliest note whose deadline has passed.
-    fn take_due(&mut self, now_ms: u64) -> Option<(u64, DbIndex, Rc<[u8]>)> {
+    pub(super) fn take_due(&mut self, now_ms: u64) -> Option<(u64, DbIndex, Rc<[u8]>)> {
         let due = self.by_time.first().filter(|(at, ..)| *at <= now_ms)?;
         let due = due.clone();
         self.by_time.remove(&due);
@@ -50,62 +49,21 @@ impl OwnDeadlines {
         debug_assert_eq!(noted, Some(due.0), "the last deadline of the key");
         Some(due)
     }
-}
 
-impl Keyspace {
-    /// Sets whether the deadlines that commands set from now on are noted: on a writable replica. Those of
-    /// the primary's commands never are, because they run while expiry is suspended.
-    pub fn note_own_deadlines(&mut self, is_on: bool) {
-        let noted = &mut *self.common.own_deadlines.borrow_mut();
-        if is_on != noted.is_some() {
-            *noted = is_on.then(OwnDeadlines::default);
+    /// Drops the notes for which `is_current` is false, if there are many more notes than `keys` with a deadline. Clients may
+    /// delete keys long before their deadline, and write others.
+    pub(super) fn forget_stale(
+        &mut self,
+        keys: usize,
+        is_current: impl Fn(DbIndex, &[u8], u64) -> bool,
+    ) {
+        if self.by_key.len() > keys + STALE_NOTES_MAX {
+            self.by_key
+                .retain(|(db, key), at| is_current(*db, key, *at));
+            self.by_time
+                .retain(|(_, db, key)| self.by_key.contains_key(&(*db, Rc::clone(key))));
+            self.check();
         }
-    }
-
-    /// Removes the keys whose noted deadline has passed.
-    pub fn expire_own_keys(&mut self) {
-        let now_ms = self.now().unix_ms();
-        loop {
-            let mut noted = self.common.own_deadlines.borrow_mut();
-            let due = noted.as_mut().and_then(|noted| noted.take_due(now_ms));
-            drop(noted);
-            let Some((at, index, key)) = due else {
-                return self.forget_stale_notes();
-            };
-            if self.has_deadline(index, &key, at) {
-                self.dbs[index.index()].remove_expired(&key);
-                debug_assert!(
-                    !self.has_deadline(index, &key, at),
-                    "an expired key is announced as removed, but it is still stored"
-                );
-                self.note_expired(index, &key);
-            }
-        }
-    }
-
-    fn has_deadline(&self, index: DbIndex, bytes: &[u8], at: u64) -> bool {
-        let key = self.key(bytes);
-        let found = self.dbs[index.index()].store().find(key.hash, bytes);
-        found.is_some_and(|entry| entry.deadline() == Some(at))
-    }
-
-    /// Clients may delete keys long before their deadline, and write others.
-    fn forget_stale_notes(&mut self) {
-        let keys: usize = self.dbs.iter().map(super::Db::with_deadline).sum();
-        let Some(mut noted) = self.common.own_deadlines.take() else {
-            return;
-        };
-        if noted.by_key.len() > keys + STALE_NOTES_MAX {
-            noted
-                .by_key
-                .retain(|(index, key), at| self.has_deadline(*index, key, *at));
-            let by_key = &noted.by_key;
-            let is_kept =
-                |index: &DbIndex, key: &Rc<[u8]>| by_key.contains_key(&(*index, Rc::clone(key)));
-            noted.by_time.retain(|(_, index, key)| is_kept(index, key));
-            noted.check();
-        }
-        self.common.own_deadlines.replace(Some(noted));
     }
 }
 

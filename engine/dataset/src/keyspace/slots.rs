@@ -1,7 +1,7 @@
-//! The keys of one hash slot: counting, listing and removing them. Only the nodes of a cluster need this.
+//! The keys of one hash slot: counting, listing and hiding them. Only the nodes of a cluster need this.
 
-use super::{Change, Db, Entry, EventClasses, Keyspace};
-use dovetail_base::DbIndex;
+use super::{Db, Entry};
+use dovetail_base::hash_slot::{SLOTS, slot_of};
 
 const NO_SLOTS: &str = "only a keyspace with slots knows the keys of a slot";
 
@@ -49,34 +49,40 @@ impl Db {
     }
 }
 
-impl Keyspace {
-    /// Removes up to `most` keys of a hash slot that this node has lost, or that a command empties. Returns their number,
-    /// which is 0 when the slot is empty. The log and the replicas get a DEL for each key.
-    pub fn remove_in_slot(&mut self, index: DbIndex, slot: u16, most: usize) -> usize {
-        let names = self.peek_db(index).keys_in_slot(slot, most);
-        let count = names.len();
-        for name in names {
-            let key = self.key(&name);
-            // The removal of a key that had expired is noted like all others of its kind.
-            if self.db(index).remove(&key) {
-                self.notify(EventClasses::GENERIC, "del", index, &name);
-                if self.records_removed {
-                    let name = (index, name.into_boxed_slice());
-                    self.common.changes.add(Change::Dropped(name));
-                }
-            }
-        }
-        count
+/// Hash slots whose keys clients cannot see in lists, as bits. The keys arrive from another node, or are being removed.
+#[derive(Debug, Default)]
+pub(super) struct HiddenSlots(Option<Box<[u8; SLOTS as usize / 8]>>);
+
+impl HiddenSlots {
+    pub(super) fn new(bits: Option<&[u8; SLOTS as usize / 8]>) -> Self {
+        Self(bits.map(|bits| Box::new(*bits)))
     }
+
+    #[inline]
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|bits| has_slot(bits, slot_of(key)))
+    }
+
+    /// The number of hidden keys in `db`.
+    pub(super) fn count_keys(&self, db: &Db) -> usize {
+        let Some(bits) = &self.0 else { return 0 };
+        let slots = (0..SLOTS).filter(|slot| has_slot(bits, *slot));
+        slots.map(|slot| db.count_in_slot(slot)).sum()
+    }
+}
+
+fn has_slot(bits: &[u8; SLOTS as usize / 8], slot: u16) -> bool {
+    bits[usize::from(slot / 8)] >> (slot % 8) & 1 == 1
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::keyspace::Deadline;
+    use crate::keyspace::{Change, Deadline, Keyspace};
     use crate::value::string::{TAG_STRING, body_of};
-    use dovetail_base::Now;
     use dovetail_base::hash_slot::slot_of;
+    use dovetail_base::{DbIndex, Now};
     use dovetail_memory::HeapPages;
     use std::collections::BTreeSet;
     use std::rc::Rc;

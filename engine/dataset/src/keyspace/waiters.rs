@@ -40,7 +40,7 @@ impl Waiters {
     }
 
     /// The keys that clients wait for, sorted.
-    pub(super) fn keys(&self) -> Vec<&[u8]> {
+    pub(super) fn sorted_keys(&self) -> Vec<&[u8]> {
         let mut keys: Vec<_> = self.queues.keys().map(AsRef::as_ref).collect();
         keys.sort_unstable();
         keys

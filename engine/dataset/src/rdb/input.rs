@@ -185,7 +185,7 @@ impl<S: Source> Input<S> {
 
     /// Consumes the byte that [`Self::peek`] returned.
     #[inline]
-    pub(super) fn skip(&mut self) {
+    pub(super) fn skip_byte(&mut self) {
         debug_assert!(self.at < self.end, "no byte was peeked at");
         self.at += 1;
     }

@@ -469,7 +469,7 @@ impl<S: Source> Reader<S> {
 
     fn read_key_attribute(&mut self, opcode: u8) -> StepResult<Step, S::Error> {
         self.start.get_or_insert(self.input.offset());
-        self.input.skip();
+        self.input.skip_byte();
         match opcode {
             opcodes::IDLE => self.usage = Some(Usage::Idle(self.input.length()?)),
             opcodes::FREQUENCY => self.usage = Some(Usage::Frequency(self.input.byte()?)),
@@ -492,7 +492,7 @@ impl<S: Source> Reader<S> {
         if !value_types::is_known(kind) {
             return Err(unreadable(kind, self.context.dialect).into());
         }
-        self.input.skip();
+        self.input.skip_byte();
         let text = self.input.string()?;
         let from = self.batch.bytes.len();
         self.batch.bytes.extend_from_slice(self.input.bytes(&text));
@@ -614,7 +614,7 @@ impl<S: Source> Reader<S> {
             self.batch.is_empty(),
             "the keys before a SELECT would get into the wrong database"
         );
-        self.input.skip();
+        self.input.skip_byte();
         match opcode {
             opcodes::AUX => {
                 read_string_into(&mut self.input, &mut self.name)?;

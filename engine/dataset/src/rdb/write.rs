@@ -267,7 +267,7 @@ impl<S: Sink> Writer<S> {
     pub fn key(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) -> WriteResult<S> {
         debug_assert!(self.written() > 0, "`begin` was not called");
         self.key_head(entry, usage)?;
-        self.body(entry)
+        self.write_body(entry)
     }
 
     /// Writes what stands before the value of a key.
@@ -449,7 +449,7 @@ impl<S: Sink> Writer<S> {
     }
 
     #[inline]
-    fn item(&mut self, item: Item<'_>) -> WriteResult<S> {
+    fn write_item(&mut self, item: Item<'_>) -> WriteResult<S> {
         match item {
             Item::Bytes(text) => self.text(text),
             Item::Int(number) if push_integer(&mut self.buffer, number) => self.flush_if_full(),
@@ -458,7 +458,7 @@ impl<S: Sink> Writer<S> {
     }
 
     #[inline]
-    fn body(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
+    fn write_body(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
         if is_expiring_tag(entry.tag()) {
             return self.all_parts(entry);
         }
@@ -466,7 +466,7 @@ impl<S: Sink> Writer<S> {
             return Ok(());
         }
         match entry.body() {
-            Body::Int(number) => self.item(Item::Int(number)),
+            Body::Int(number) => self.write_item(Item::Int(number)),
             Body::Bytes(bytes) => match kind_of_tag(entry.tag()) {
                 Kind::String => self.text(bytes),
                 Kind::List => {
@@ -493,7 +493,7 @@ impl<S: Sink> Writer<S> {
         debug_assert!(!pack.is_empty(), "a reader skips an empty set");
         push_length(&mut self.buffer, pack.len() as u64);
         for member in pack.iter() {
-            self.item(member)?;
+            self.write_item(member)?;
         }
         Ok(())
     }

@@ -90,9 +90,9 @@ impl<S: Sink> Writer<S> {
             };
             push_length(&mut self.buffer, distance);
         }
-        self.item(element)?;
+        self.write_item(element)?;
         if let Some(value) = value {
-            self.item(value)?;
+            self.write_item(value)?;
         }
         if earliest.is_some() && is_valkey {
             let at = match at {

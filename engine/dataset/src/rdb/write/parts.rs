@@ -78,7 +78,7 @@ impl<S: Sink> Writer<S> {
             return Ok(next.map(PartStart::Element));
         }
         let Body::Object(value) = entry.body() else {
-            return self.body(entry).map(|()| None);
+            return self.write_body(entry).map(|()| None);
         };
         if self.format == Format::Redis6 && self.plain(entry)? {
             return Ok(None);

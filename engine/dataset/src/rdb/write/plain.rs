@@ -27,14 +27,14 @@ impl<S: Sink> Writer<S> {
             push_length(&mut self.buffer, list.len() as u64);
             list.range(0..list.len(), |element| {
                 if written.is_ok() {
-                    written = self.item(element);
+                    written = self.write_item(element);
                 }
             });
         } else if let Some(hash) = HashRef::of(entry) {
             push_length(&mut self.buffer, hash.len() as u64);
             hash.for_each(|field, value| {
                 if written.is_ok() {
-                    written = self.item(field).and_then(|()| self.item(value));
+                    written = self.write_item(field).and_then(|()| self.write_item(value));
                 }
             });
         } else if let Some(zset) = ZsetRef::of(entry) {

@@ -1,0 +1,345 @@
+//! The eviction policy of one database: tells the policy of new keys, asks it for the next victim, and removes that key.
+
+use super::Db;
+use super::access::AccessTracker;
+use super::evict::Policy;
+use crate::value::Value;
+use ahash::RandomState;
+use dovetail_memory::{Among, EntryRef, Newcomers, Store};
+use dovetail_seam::eviction::{
+    EvictionPolicy, Locator, Pick, PolicyMemory, Resident, Residents, Scope, Victim,
+};
+use std::cell::Cell;
+
+/// Steps that a policy may spend on forgetting removed keys, for each new key.
+const TIDY_STEPS: u32 = 8;
+
+/// New keys that are registered with the policy at a time.
+pub(super) const NEWCOMERS_AT_ONCE: usize = 256;
+
+/// The maximum number of keys with a deadline that are sampled for one eviction, whatever `maxmemory-samples` says.
+const SAMPLES_MAX: u32 = 1024;
+
+/// The eviction policy of one database, with its state.
+pub(super) struct Evictor {
+    policy: Box<dyn EvictionPolicy>,
+    /// The next key to evict, and its access data when it was chosen.
+    candidate: Option<(Victim, Resident)>,
+    /// Random positions of the next two samples. Their records are already being prefetched.
+    next_samples: [Cell<u64>; 2],
+    /// Some existing keys are not registered with the policy, or still have old marks.
+    has_unregistered_keys: bool,
+    enters: bool,
+    weighs: bool,
+}
+
+impl Evictor {
+    /// Whether some existing keys are not registered with the policy, or still have old marks.
+    pub(super) fn has_unregistered_keys(&self) -> bool {
+        self.has_unregistered_keys
+    }
+
+    pub(super) fn policy_memory(&self) -> PolicyMemory {
+        self.policy.memory()
+    }
+}
+
+impl std::fmt::Debug for Evictor {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Evictor")
+            .field("candidate", &self.candidate)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The keys of one database that its policy may evict.
+struct EvictableKeys<'a> {
+    store: &'a mut Store<Value>,
+    access: &'a AccessTracker,
+    hasher: &'a RandomState,
+    scope: Scope,
+    weighs: bool,
+    next_samples: &'a [Cell<u64>; 2],
+}
+
+impl EvictableKeys<'_> {
+    fn resident(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Resident> {
+        if self.scope == Scope::Volatile && entry.deadline().is_none() {
+            return None;
+        }
+        Some(resident(self.access, entry, key, self.weighs))
+    }
+
+    fn sampled(&self, entry: EntryRef<'_, Value>) -> Option<Resident> {
+        let hash = self.hasher.hash_one(entry.key());
+        self.resident(entry, Store::<Value>::locator(hash))
+    }
+}
+
+fn among(scope: Scope) -> Among {
+    match scope {
+        Scope::AllKeys => Among::All,
+        Scope::Volatile => Among::WithDeadline,
+    }
+}
+
+fn resident(
+    access: &AccessTracker,
+    entry: EntryRef<'_, Value>,
+    key: Locator,
+    weighs: bool,
+) -> Resident {
+    let bytes = match weighs {
+        true => u32::try_from(entry.record_bytes()).unwrap_or(u32::MAX),
+        false => 0,
+    };
+    Resident {
+        key,
+        mark: entry.mark(),
+        clock: access.last_access(&entry),
+        bytes,
+    }
+}
+
+impl Residents for EvictableKeys<'_> {
+    fn now(&self) -> u64 {
+        self.access.now()
+    }
+
+    fn count(&self) -> usize {
+        match self.scope {
+            Scope::AllKeys => self.store.len(),
+            Scope::Volatile => self.store.with_deadline(),
+        }
+    }
+
+    fn find(&self, key: Locator) -> Option<Resident> {
+        self.resident(self.store.find_at(key, among(self.scope))?, key)
+    }
+
+    fn set_mark(&mut self, key: Locator, mark: u16) {
+        if let Some(entry) = self.store.find_at(key, among(self.scope)) {
+            entry.set_mark(mark);
+        }
+    }
+
+    fn sample(&mut self) -> Option<Resident> {
+        let random = self.access.bits();
+        let entry = match self.scope {
+            Scope::AllKeys => self.store.sample(random),
+            Scope::Volatile => self.store.sample_with_deadline(random),
+        };
+        self.sampled(entry?)
+    }
+
+    fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Resident)) {
+        if self.scope == Scope::Volatile {
+            let count = count.min(SAMPLES_MAX);
+            return (0..count).map_while(|_| self.sample()).for_each(visit);
+        }
+        let [soon, later] = self.next_samples;
+        let random = soon.replace(later.replace(self.access.bits()));
+        let (access, weighs) = (self.access, self.weighs);
+        self.store
+            .sample_run(random, count as usize, &mut |key, entry| {
+                visit(resident(access, entry, key, weighs));
+            });
+        self.store.prefetch_run_marks(soon.get());
+        self.store.prefetch_run(later.get());
+    }
+
+    fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident> {
+        let entry = self.store.nearest_deadline(steps)?;
+        debug_assert!(entry.deadline().is_some(), "the key never expires");
+        let hash = self.hasher.hash_one(entry.key());
+        Some(resident(
+            self.access,
+            entry,
+            Store::<Value>::locator(hash),
+            self.weighs,
+        ))
+    }
+}
+
+impl Db {
+    /// Replaces the policy, and returns the old one.
+    pub(super) fn set_policy(&mut self, policy: Option<Policy>) -> Option<Box<dyn EvictionPolicy>> {
+        debug_assert!(
+            policy.is_none_or(|it| !it.entry.volatile_only || it.scope == Scope::Volatile),
+            "the policy looks only at keys with a deadline"
+        );
+        let marks = policy.is_some_and(|policy| policy.entry.marks());
+        let newcomers = match policy {
+            Some(policy) if policy.entry.enters => match policy.scope {
+                Scope::AllKeys => Newcomers::Inserted,
+                Scope::Volatile => Newcomers::WithDeadline,
+            },
+            _ => Newcomers::Unnamed,
+        };
+        self.store_mut().set_marks(marks, newcomers);
+        // An empty store gives marks to its records as they are created.
+        let has_unregistered_keys = self.store().segments() > 0;
+        let evictor = policy.map(|policy| Evictor {
+            policy: (policy.entry.open)(policy.settings),
+            candidate: None,
+            next_samples: [1, 2].map(|n| Cell::new(policy.settings.seed ^ n)),
+            has_unregistered_keys,
+            enters: policy.entry.enters,
+            weighs: policy.entry.weighs,
+        });
+        self.replace_evictor(evictor).map(|old| old.policy)
+    }
+
+    /// Replaces the policy but keeps the marks.
+    pub(super) fn reopen_policy(&mut self, policy: Policy) {
+        debug_assert!(self.evictor().is_some(), "there are no marks to keep");
+        if let (_, Some(evictor), _) = self.eviction_parts() {
+            evictor.policy = (policy.entry.open)(policy.settings);
+            evictor.candidate = None;
+            evictor.weighs = policy.entry.weighs;
+        }
+    }
+
+    /// Registers existing keys with a new policy, and up to `newcomers` new keys. Returns whether keys are
+    /// left to register.
+    pub(super) fn register_keys(
+        &mut self,
+        policy: Option<Policy>,
+        steps: &mut u32,
+        newcomers: usize,
+    ) -> bool {
+        let (store, evictor, common) = self.eviction_parts();
+        let Some(evictor) = evictor else {
+            // No policy any more: only remove the marks.
+            return !store.update_marks(steps, &mut |_, _| {});
+        };
+        let scope = policy.map_or(Scope::AllKeys, |policy| policy.scope);
+        let in_scope =
+            |entry: &EntryRef<'_, Value>| scope == Scope::AllKeys || entry.deadline().is_some();
+        if evictor.has_unregistered_keys {
+            let Evictor { policy, enters, .. } = evictor;
+            let weighs = evictor.weighs;
+            let is_done = store.update_marks(steps, &mut |key, entry| {
+                entry.set_mark(common.access.initial_bits().mark);
+                if *enters && in_scope(&entry) {
+                    entry.set_mark(policy.enter(resident(&common.access, entry, key, weighs)));
+                }
+            });
+            evictor.has_unregistered_keys = !is_done;
+        }
+        if store.newcomers() > 0 {
+            let mut steps = 0;
+            for _ in 0..newcomers {
+                let Some(key) = store.take_newcomer() else {
+                    break;
+                };
+                if let Some(entry) = store.find_at(key, among(scope)) {
+                    let shown = resident(&common.access, entry, key, evictor.weighs);
+                    // Keep the hits that the key got since it was created.
+                    let hits = common.access.policy_hits(shown.mark);
+                    entry.set_mark(evictor.policy.enter(shown) | hits);
+                }
+                steps += TIDY_STEPS;
+            }
+            self.tidy(scope, &mut steps);
+        }
+        let has_unregistered_keys = self
+            .evictor()
+            .is_some_and(|evictor| evictor.has_unregistered_keys);
+        has_unregistered_keys || self.store().newcomers() > 0
+    }
+
+    /// Makes the policy forget removed keys.
+    pub(super) fn tidy(&mut self, scope: Scope, steps: &mut u32) {
+        let hasher = self.hasher().state().clone();
+        let (store, evictor, common) = self.eviction_parts();
+        let Some(evictor) = evictor else {
+            return;
+        };
+        let mut keys = EvictableKeys {
+            store,
+            access: &common.access,
+            hasher: &hasher,
+            scope,
+            weighs: evictor.weighs,
+            next_samples: &evictor.next_samples,
+        };
+        evictor.policy.tidy(&mut keys, steps);
+    }
+
+    /// Chooses the next key to evict from this database.
+    pub(super) fn candidate(&mut self, policy: Policy, steps: &mut u32) -> Pick {
+        self.register_keys(Some(policy), steps, NEWCOMERS_AT_ONCE);
+        let hasher = self.hasher().state().clone();
+        let (store, evictor, common) = self.eviction_parts();
+        let Some(evictor) = evictor else {
+            return Pick::Nothing;
+        };
+        let mut keys = EvictableKeys {
+            store,
+            access: &common.access,
+            hasher: &hasher,
+            scope: policy.scope,
+            weighs: evictor.weighs,
+            next_samples: &evictor.next_samples,
+        };
+        if let Some((victim, named)) = evictor.candidate {
+            match keys.find(victim.key) {
+                Some(resident) if resident == named => return Pick::Victim(victim),
+                // The key was used since it was chosen: register it again instead of evicting it.
+                Some(resident) if evictor.enters => {
+                    keys.set_mark(victim.key, evictor.policy.enter(resident));
+                }
+                _ => {}
+            }
+            evictor.candidate = None;
+        }
+        if evictor.has_unregistered_keys {
+            // The new policy does not know all keys yet: evict a random one until it does.
+            return match keys.sample() {
+                Some(resident) => Pick::Victim(Victim {
+                    key: resident.key,
+                    rank: !resident.clock,
+                }),
+                None if keys.count() > 0 => Pick::OutOfSteps,
+                None => Pick::Nothing,
+            };
+        }
+        let pick = evictor.policy.pick(&mut keys, steps);
+        if pick == Pick::Nothing && keys.store.newcomers() > 0 {
+            return Pick::OutOfSteps;
+        }
+        if let Pick::Victim(victim) = pick
+            && let Some(entry) = keys.store.find_at(victim.key, among(policy.scope))
+        {
+            entry.prefetch();
+            let named = resident(keys.access, entry, victim.key, keys.weighs);
+            evictor.candidate = Some((victim, named));
+        }
+        pick
+    }
+
+    /// Removes the key at `locator`, and copies its name to `key`. Returns whether the key existed.
+    pub(super) fn evict_at(&mut self, locator: Locator, scope: Scope, key: &mut Vec<u8>) -> bool {
+        let (store, evictor, common) = self.eviction_parts();
+        if let Some(evictor) = evictor {
+            evictor.candidate = None;
+        }
+        let gone = store.evict_at(locator, among(scope), &mut |entry| {
+            debug_assert!(
+                scope == Scope::AllKeys || entry.deadline().is_some(),
+                "a volatile policy evicts a key without a deadline"
+            );
+            key.clear();
+            key.extend_from_slice(entry.key());
+        });
+        debug_assert!(
+            gone.is_some(),
+            "the policy has chosen a key that does not exist: eviction would not free memory"
+        );
+        let Some(object) = gone else { return false };
+        common.discard_evicted(object);
+        self.changed(key);
+        true
+    }
+}

@@ -1,0 +1,216 @@
+//! What the executor asks of the keyspace to keep its memory small: evicting keys, destroying removed values, compacting.
+
+use super::access::idle_secs;
+use super::evict::{Evicted, Policy, parse_policy};
+use super::evictor::NEWCOMERS_AT_ONCE;
+use super::{Db, Keyspace, SlowestRemovals};
+use crate::rdb::Usage;
+use crate::value::Value;
+use dovetail_base::DbIndex;
+use dovetail_config::{EventClasses, MaxmemoryPolicy, Memory};
+use dovetail_memory::EntryRef;
+use dovetail_seam::eviction::{PolicyEntry, PolicyMemory};
+use std::rc::Rc;
+
+impl Keyspace {
+    /// Sets the table of policies from which the configuration chooses.
+    pub fn set_available_policies(&mut self, policies: &'static [PolicyEntry]) {
+        self.eviction.set_available(policies);
+    }
+
+    /// Applies the policy that the configuration names. Without `maxmemory` nothing is evicted, but the LFU
+    /// counters are maintained, because OBJECT FREQ shows them.
+    pub fn configure_policy(&mut self, memory: &Memory) {
+        self.eviction
+            .configure(memory, self.dbs.iter_mut().chain(&mut self.async_load));
+    }
+
+    /// Whether the configured policy is in the table. `noeviction` needs no row.
+    #[must_use]
+    pub fn is_policy_available(&self, memory: &Memory) -> bool {
+        self.eviction.is_available(memory)
+    }
+
+    /// Changes the eviction policy. Existing keys are registered with the new policy in slices, unless it
+    /// can use the marks of the old one.
+    pub fn set_policy(&mut self, policy: Option<Policy>) {
+        self.eviction
+            .change_policy(policy, self.dbs.iter_mut().chain(&mut self.async_load));
+    }
+
+    /// Whether an eviction policy is in force.
+    #[must_use]
+    pub fn can_evict(&self) -> bool {
+        self.eviction.policy().is_some()
+    }
+
+    /// Registers existing keys with a new policy, and new keys with the current one. Runs once a turn.
+    /// Returns whether existing keys are left.
+    #[inline]
+    pub fn register_keys(&mut self, steps: u32) -> bool {
+        self.eviction
+            .register_keys(self.dbs.iter_mut().chain(&mut self.async_load), steps)
+    }
+
+    /// Registers new keys of a database if many are waiting. Runs before each command that may add keys, so
+    /// that a turn with many commands does not leave a long queue.
+    #[inline]
+    pub fn register_new_keys(&mut self, index: DbIndex) {
+        let db = &mut self.dbs[index.index()];
+        if db.store().newcomers() > NEWCOMERS_AT_ONCE {
+            db.register_keys(self.eviction.policy(), &mut 0, NEWCOMERS_AT_ONCE);
+        }
+    }
+
+    /// Whether existing keys still have to be registered with the policy.
+    #[must_use]
+    pub fn has_unregistered_keys(&self) -> bool {
+        self.eviction.has_unregistered_keys()
+    }
+
+    /// Makes the policies forget removed keys, within about `steps` steps. Runs periodically, because
+    /// without new keys nothing else triggers it.
+    pub fn tidy_policies(&mut self, steps: u32) {
+        self.eviction.tidy(&mut self.dbs, steps);
+    }
+
+    /// Converts the access clocks of idle keys before they wrap around. `parts` calls cover all keys.
+    pub fn refresh_clocks(&mut self, parts: u32) {
+        self.eviction.refresh_clocks(&self.dbs, parts);
+    }
+
+    /// Evicts the best candidate of all databases, within about `steps` steps.
+    pub fn evict(&mut self, steps: &mut u32) -> Evicted {
+        let is_noted = self.needs_removals(EventClasses::EVICTED);
+        self.eviction.evict(&mut self.dbs, steps, |db, key| {
+            self.stats.evicted += 1;
+            if is_noted {
+                self.common
+                    .add_event(EventClasses::EVICTED, "evicted", db, key);
+            }
+        })
+    }
+
+    /// Bytes of the policies' own data, without the marks.
+    #[must_use]
+    pub fn policy_memory(&self) -> PolicyMemory {
+        let mut sum = PolicyMemory::default();
+        for evictor in self.dbs.iter().filter_map(Db::evictor) {
+            let memory = evictor.policy_memory();
+            sum.residents += memory.residents;
+            sum.ghosts += memory.ghosts;
+            sum.sketch += memory.sketch;
+        }
+        sum
+    }
+
+    /// Whether snapshots record the usage of keys under `policy`.
+    #[must_use]
+    pub fn records_usage(policy: MaxmemoryPolicy) -> bool {
+        let counts_recency = || parse_policy(policy).is_some_and(|(_, name)| name.ends_with("lru"));
+        policy.counts_frequency() || counts_recency()
+    }
+
+    /// Returns a function that reads the usage of a key, as snapshots record it under `policy`.
+    pub fn usage_reader(
+        &self,
+        policy: MaxmemoryPolicy,
+    ) -> impl Fn(EntryRef<'_, Value>) -> Option<Usage> + use<> {
+        let common = Rc::clone(&self.common);
+        let is_recorded = Self::records_usage(policy);
+        move |entry| {
+            let access = &common.access;
+            if policy.counts_frequency() {
+                let frequency = u8::try_from(access.frequency(&entry));
+                return Some(Usage::Frequency(frequency.unwrap_or(u8::MAX)));
+            }
+            is_recorded.then(|| Usage::Idle(idle_secs(entry.access_clock(), access.now_secs())))
+        }
+    }
+
+    /// Bytes that the databases hold but do not use, such as the space of removed records. Cost: a few
+    /// loads for each database.
+    #[must_use]
+    pub fn idle_memory(&self) -> u64 {
+        let idle: usize = self.dbs.iter().map(|db| db.store().idle_memory()).sum();
+        idle as u64
+    }
+
+    /// Bytes of flushed databases that stay only because a running snapshot needs them. Large values count as soon as
+    /// [`Self::weigh_flushed`] has seen them.
+    #[must_use]
+    pub fn flushed_memory(&self) -> u64 {
+        self.flushed.needed_memory()
+    }
+
+    /// Finds out how much memory the large values of these databases take, in up to `steps` steps. Returns whether there
+    /// was something to weigh.
+    pub fn weigh_flushed(&mut self, steps: &mut u32) -> bool {
+        self.flushed.weigh_needed(steps)
+    }
+
+    /// The number of values that wait to be destroyed, and that no capture needs any longer.
+    #[must_use]
+    pub fn pending_free(&self) -> usize {
+        self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired_len()
+    }
+
+    /// Frees up to `budget` discarded records and allocations of large values. Returns whether any are left that can be
+    /// freed now: those of a running capture stay until they are captured.
+    pub fn free_some(&mut self, mut budget: u32) -> bool {
+        if self.eviction.take_retired().is_some() {
+            return true;
+        }
+        self.stats.lazily_freed += self.common.free_objects(&mut budget);
+        let discard = &mut |object| self.common.discard(Some(object));
+        self.stats.lazily_freed += self.flushed.free_unneeded(&mut budget, discard);
+        self.pending_free() > 0
+    }
+
+    /// Hands discarded values of more than `allocations` allocations, and replaced policies, to `take`:
+    /// another thread destroys them.
+    pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
+        while let Some(policy) = self.eviction.take_retired() {
+            take(Box::new(policy));
+        }
+        let given = self
+            .common
+            .offload_objects(allocations, &mut |value| take(value));
+        self.stats.lazily_freed += given;
+    }
+
+    /// Measures with `stopwatch`, which counts nanoseconds, how long it takes to destroy the values of expired
+    /// and evicted keys; with `None` nothing is measured. Returns the longest times since the last call.
+    pub fn time_removals(&self, stopwatch: Option<fn() -> u64>) -> SlowestRemovals {
+        self.common.stopwatch.set(stopwatch);
+        self.common.slowest_removals.take()
+    }
+
+    /// Returns up to `bytes` bytes of unused memory to the system; see [`PageSource::return_pages`](dovetail_memory::PageSource::return_pages).
+    pub fn return_pages(&mut self, bytes: usize) {
+        self.has_pages_to_return = self.pages.return_pages(bytes);
+    }
+
+    /// Whether the last [`Self::return_pages`] left memory to return.
+    #[must_use]
+    pub fn has_pages_to_return(&self) -> bool {
+        self.has_pages_to_return
+    }
+
+    /// Compacts the memory of one database for about `steps` steps. Returns the number of records that were
+    /// moved, and whether the pass is finished; see [`Store::compact`](dovetail_memory::Store::compact).
+    ///
+    /// # Panics
+    /// When `index` is not below [`Self::count`].
+    pub fn compact(&mut self, index: DbIndex, steps: &mut u32) -> (usize, bool) {
+        let store = self.dbs[index.index()].store_mut();
+        let keys = (store.len(), store.with_deadline());
+        let moved = store.compact(steps);
+        debug_assert_eq!(
+            (store.len(), store.with_deadline()),
+            keys,
+            "moving records must not lose keys or deadlines"
+        );
+        (moved, !store.is_compacting())
+    }
+}
