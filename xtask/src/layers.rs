@@ -48,7 +48,6 @@ pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
 
 /// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
 pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
-    ("engine/cluster", "ClusterBus", 13),
     ("server/sentinel", "Sentinel", 24),
 ];
 
@@ -56,7 +55,6 @@ pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
 pub(crate) const CIRCLES: &[(&str, usize)] = &[
     ("backends", 17),
     ("benches", 17),
-    ("engine/cluster", 12),
     ("engine/executor", 57),
     ("server/sentinel", 19),
 ];

@@ -2,61 +2,60 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `bus` | the state, and the `Machine` that the event loop drives |
-//! | `host` | what the process provides: the log, and the file `nodes.conf` |
-//! | `settings`, `view`, `endpoint` | the directives, what the server needs to answer commands, and the addresses for clients |
-//! | `message`, `flags` | the bytes of the messages, as Redis and Valkey send them |
-//! | `nodes_conf` | the text of the file with the state |
-//! | `saves` | writes the file, and holds back what depends on it |
-//! | `journal` | keeps the latest version while the file is replaced |
+//! | `bus` | the `Machine` that joins the parts; processes messages; what the subcommands of CLUSTER change and show |
+//! | `saves` | part: writes `nodes.conf`, and holds back the views that depend on it |
+//! | `ownership` | part: claims of slots, slots that move, and the role of this node |
+//! | `failover` | part: elections, votes and manual failovers |
+//! | `replica_migration` | part: replicas move to primaries that have none |
+//! | `pings` | part: keeps the connections, and sends PING |
+//! | `members` | part: how nodes greet each other, notice new addresses, and are removed |
+//! | `availability` | part: which nodes have failed, and whether clients can be served |
+//! | `describe` | makes the view and the record of the present state |
+//! | `world` | what the parts share, and how they send messages |
 //! | `node_id`, `node`, `slots`, `table` | nodes, and which of them owns each slot |
-//! | `links` | the connections between the nodes |
-//! | `heartbeat`, `receive` | sends what is due, and processes what arrives |
-//! | `join` | how nodes greet each other, and notice new addresses |
-//! | `availability` | which nodes have failed, and whether clients can be served |
-//! | `ownership` | claims of slots, and epochs |
-//! | `failover` | elections, votes and manual failovers |
-//! | `replica_migration` | replicas move to primaries that have none |
-//! | `slot_handover` | slots that move to another primary as a whole |
-//! | `admin` | what the subcommands of CLUSTER change |
-//! | `report`, `traffic` | what they show |
-//! | `check` | what must always be true; only tests call it |
+//! | `links`, `held`, `traffic` | the connections between the nodes, messages that wait for the file, and counters |
+//! | `message`, `flags` | the bytes of the messages, as Redis and Valkey send them |
+//! | `nodes_conf`, `journal` | the text of the file with the state, and its latest version while the file is replaced |
+//! | `settings`, `view`, `endpoint` | the directives, what the server needs to answer commands, and the addresses for clients |
+//! | `host` | what the process provides: the log, and the file `nodes.conf` |
 //!
-//! Like the engine and Sentinel, it makes no system calls, takes the time as an argument, and draws all random numbers
+//! A part keeps its state private. It calls the `World`, and only those parts that stand below it in the table.
+//!
+//! Like the engine and Sentinel, the bus makes no system calls, takes the time as an argument, and draws all random numbers
 //! from a seed.
 
 #![forbid(unsafe_code)]
 
-mod admin;
 mod availability;
 mod bus;
-mod check;
+mod describe;
 mod endpoint;
 mod failover;
 mod flags;
-mod heartbeat;
+mod held;
 mod host;
-mod join;
 mod journal;
 mod links;
+mod members;
 pub mod message;
 mod node;
 mod node_id;
 mod nodes_conf;
 mod ownership;
-mod receive;
+mod pings;
 mod replica_migration;
-mod report;
 mod saves;
 mod settings;
-mod slot_handover;
 mod slots;
 mod table;
 mod traffic;
 mod view;
+mod world;
 
-pub use admin::{FailoverMode, Refused, SlotChange};
-pub use bus::{ClusterBus, Parts, PublishedText, ReplicationStatus};
+pub use bus::{
+    ClusterBus, ClusterFigures, FailoverMode, LinkFigures, Parts, PublishedText, Refused, Shard,
+    ShardNode,
+};
 pub use endpoint::ClientSide;
 pub use flags::{MessageFlags, NodeFlags};
 pub use host::{BusEvent, ClusterHost};
@@ -64,7 +63,8 @@ pub use journal::{Journal, Version, VersionId};
 pub use node::Announced;
 pub use node_id::{ID_DIGITS, NodeId};
 pub use nodes_conf::{ClusterRecord, DamagedFile, NodeAddress, NodeRecord, OpenSlot};
-pub use report::{ClusterFigures, LinkFigures, Shard, ShardNode};
+pub use ownership::SlotChange;
 pub use settings::Settings;
 pub use slots::{SLOTS, SlotBits, SlotSet, slots_in};
 pub use view::{ClusterView, NodeView};
+pub use world::ReplicationStatus;

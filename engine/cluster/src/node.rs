@@ -59,8 +59,6 @@ pub(crate) struct Node {
     /// When the last message of it has arrived.
     pub(crate) heard_at: Micros,
     pub(crate) failed_at: Micros,
-    /// Since when it is a primary without a working replica.
-    pub(crate) orphaned_since: Option<Micros>,
     /// The primaries that cannot reach it, and when they have said so.
     pub(crate) reports: BTreeMap<NodeKey, Micros>,
     /// The connection that this node has opened to it.
@@ -97,7 +95,6 @@ impl Node {
             pong_received_at: None,
             heard_at: Micros(0),
             failed_at: Micros(0),
-            orphaned_since: None,
             reports: BTreeMap::new(),
             link: None,
             link_since: Micros(0),

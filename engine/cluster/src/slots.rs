@@ -148,7 +148,7 @@ impl SlotSet {
 
 impl fmt::Debug for SlotSet {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_set().entries(self.ranges()).finish()
+        self.ranges().fmt(out)
     }
 }
 

@@ -90,6 +90,11 @@ impl NodeTable {
         self.get(key)?.is_member().then_some(key)
     }
 
+    /// Like [`Self::find_member`], for the node itself.
+    pub(crate) fn member(&self, id: NodeId) -> Option<&Node> {
+        self.get(self.find_member(id)?)
+    }
+
     pub(crate) fn get(&self, key: NodeKey) -> Option<&Node> {
         self.nodes.get(&key)
     }
@@ -113,10 +118,6 @@ impl NodeTable {
     /// All nodes except this one.
     pub(crate) fn others(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
         self.iter().filter(|(key, _)| *key != ME)
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (NodeKey, &mut Node)> {
-        self.nodes.iter_mut().map(|(key, node)| (*key, node))
     }
 
     /// The keys of all nodes except this one.
@@ -172,6 +173,30 @@ impl NodeTable {
             None => Some(key),
             Some(primary) => self.find_member(primary),
         }
+    }
+
+    /// The primary that this node copies, if it is a known member.
+    pub(crate) fn my_primary(&self) -> Option<&Node> {
+        self.get(self.primary_of(ME)?)
+    }
+
+    /// This node if it is a primary, and else the primary that it copies.
+    pub(crate) fn my_shard_primary(&self) -> Option<&Node> {
+        self.get(self.shard_primary(ME)?)
+    }
+
+    /// The shard of this node: that of its primary, if the primary has told it.
+    pub(crate) fn my_shard(&self) -> Option<NodeId> {
+        let primary = self.my_shard_primary();
+        primary
+            .and_then(|primary| primary.shard)
+            .or(self.me().shard)
+    }
+
+    /// The config epoch of a node, or of the primary that it copies.
+    pub(crate) fn shard_epoch(&self, key: NodeKey) -> u64 {
+        let primary = self.shard_primary(key).unwrap_or(key);
+        self.get(primary).map_or(0, |node| node.config_epoch)
     }
 
     /// The replicas of a primary.

@@ -1,12 +1,19 @@
 //! Processes the messages of other nodes: who has sent them, what the sender is, and what follows from it.
 
-use crate::bus::{ANNOUNCED_SAVE_PAUSE, ClusterBus, PublishedText};
+use super::{ClusterBus, PublishedText};
+use crate::availability;
+use crate::failover;
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::host::BusEvent;
 use crate::links::LinkId;
-use crate::message::{self, Body, Extension, Extensions, Header, Heartbeat, Message, Published};
-use crate::node::{ME, NodeKey};
+use crate::message::{
+    self, BadFrame, Body, Extension, Extensions, Gossip, Header, Heartbeat, Message, Published,
+};
+use crate::node::{Announced, ME, Node, NodeKey};
 use dovetail_base::Micros;
+
+/// The longest message of a member: the largest text that a client can publish, with its channel.
+const MEMBER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The longest name that an extension may give to a node.
 const NAME_BYTES_MAX: usize = 255;
@@ -15,31 +22,68 @@ const NAME_BYTES_MAX: usize = 255;
 const BAD_LINE_PAUSE: Micros = Micros::from_secs(1);
 
 impl ClusterBus {
+    /// Processes bytes that have arrived.
+    pub(super) fn on_bytes(&mut self, link: LinkId, mut bytes: &[u8]) {
+        let now = self.world.time();
+        let Some(mut reader) = self.world.links.take_reader(link, now) else {
+            return;
+        };
+        loop {
+            let is_member = self.world.links.node_of(link).is_some();
+            let limit = match is_member {
+                true => MEMBER_BYTES_MAX,
+                false => self.world.stranger_bytes_max(),
+            };
+            match reader.next_frame(&mut bytes, limit) {
+                Ok(Some(frame)) => {
+                    self.received.note(frame);
+                    self.on_frame(link, frame);
+                }
+                Ok(None) => break,
+                Err(bad) => {
+                    let why = match bad {
+                        BadFrame::NotTheBus => {
+                            "it sent something else than messages of the bus".to_owned()
+                        }
+                        BadFrame::TooLong(bytes) => {
+                            format!("it announced a message of {bytes} bytes")
+                        }
+                    };
+                    self.world.close_bad_link(link, &why);
+                }
+            }
+            if !self.world.links.is_open(link) {
+                return;
+            }
+        }
+        self.world.links.put_reader(link, reader);
+    }
+
     /// Processes one message.
-    pub(crate) fn on_frame(&mut self, link: LinkId, frame: &[u8]) {
+    fn on_frame(&mut self, link: LinkId, frame: &[u8]) {
         match message::decode(frame) {
             Ok(Message::Full(header, body)) => self.on_message(link, &header, &body),
-            Ok(Message::Light(body)) => match self.links.node_of(link) {
+            Ok(Message::Light(body)) => match self.world.links.node_of(link) {
                 Some(key) => self.on_light(key, &body),
-                None => {
-                    self.close_bad_link(link, "it sent a light message before it told its name")
-                }
+                None => self
+                    .world
+                    .close_bad_link(link, "it sent a light message before it told its name"),
             },
             Err(why) => {
-                if self.time() >= self.next_bad_line_at {
+                if self.world.time() >= self.next_bad_line_at {
                     // Without this, strangers who reach the port could fill the log.
-                    self.next_bad_line_at = self.time().plus(BAD_LINE_PAUSE);
+                    self.next_bad_line_at = self.world.time().plus(BAD_LINE_PAUSE);
                     let why = why.0;
                     let line = format!("A message on the cluster bus was ignored, because {why}");
-                    self.host.log(BusEvent::BadInput, &line);
+                    self.world.host.log(BusEvent::BadInput, &line);
                 }
             }
         }
     }
 
     fn on_light(&mut self, key: NodeKey, body: &Body<'_>) {
-        let now = self.time();
-        if let Some(node) = self.table.get_mut(key) {
+        let now = self.world.time();
+        if let Some(node) = self.world.table.get_mut(key) {
             node.heard_at = now;
         }
         if let Body::Publish(published) = body {
@@ -56,19 +100,19 @@ impl ClusterBus {
     }
 
     fn on_message(&mut self, link: LinkId, header: &Header<'_>, body: &Body<'_>) {
-        if header.sender == self.table.me().id {
+        if header.sender == self.world.table.me().id {
             return self.on_own_name(link);
         }
         if let Body::Heartbeat(kind, gossip, extensions) = body {
             self.greet(link, header, *kind);
-            if !self.links.is_open(link) {
+            if !self.world.links.is_open(link) {
                 return;
             }
-            let Some(sender) = self.table.find_member(header.sender) else {
+            let Some(sender) = self.world.table.find_member(header.sender) else {
                 return;
             };
             self.on_header(link, sender, header);
-            if let Some(node) = self.table.get_mut(sender) {
+            if let Some(node) = self.world.table.get_mut(sender) {
                 // The node may have restarted as another program, so this can end. Valkey says it in heartbeats only.
                 node.takes_extensions = header.message_flags.intersects(MessageFlags::EXTENSIONS);
                 node.set(NodeFlags::EXTENSIONS, node.takes_extensions);
@@ -78,50 +122,73 @@ impl ClusterBus {
             return;
         }
         // Strangers and former members have no say.
-        let Some(sender) = self.table.find_member(header.sender) else {
+        let Some(sender) = self.world.table.find_member(header.sender) else {
             return;
         };
         self.on_header(link, sender, header);
         match body {
             Body::Heartbeat(..) | Body::Module(_) => {}
-            Body::Fail(id) => self.on_fail(sender, *id),
+            Body::Fail(id) => availability::on_fail(&mut self.world, sender, *id),
             Body::Publish(published) => self.on_published(published),
-            Body::VoteRequest => self.on_vote_request(sender, header),
-            Body::Vote => self.on_vote(sender, header),
+            Body::VoteRequest => failover::on_vote_request(&mut self.world, sender, header),
+            Body::Vote => {
+                if self.failover.on_vote(&mut self.world, sender, header) {
+                    self.ownership
+                        .take_over(&mut self.world, &mut self.failover);
+                }
+            }
             Body::Update {
                 config_epoch,
                 owner,
                 slots,
-            } => self.on_update(*owner, *config_epoch, slots),
-            Body::StartManualFailover => self.on_manual_failover_request(sender),
+            } => self.ownership.on_update(
+                &mut self.world,
+                &mut self.failover,
+                *owner,
+                *config_epoch,
+                slots,
+            ),
+            Body::StartManualFailover => self
+                .failover
+                .on_manual_failover_request(&mut self.world, sender),
         }
     }
 
     /// Another node uses the name of this one, or this node has connected to itself.
     fn on_own_name(&mut self, link: LinkId) {
-        let is_handshake = |key| self.table.get(key).is_some_and(|node| !node.is_member());
-        let handshake = self.links.node_of(link).filter(|key| is_handshake(*key));
+        let is_handshake = |key| {
+            self.world
+                .table
+                .get(key)
+                .is_some_and(|node| !node.is_member())
+        };
+        let handshake = self
+            .world
+            .links
+            .node_of(link)
+            .filter(|key| is_handshake(*key));
         if let Some(key) = handshake {
-            return self.remove_node(key);
+            return self.world.remove_node(key);
         }
-        let is_greeting_itself = self.table.others().any(|(_, node)| !node.is_member());
+        let is_greeting_itself = self.world.table.others().any(|(_, node)| !node.is_member());
         if !is_greeting_itself {
             let line = "Another node uses the name of this one. Was its folder copied? Stop one of them, and remove \
                         its cluster configuration file before it starts again";
-            self.host.log(BusEvent::Identity, line);
+            self.world.host.log(BusEvent::Identity, line);
         }
-        self.close_link(link);
+        self.world.close_link(link);
     }
 
     /// Takes over what a header says about a member.
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
-        let now = self.time();
+        let now = self.world.time();
         self.identify(link, sender);
-        self.learn_epoch(header.current_epoch.max(header.config_epoch));
+        self.world
+            .learn_epoch(header.current_epoch.max(header.config_epoch));
         const SHOWN: NodeFlags = NodeFlags(
             NodeFlags::NO_FAILOVER.0 | NodeFlags::LIGHT_PUBLISH.0 | NodeFlags::PRIMARY_FAILED.0,
         );
-        let Some(node) = self.table.get_mut(sender) else {
+        let Some(node) = self.world.table.get_mut(sender) else {
             return;
         };
         node.heard_at = now;
@@ -133,12 +200,15 @@ impl ClusterBus {
         node.flags = node.flags.without(SHOWN).union(shown);
         if !is_late {
             node.offset = header.offset;
-            self.on_role(sender, header);
-            self.on_claims(sender, header);
+            self.ownership
+                .on_role(&mut self.world, &mut self.failover, sender, header);
+            self.ownership
+                .on_claims(&mut self.world, &mut self.failover, sender, header);
         }
-        self.on_paused_primary(sender, header);
-        // They matter to a replica that wants to replace its primary.
-        self.is_changed |= has_new_flags && self.election.is_some();
+        self.failover
+            .on_paused_primary(&mut self.world, sender, header);
+        // These flags matter to a replica that wants to replace its primary.
+        self.world.is_changed |= has_new_flags && self.failover.is_electing();
     }
 
     /// Remembers which member has opened a connection, and closes its former one.
@@ -146,16 +216,16 @@ impl ClusterBus {
         let LinkId::Inbound(conn) = link else {
             return;
         };
-        let Some(node) = self.table.get_mut(sender) else {
+        let Some(node) = self.world.table.get_mut(sender) else {
             return;
         };
         if node.inbound == Some(conn) {
             return;
         }
         let former = node.inbound.replace(conn);
-        self.links.identify(conn, sender);
+        self.world.links.identify(conn, sender);
         if let Some(former) = former {
-            self.links.close(LinkId::Inbound(former));
+            self.world.links.close(LinkId::Inbound(former));
         }
     }
 
@@ -173,10 +243,10 @@ impl ClusterBus {
                 String::new()
             }
         };
-        let Some(node) = self.table.get(sender) else {
+        let Some(node) = self.world.table.get(sender) else {
             return;
         };
-        let (mut announced, mut shard) = (crate::node::Announced::default(), node.shard);
+        let (mut announced, mut shard) = (Announced::default(), node.shard);
         let mut removed = None;
         for extension in extensions.known() {
             match extension {
@@ -193,50 +263,68 @@ impl ClusterBus {
                 Extension::Zone(zone) => announced.zone = text(zone),
             }
         }
-        if let Some(node) = self.table.get_mut(sender)
+        if let Some(node) = self.world.table.get_mut(sender)
             && (node.announced != announced || node.shard != shard)
         {
-            self.is_changed |= node.announced != announced;
+            self.world.is_changed |= node.announced != announced;
             (node.announced, node.shard) = (announced, shard);
-            let due = self.time().plus(ANNOUNCED_SAVE_PAUSE);
-            self.save_announced_at.get_or_insert(due);
+            self.saves.save_soon(&self.world);
         }
         if let Some((id, secs)) = removed {
-            self.on_removal(id, secs);
+            self.members.on_removal(&mut self.world, id, secs);
+        }
+    }
+
+    /// Processes what the sender of a heartbeat tells about other nodes.
+    fn on_gossip(&mut self, sender: NodeKey, gossip: Gossip<'_>) {
+        let is_voter = |node: &Node| !node.slots.is_empty();
+        let is_voter = self.world.table.get(sender).is_some_and(is_voter);
+        for entry in gossip.entries() {
+            let key = self.world.table.find_member(entry.node);
+            if key == Some(ME) {
+                continue;
+            }
+            if let Some(key) = key {
+                availability::on_report(&mut self.world, sender, is_voter, key, &entry);
+            }
+            self.members.on_told_address(&mut self.world, key, &entry);
         }
     }
 
     /// Answers a PING or MEET, and finds out who is at the other end.
     fn greet(&mut self, link: LinkId, header: &Header<'_>, kind: Heartbeat) {
-        let sender = self.table.find_member(header.sender);
+        let sender = self.world.table.find_member(header.sender);
         if kind == Heartbeat::Meet {
             self.learn_own_ip(link);
             if sender.is_none() {
-                self.on_meet(link, header);
+                self.members.on_meet(&mut self.world, link, header);
             }
         }
         if kind != Heartbeat::Pong {
-            if self.table.me().address.ip.is_none() {
+            if self.world.table.me().address.ip.is_none() {
                 self.learn_own_ip(link);
             }
-            self.send_heartbeat(link, Heartbeat::Pong);
+            self.world.send_heartbeat(link, Heartbeat::Pong);
         }
         match (link, sender) {
-            (LinkId::Outbound(_), _) => self.on_answer(link, header, kind),
-            (LinkId::Inbound(_), Some(sender)) => self.on_address(link, sender, header),
+            (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.world, link, header, kind),
+            (LinkId::Inbound(_), Some(sender)) => {
+                self.members
+                    .on_address(&mut self.world, link, sender, header)
+            }
             (LinkId::Inbound(_), None) => {}
         }
     }
 
     /// The address to which another node has connected is the one of this node.
     fn learn_own_ip(&mut self, link: LinkId) {
-        let (_, own) = self.links.addresses(link);
-        let me = self.table.me_mut();
-        if own.is_some() && self.settings.announced_ip.is_none() && me.address.ip != own {
+        let (_, own) = self.world.links.addresses(link);
+        let me = self.world.table.me_mut();
+        if own.is_some() && self.world.settings.announced_ip.is_none() && me.address.ip != own {
             me.address.ip = own;
-            (self.is_unsaved, self.is_changed) = (true, true);
+            self.world.note_change();
             let line = "has learned its IP address from another node";
-            self.log_node(BusEvent::Address, ME, line);
+            self.world.log_node(BusEvent::Address, ME, line);
         }
     }
 }

@@ -3,14 +3,16 @@
 //! Unlike the view, it has what the running turn has changed. The replies of a turn are sent after its changes are on
 //! disk, so a client cannot see anything that a restart would forget.
 
-use crate::admin::Refused;
-use crate::bus::ClusterBus;
+use super::{ClusterBus, Refused};
+use crate::describe;
 use crate::endpoint::ClientSide;
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
+use crate::nodes_conf::OpenSlot;
 use crate::view::{ClusterView, NodeView};
+use dovetail_base::Micros;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -93,13 +95,12 @@ const BYTES_OF: [(&str, &[&str]); 3] = [
     ("module_", &["module"]),
 ];
 
-/// Texts about nodes.
 impl ClusterBus {
     /// CLUSTER NODES: a line for each node, also for those that are joining.
     #[must_use]
     pub fn describe_nodes(&self, client: ClientSide) -> String {
         let mut text = String::new();
-        for (key, node) in self.table.iter() {
+        for (key, node) in self.world.table.iter() {
             self.describe(key, node, client, &mut text);
         }
         text
@@ -115,10 +116,10 @@ impl ClusterBus {
         client: ClientSide,
     ) -> Result<Vec<String>, Refused> {
         let key = self.known(primary)?;
-        if !self.table.get(key).is_some_and(Node::is_primary) {
+        if !self.world.table.get(key).is_some_and(Node::is_primary) {
             return Err(Refused("The specified node is not a master".to_owned()));
         }
-        let lines = self.table.replicas_of(primary).map(|(key, node)| {
+        let lines = self.world.table.replicas_of(primary).map(|(key, node)| {
             let mut line = String::new();
             self.describe(key, node, client, &mut line);
             line.truncate(line.trim_end().len());
@@ -129,36 +130,37 @@ impl ClusterBus {
 
     /// Appends the line of a node, with the address that this client shall use.
     fn describe(&self, key: NodeKey, node: &Node, client: ClientSide, out: &mut String) {
-        let mut record = self.record_of(key, node);
+        let mut record = describe::record_of(&self.world, &self.ownership, key, node);
         // Tools count primaries, and a node that has not answered yet may be none.
         record.flags = record
             .flags
             .with(NodeFlags::PRIMARY, node.is_primary() && node.is_member());
-        let view = self.view_of(node);
+        let view = describe::view_of(&self.world, node);
         record.address.ip = view.client_ip(client).parse().ok();
         record.address.port = view.client_port(client);
         record.write(out, false);
     }
-}
 
-/// Figures.
-impl ClusterBus {
     /// The figures of CLUSTER INFO.
     #[must_use]
     pub fn figures(&self) -> ClusterFigures {
-        let own = self.table.shard_primary(ME);
-        let own = own.and_then(|key| self.table.get(key));
+        let own = self.world.table.my_shard_primary();
         let mut figures = ClusterFigures {
             own_slots: own.map_or(0, |node| usize::from(node.slots.len())),
-            is_ok: self.availability.is_ok,
-            slots_assigned: usize::from(self.table.assigned()),
-            nodes: self.table.iter().filter(|(_, it)| it.is_member()).count(),
-            voters: self.table.voters(),
-            current_epoch: self.current_epoch,
-            own_epoch: self.shard_epoch(ME),
+            is_ok: self.world.is_ok,
+            slots_assigned: usize::from(self.world.table.assigned()),
+            nodes: self
+                .world
+                .table
+                .iter()
+                .filter(|(_, it)| it.is_member())
+                .count(),
+            voters: self.world.table.voters(),
+            current_epoch: self.world.current_epoch,
+            own_epoch: self.world.table.shard_epoch(ME),
             ..ClusterFigures::default()
         };
-        for (_, node) in self.table.iter() {
+        for (_, node) in self.world.table.iter() {
             let (slots, votes) = (node.slots.len(), !node.slots.is_empty());
             if node.has_failed() {
                 figures.nodes_failed += 1;
@@ -196,7 +198,10 @@ impl ClusterBus {
         }
         put("cluster_current_epoch", figures.current_epoch);
         put("cluster_my_epoch", figures.own_epoch);
-        let directions = [("sent", &self.sent), ("received", &self.received)];
+        let directions = [
+            ("sent", self.world.sent_traffic()),
+            ("received", &self.received),
+        ];
         for (direction, traffic) in directions {
             for (kind, count) in traffic.by_type().filter(|(_, count)| count.messages > 0) {
                 let name = format!("cluster_stats_messages_{kind}_{direction}");
@@ -218,28 +223,38 @@ impl ClusterBus {
             }
         }
         let overfull = "total_cluster_links_buffer_limit_exceeded";
-        put(overfull, self.overfull_links);
+        put(overfull, self.world.overfull_count());
         fields
+    }
+
+    /// How many primaries have reported that a node does not answer, without this one.
+    #[must_use]
+    pub fn count_failure_reports(&self, id: NodeId) -> Option<usize> {
+        let valid_for = Micros(self.world.settings.node_timeout.0.saturating_mul(2));
+        let node = self.world.table.member(id)?;
+        let reports = node.reports.values();
+        let valid = reports.filter(|at| self.world.time().minus(**at) <= valid_for);
+        Some(valid.count())
     }
 
     /// The connections with other nodes.
     #[must_use]
     pub fn links(&self) -> Vec<LinkFigures> {
         let mut links = Vec::new();
-        for (_, node) in self.table.others() {
+        for (_, node) in self.world.table.others() {
             let own = node.link;
             let own = own.map(|ticket| (LinkId::Outbound(ticket), true, node.link_since));
             let accepted = node.inbound.and_then(|conn| {
-                let since = self.links.accepted_at(conn)?;
+                let since = self.world.links.accepted_at(conn)?;
                 Some((LinkId::Inbound(conn), false, since))
             });
             for (link, is_own, since) in own.into_iter().chain(accepted) {
-                if self.links.is_open(link) {
+                if self.world.links.is_open(link) {
                     links.push(LinkFigures {
                         node: node.id,
                         is_own,
-                        since_ms: self.unix_ms(since),
-                        unsent: self.links.unsent(link),
+                        since_ms: self.world.unix_ms(since),
+                        unsent: self.world.links.unsent(link),
                     });
                 }
             }
@@ -250,40 +265,49 @@ impl ClusterBus {
     /// The number of connections with other nodes, also with those that have not told their names.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.links.len()
+        self.world.links.len()
     }
 
     /// The memory of these connections in bytes.
     #[must_use]
     pub fn links_memory(&self) -> usize {
-        self.links.memory() + self.saves.held_bytes()
+        self.world.links.memory() + self.world.held.memory()
     }
-}
 
-/// The structure of the cluster.
-impl ClusterBus {
     /// The view with everything until now, also if `nodes.conf` does not have it yet.
     #[must_use]
     pub fn newest_view(&self) -> Rc<ClusterView> {
-        match self.is_changed {
-            true => Rc::new(self.make_view()),
-            false => self
-                .saves
-                .newest_view()
-                .map_or_else(|| self.view(), Rc::clone),
+        match self.world.is_changed {
+            true => Rc::new(describe::make_view(&self.world, &self.ownership)),
+            false => Rc::clone(self.saves.latest_view()),
         }
+    }
+
+    /// The slots that are being moved, as the line of this node names them.
+    #[must_use]
+    pub fn open_slots(&self) -> Vec<OpenSlot> {
+        self.ownership.list_open()
     }
 
     /// The name of this node.
     #[must_use]
     pub fn my_id(&self) -> NodeId {
-        self.table.me().id
+        self.world.table.me().id
     }
 
     /// The shard of this node.
     #[must_use]
     pub fn my_shard(&self) -> NodeId {
-        self.shard().unwrap_or(self.table.me().id)
+        self.world
+            .table
+            .my_shard()
+            .unwrap_or(self.world.table.me().id)
+    }
+
+    /// How much of the replication stream a node had when it was last heard of.
+    #[must_use]
+    pub fn offset_of(&self, id: NodeId) -> Option<u64> {
+        Some(self.world.table.member(id)?.offset)
     }
 
     /// Whether a node has data, as far as this one has heard. A new replica has none until it is synchronized.
@@ -296,18 +320,18 @@ impl ClusterBus {
     #[must_use]
     pub fn shards(&self) -> Vec<Shard> {
         let mut shards: BTreeMap<NodeKey, Shard> = BTreeMap::new();
-        let members = || self.table.iter().filter(|(_, node)| node.is_member());
+        let members = || self.world.table.iter().filter(|(_, node)| node.is_member());
         let primaries = members().filter(|(_, node)| node.is_primary());
         for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {
             // A replica whose primary is unknown here stands for itself.
-            let shard = self.table.shard_primary(key).unwrap_or(key);
+            let shard = self.world.table.shard_primary(key).unwrap_or(key);
             let shard = shards.entry(shard).or_insert_with(|| Shard {
                 id: node.shard,
                 slots: node.slots.ranges(),
                 nodes: Vec::new(),
             });
             shard.nodes.push(ShardNode {
-                node: self.view_of(node),
+                node: describe::view_of(&self.world, node),
                 offset: node.offset,
             });
         }

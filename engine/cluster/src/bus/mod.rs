@@ -1,0 +1,468 @@
+//! A node of a cluster: the `Machine` that joins the parts, and gives each its turn.
+//!
+//! Shape: events update the state. A timer keeps the connections and sends what is due. `end_turn` judges what has
+//! changed. Then [`saves`](crate::saves) writes `nodes.conf`; only when that is done do messages leave, and does the server
+//! get the new view.
+
+mod admin;
+mod receive;
+mod report;
+mod slot_handover;
+
+pub use admin::{FailoverMode, Refused};
+pub use report::{ClusterFigures, LinkFigures, Shard, ShardNode};
+
+use crate::availability::Availability;
+use crate::describe;
+use crate::failover::Failover;
+use crate::flags::NodeFlags;
+use crate::host::{BusEvent, ClusterHost};
+use crate::links::{FIRST_TICKET, Links};
+use crate::members::Members;
+use crate::message;
+use crate::node::{ME, Node};
+use crate::node_id::NodeId;
+use crate::nodes_conf::{ClusterRecord, NodeAddress, NodeRecord};
+use crate::ownership::Ownership;
+use crate::pings::Pings;
+use crate::replica_migration::ReplicaMigration;
+use crate::saves::Saves;
+use crate::settings::Settings;
+use crate::table::NodeTable;
+use crate::traffic::Traffic;
+use crate::view::ClusterView;
+use crate::world::{ReplicationStatus, World};
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::Config;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::host::HostError;
+use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
+use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use std::rc::Rc;
+
+/// Everything that a new node needs.
+#[derive(Debug)]
+pub struct Parts {
+    /// The process that runs the node.
+    pub host: Box<dyn ClusterHost>,
+    /// The contents of `nodes.conf`; without nodes if there is no such file.
+    pub record: ClusterRecord,
+    /// The directives.
+    pub settings: Settings,
+    /// The ports of this node. Its IP address may be unknown.
+    pub address: NodeAddress,
+    /// Seed of all random numbers. Two new nodes with one seed would have one name.
+    pub seed: u64,
+    /// Whether the connections between nodes use TLS.
+    pub tls: bool,
+}
+
+/// A text that another node has published, for the subscribers of this server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishedText {
+    /// The channel.
+    pub channel: Vec<u8>,
+    /// The text.
+    pub message: Vec<u8>,
+    /// Whether it was published with SPUBLISH.
+    pub is_sharded: bool,
+}
+
+/// A node of a cluster.
+#[derive(Debug)]
+pub struct ClusterBus {
+    world: World,
+    members: Members,
+    pings: Pings,
+    availability: Availability,
+    failover: Failover,
+    ownership: Ownership,
+    replica_migration: ReplicaMigration,
+    saves: Saves,
+    received: Traffic,
+    received_texts: Vec<PublishedText>,
+    /// When the log may have the next line about a malformed message.
+    next_bad_line_at: Micros,
+}
+
+impl ClusterBus {
+    /// Creates a node from its file, and writes the file, so that a new node has a name before others learn it.
+    #[must_use]
+    pub fn new(parts: Parts, now: Now) -> Self {
+        let mut rng = Rng::new(parts.seed);
+        let table = build_table(&parts, &mut rng, now.monotonic);
+        let Parts {
+            host,
+            record,
+            settings,
+            tls,
+            ..
+        } = parts;
+        let mut bus = Self {
+            world: World::new(host, rng, settings, table, Links::new(tls), now),
+            members: Members::default(),
+            pings: Pings::new(now.monotonic),
+            availability: Availability::new(now.monotonic),
+            failover: Failover::default(),
+            ownership: Ownership::from_record(&record),
+            replica_migration: ReplicaMigration::default(),
+            saves: Saves::after_vote(record.last_vote_epoch),
+            received: Traffic::default(),
+            received_texts: Vec::new(),
+            next_bad_line_at: now.monotonic,
+        };
+        bus.world.current_epoch = record.current_epoch;
+        bus.world.last_vote_epoch = record.last_vote_epoch;
+        bus.apply_own_settings();
+        bus.saves
+            .save(&mut bus.world, &mut bus.failover, &bus.ownership);
+        bus.saves
+            .show_view(Rc::new(describe::make_view(&bus.world, &bus.ownership)));
+        bus
+    }
+
+    /// Takes over changed directives.
+    pub fn set_settings(&mut self, settings: Settings) {
+        if self.world.settings.announced_ip.is_some() && settings.announced_ip.is_none() {
+            // The next node that connects shows which one it is.
+            self.world.table.me_mut().address.ip = None;
+        }
+        self.world.settings = settings;
+        self.apply_own_settings();
+    }
+
+    /// Follows the directives of `config` after a change: its own, and those that set the ports and TLS.
+    pub fn configure(&mut self, config: &Config) {
+        let address = NodeAddress::from_config(config);
+        let me = self.world.table.me_mut();
+        me.address = NodeAddress {
+            ip: me.address.ip,
+            ..address
+        };
+        self.world.links.use_tls(config.tls.tls_cluster);
+        self.set_settings(Settings::from_config(config));
+    }
+
+    fn apply_own_settings(&mut self) {
+        let (ip, announced) = (
+            self.world.settings.announced_ip,
+            self.world.settings.announced.clone(),
+        );
+        let never_fails_over = self.world.settings.never_fails_over;
+        let me = self.world.table.me_mut();
+        me.address.ip = ip.or(me.address.ip);
+        me.announced = announced;
+        me.set(NodeFlags::NO_FAILOVER, never_fails_over);
+        self.world.note_change();
+    }
+
+    /// Takes over what the server says about its data. Call it in each turn in which this changes.
+    pub fn set_replication(&mut self, status: ReplicationStatus) {
+        if self.world.replication == status {
+            return;
+        }
+        let is_pause_new = status.has_paused_writes && !self.world.replication.has_paused_writes;
+        self.world.is_changed |= status.may_lack_data != self.world.replication.may_lack_data;
+        self.world.replication = status;
+        self.world.table.me_mut().offset = status.offset;
+        // A manual failover may wait for this offset.
+        self.world.is_changed |= self.failover.is_manual();
+        if is_pause_new {
+            self.failover.ping_manual_candidate(&mut self.world);
+        }
+    }
+
+    /// What the server needs to answer commands. It changes at the end of a turn only, when `nodes.conf` has everything that
+    /// this node has promised in it.
+    #[must_use]
+    pub fn view(&self) -> Rc<ClusterView> {
+        Rc::clone(self.saves.shown_view())
+    }
+
+    /// Like [`Self::view`], without sharing the view.
+    #[must_use]
+    #[inline]
+    pub fn present_view(&self) -> &ClusterView {
+        self.saves.shown_view()
+    }
+
+    /// Whether a ticket is for a connection of the bus.
+    #[must_use]
+    pub fn has_issued(ticket: ConnectTicket) -> bool {
+        ticket >= FIRST_TICKET
+    }
+
+    /// Whether the poller's connection `conn` belongs to the bus.
+    #[must_use]
+    pub fn has_connection(&self, conn: ConnId) -> bool {
+        self.world.links.find(conn).is_some()
+    }
+
+    /// When the next turn is due if there is no event before.
+    #[must_use]
+    pub fn next_turn(&self) -> Micros {
+        // The server may have changed something since the last turn of the bus.
+        let may_save = self.world.is_unsaved && self.saves.is_idle();
+        match self.world.is_changed || may_save || self.world.held.has_new_messages() {
+            true => Micros(0),
+            false => {
+                (self.failover.election_due().unwrap_or(Micros::NEVER)).min(self.pings.tick_due())
+            }
+        }
+    }
+
+    /// Why the node must end: its file cannot be written. `None` while it may run.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        let HostError(why) = self.saves.fatal_error()?;
+        Some(format!(
+            "This node of the cluster cannot keep its state: {why}. Make room on the disk, or let the server write \
+             there. With cluster-config-save-behavior best-effort, it would go on without voting"
+        ))
+    }
+
+    /// The texts that other nodes have published since the last call.
+    pub fn take_texts(&mut self) -> Vec<PublishedText> {
+        std::mem::take(&mut self.received_texts)
+    }
+
+    /// Publishes a text on all nodes, or in the shard of this node.
+    pub fn publish(&mut self, published: &message::Published<'_>) {
+        self.world.send_published(published);
+    }
+
+    /// Whether this node has slots, and replicas as far as it knows.
+    #[must_use]
+    pub fn has_replicas(&self) -> bool {
+        let me = self.world.table.me();
+        !me.slots.is_empty() && self.world.table.replicas_of(me.id).next().is_some()
+    }
+
+    /// This primary ends soon, or has lost data: asks the replica with the most data to take over. Returns whether there is
+    /// one that can.
+    pub fn offer_takeover(&mut self) -> bool {
+        self.is_handing_over() || self.failover.ask_best_replica(&mut self.world)
+    }
+
+    /// Whether a replica may still take over from this primary.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        match self.world.table.me().is_primary() {
+            true => self.failover.awaits_takeover(&self.world),
+            // A replica has taken over, but the view of the server does not show it yet.
+            false => self.present_view().me().primary.is_none(),
+        }
+    }
+
+    /// What the file must contain.
+    #[must_use]
+    pub fn record(&self) -> ClusterRecord {
+        describe::make_record(&self.world, &self.ownership)
+    }
+
+    /// The version of the file with all changes until now, and those of the rest of this turn.
+    #[must_use]
+    pub const fn next_version(&self) -> u64 {
+        self.saves.upcoming_version()
+    }
+
+    /// The latest version that is on disk. `u64::MAX` if nothing waits for the file.
+    #[must_use]
+    pub const fn saved_version(&self) -> u64 {
+        self.saves.version_on_disk(&self.world)
+    }
+
+    /// Whether nothing waits for the file: it has everything, or this node goes on although it cannot be written.
+    #[must_use]
+    pub const fn is_settled(&self) -> bool {
+        self.saves.has_everything(&self.world)
+    }
+
+    /// The process ends after this turn. Waits until the file has everything, so that the last replies can leave, and another
+    /// server can start with it.
+    pub fn finish(&mut self, now: Now) {
+        self.world.now = now;
+        self.saves
+            .save_last(&mut self.world, &mut self.failover, &self.ownership);
+    }
+
+    /// The periodic work, ten times a second.
+    fn tick(&mut self) {
+        let is_slow_tick = self
+            .pings
+            .maintain_links(&mut self.world, &mut self.members);
+        if is_slow_tick {
+            self.members.expire_notes(&self.world);
+            if let Some(orphan) = self.replica_migration.choose_orphan(&self.world) {
+                self.ownership
+                    .follow(&mut self.world, &mut self.failover, orphan);
+            }
+        }
+        self.failover.ping_manual_candidate(&mut self.world);
+        if !self.world.is_ok {
+            // A pause may be over. What makes a working node refuse clients is a change, and judged with it.
+            self.availability.judge(&mut self.world);
+        }
+        self.maintain_failover();
+    }
+
+    /// Begins, continues or ends an attempt to replace the primary.
+    fn maintain_failover(&mut self) {
+        self.failover.advance_manual(&mut self.world);
+        self.ownership
+            .follow_chain(&mut self.world, &mut self.failover);
+        self.failover.advance_election(&mut self.world);
+    }
+}
+
+/// The nodes of the file, and this one.
+fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
+    const KEPT: NodeFlags = NodeFlags(
+        NodeFlags::PRIMARY.0
+            | NodeFlags::REPLICA.0
+            | NodeFlags::FAILED.0
+            | NodeFlags::NO_ADDRESS.0
+            | NodeFlags::NO_FAILOVER.0,
+    );
+    let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
+    let own = parts.record.nodes.iter().find(own);
+    let id = own.map_or_else(|| NodeId::random(rng), |own| own.id);
+    // Without the address in the file: the machine may have another one now. The others show it.
+    let mut me = Node::new(id, parts.address, NodeFlags::PRIMARY, now);
+    me.shard = own.and_then(|own| own.shard);
+    me.shard = me.shard.or_else(|| Some(NodeId::random(rng)));
+    if let Some(own) = own {
+        me.set_role(own.primary);
+        me.config_epoch = own.config_epoch;
+    }
+    let mut table = NodeTable::new(me);
+    for record in &parts.record.nodes {
+        let key = match record.flags.intersects(NodeFlags::MYSELF) {
+            true => ME,
+            false => {
+                let flags = NodeFlags(record.flags.0 & KEPT.0);
+                let mut node = Node::new(record.id, record.address, flags, now);
+                node.set_role(record.primary);
+                // Its former replicas may be gone: others may move to it.
+                node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
+                node.config_epoch = record.config_epoch;
+                node.shard = record.shard;
+                node.announced.hostname.clone_from(&record.hostname);
+                node.failed_at = now;
+                table.insert(node)
+            }
+        };
+        if record.primary.is_none() {
+            for slot in record.slots.iter() {
+                table.set_owner(slot, Some(key));
+            }
+        }
+    }
+    table
+}
+
+impl Machine for ClusterBus {
+    fn start(&mut self, now: Now, _poller: &'static str, _out: &mut Outbox) {
+        self.world.now = now;
+    }
+
+    fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
+        self.world.now = now;
+        match event {
+            Event::Accepted {
+                conn, socket_info, ..
+            } => {
+                let nodes = self.world.table.len();
+                self.world
+                    .links
+                    .accept(conn, &socket_info, now.monotonic, nodes);
+            }
+            Event::Connected { conn, result } => match result {
+                Ok(()) => self.world.on_connection_open(conn),
+                Err(_) => self.world.on_connection_closed(conn),
+            },
+            Event::Received { conn, bytes } => {
+                if let Some(link) = self.world.links.find(conn) {
+                    self.on_bytes(link, bytes);
+                }
+            }
+            Event::EndOfInput { conn } => {
+                if let Some(link) = self.world.links.find(conn) {
+                    self.world.close_link(link);
+                }
+            }
+            Event::Closed { conn, .. } => self.world.on_connection_closed(conn),
+            Event::Stalled { conn, unsent } => self.world.links.on_unsent(conn, unsent),
+            Event::Drained { conn } => self.world.links.on_unsent(conn, 0),
+            Event::AcceptFailed { error, .. } => {
+                let line = format!("Accepting a connection of another node: {error}");
+                self.world.host.log(BusEvent::BadInput, &line);
+            }
+            Event::Filled { .. } | Event::Woken => {}
+        }
+        self.world.links.move_actions(&mut out.actions);
+    }
+
+    fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
+        self.world.links.on_connect_started(ticket, result);
+    }
+
+    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+        self.world.now = now;
+        self.saves
+            .take_finished_save(&mut self.world, &mut self.failover);
+        while let Some(key) = self.world.links.next_failed() {
+            if let Some(node) = self.world.table.get_mut(key) {
+                node.link = None;
+            }
+        }
+        if self.world.time() >= self.pings.tick_due() {
+            self.tick();
+        }
+        let is_election_due = self
+            .failover
+            .election_due()
+            .is_some_and(|due| due <= self.world.time());
+        let has_news = std::mem::take(&mut self.world.is_changed) || is_election_due;
+        if has_news {
+            self.availability.judge(&mut self.world);
+            self.maintain_failover();
+        }
+        self.saves.end_turn(
+            &mut self.world,
+            &mut self.failover,
+            &self.ownership,
+            has_news,
+        );
+        self.world.links.move_actions(&mut out.actions);
+    }
+
+    fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+        // What is not on disk must not leave if the node ends because of that.
+        if !self.saves.must_end() {
+            self.world.links.send_output(send);
+        }
+    }
+
+    fn wait_options(&mut self, now: Now) -> WaitOptions {
+        WaitOptions {
+            timeout: Some(self.next_turn().minus(now.monotonic)),
+            min_events: 0,
+            max_delay: Micros(0),
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.saves.must_end()
+    }
+
+    fn check(&self) {
+        // That a slot has one owner in each epoch concerns several nodes: the simulation checks it.
+        self.world.check();
+        self.ownership.check(&self.world);
+    }
+}
+
+#[cfg(test)]
+mod tests;

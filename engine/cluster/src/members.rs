@@ -1,0 +1,247 @@
+//! Which nodes belong to the cluster: greetings, names, addresses and removals.
+//!
+//! Shape: a node whose name is unknown is in a handshake, under a random name. Its first answer tells the name.
+
+use crate::availability;
+use crate::flags::NodeFlags;
+use crate::host::BusEvent;
+use crate::links::LinkId;
+use crate::message::{GossipEntry, Header, Heartbeat};
+use crate::node::{Node, NodeKey};
+use crate::node_id::NodeId;
+use crate::nodes_conf::NodeAddress;
+use crate::world::World;
+use dovetail_base::Micros;
+use std::collections::BTreeMap;
+
+/// How many nodes can be in a handshake at the same time. Gossip names the others again.
+const HANDSHAKES_MAX: usize = 2_000;
+
+/// The nodes that are no members, although other nodes may name them.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    /// Nodes that were removed, and until when they must stay away.
+    forgotten: BTreeMap<NodeId, Micros>,
+    /// Nodes that members have named but that have not answered, and when this node gave up on them.
+    unreached: BTreeMap<NodeId, Micros>,
+}
+
+impl Members {
+    /// Begins to greet a node. Without an `expected` name, an operator wants it in the cluster, whoever it is: the
+    /// greeting is a MEET.
+    pub(crate) fn start_handshake(
+        &mut self,
+        world: &mut World,
+        address: NodeAddress,
+        expected: Option<NodeId>,
+    ) {
+        let greeted = world.table.others().filter(|(_, node)| !node.is_member());
+        let endpoint = |address: &NodeAddress| (address.ip, address.bus_port);
+        let mut count = 0;
+        for (_, node) in greeted {
+            count += 1;
+            if endpoint(&node.address) == endpoint(&address) {
+                return;
+            }
+        }
+        if count < HANDSHAKES_MAX {
+            let id = NodeId::random(&mut world.rng);
+            let mut node = Node::new(id, address, NodeFlags::HANDSHAKE, world.time());
+            node.set(NodeFlags::PRIMARY, true);
+            node.needs_meet = expected.is_none();
+            node.expected = expected;
+            world.table.insert(node);
+        }
+    }
+
+    /// Removes a node that has not told its name in time.
+    pub(crate) fn give_up_handshake(&mut self, world: &mut World, key: NodeKey) {
+        if let Some(id) = world.table.get(key).and_then(|node| node.expected) {
+            self.unreached.insert(id, world.time());
+        }
+        world.remove_node(key);
+    }
+
+    /// An operator has told the sender to join this cluster.
+    pub(crate) fn on_meet(&mut self, world: &mut World, link: LinkId, header: &Header<'_>) {
+        self.forgotten.remove(&header.sender);
+        let address = address_of(world, link, header);
+        self.start_handshake(world, address, Some(header.sender));
+    }
+
+    /// A message has arrived on a connection that this node has opened.
+    pub(crate) fn on_answer(
+        &mut self,
+        world: &mut World,
+        link: LinkId,
+        header: &Header<'_>,
+        kind: Heartbeat,
+    ) {
+        let now = world.time();
+        let Some(key) = world.links.node_of(link) else {
+            return;
+        };
+        let Some(node) = world.table.get_mut(key) else {
+            return;
+        };
+        if !node.is_member() {
+            return self.finish_handshake(world, key, header);
+        }
+        if node.id != header.sender {
+            node.set(NodeFlags::NO_ADDRESS, true);
+            node.address.ip = None;
+            world.note_change();
+            let line = format!(
+                "has another address now: node {} answers at the former one",
+                header.sender
+            );
+            world.log_node(BusEvent::Address, key, &line);
+            return world.close_link(link);
+        }
+        if kind == Heartbeat::Pong {
+            node.answered_ping = node.ping_sent_at.take().or(node.answered_ping);
+            node.pong_received_at = Some(now);
+            node.needs_meet = false;
+            availability::on_reachable(world, key);
+        }
+    }
+
+    /// A node has told its name.
+    fn finish_handshake(&mut self, world: &mut World, key: NodeKey, header: &Header<'_>) {
+        let now = world.time();
+        let expected = world.table.get(key).and_then(|node| node.expected);
+        if expected.is_some_and(|expected| expected != header.sender) {
+            return world.remove_node(key);
+        }
+        if let Some(known) = world.table.find_member(header.sender) {
+            let address = world.table.get(key).map(|node| node.address);
+            world.remove_node(key);
+            if let Some(address) = address {
+                move_node(world, known, address);
+            }
+            return;
+        }
+        world.table.rename(key, header.sender);
+        if let Some(node) = world.table.get_mut(key) {
+            node.set(NodeFlags::HANDSHAKE, false);
+            node.needs_meet = false;
+            node.ping_sent_at = None;
+            node.pong_received_at = Some(now);
+            node.address.port = header.port;
+            node.address.secondary_port = header.secondary_port;
+        }
+        world.note_change();
+        world.log_node(BusEvent::Members, key, "has joined the cluster");
+    }
+
+    /// A member has sent a heartbeat on its own connection, which shows its address.
+    pub(crate) fn on_address(
+        &mut self,
+        world: &mut World,
+        link: LinkId,
+        sender: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let address = address_of(world, link, header);
+        move_node(world, sender, address);
+    }
+
+    /// A member has told of a node. This one may not know it, and then there is no `key`, or may not reach it.
+    pub(crate) fn on_told_address(
+        &mut self,
+        world: &mut World,
+        key: Option<NodeKey>,
+        entry: &GossipEntry,
+    ) {
+        let address = NodeAddress {
+            ip: entry.ip,
+            port: entry.port,
+            secondary_port: entry.secondary_port,
+            bus_port: entry.bus_port,
+        };
+        let unreachable = NodeFlags::NO_ADDRESS
+            .union(NodeFlags::FAILED)
+            .union(NodeFlags::SUSPECTED);
+        if entry.flags.intersects(NodeFlags::NO_ADDRESS) || entry.ip.is_none() {
+            return;
+        }
+        match key {
+            None if !self.forgotten.contains_key(&entry.node) => {
+                self.start_handshake(world, address, Some(entry.node));
+            }
+            Some(key) if !entry.flags.intersects(unreachable) => {
+                let node = world.table.get(key);
+                let is_lost = node.is_some_and(|node| {
+                    let former = (node.address.ip, node.address.bus_port);
+                    node.has(unreachable) && former != (address.ip, address.bus_port)
+                });
+                if is_lost {
+                    move_node(world, key, address);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// An operator has removed a node from the cluster.
+    pub(crate) fn on_removal(&mut self, world: &mut World, id: NodeId, secs: u64) {
+        let me = world.table.me();
+        if id != me.id && Some(id) != me.primary && world.table.find_member(id).is_some() {
+            self.ban(world, id, Micros::from_secs(secs));
+        }
+    }
+
+    /// Keeps the node `id` out of the cluster for `span`, and removes it if it is a member.
+    pub(crate) fn ban(&mut self, world: &mut World, id: NodeId, span: Micros) {
+        self.forgotten.insert(id, world.time().plus(span));
+        if let Some(key) = world.table.find_member(id) {
+            world.log_node(BusEvent::Members, key, "was removed from the cluster");
+            world.remove_node(key);
+        }
+    }
+
+    /// Whether a node that is no member here is one elsewhere. The tools send FORGET to each node, and an error would stop
+    /// them. But the news of the removal may have been faster, or the node had failed before this one joined.
+    pub(crate) fn has_heard_of(&self, world: &World, id: NodeId) -> bool {
+        let mut others = world.table.others();
+        self.forgotten.contains_key(&id)
+            || self.unreached.contains_key(&id)
+            || others.any(|(_, node)| node.expected == Some(id))
+    }
+
+    /// Drops the notes about removed and unreached nodes whose time is over.
+    pub(crate) fn expire_notes(&mut self, world: &World) {
+        let now = world.time();
+        self.forgotten.retain(|_, until| *until > now);
+        let span = world.settings.forgotten_for;
+        self.unreached.retain(|_, at| now.minus(*at) < span);
+    }
+}
+
+/// The address of a node that has sent this header on an accepted connection.
+fn address_of(world: &World, link: LinkId, header: &Header<'_>) -> NodeAddress {
+    NodeAddress {
+        ip: header.ip.or(world.links.addresses(link).0),
+        port: header.port,
+        secondary_port: header.secondary_port,
+        bus_port: header.bus_port,
+    }
+}
+
+/// Takes over the address of a node, and connects to it anew if it differs.
+fn move_node(world: &mut World, key: NodeKey, address: NodeAddress) {
+    let Some(node) = world.table.get_mut(key) else {
+        return;
+    };
+    if address.ip.is_none() || node.address == address {
+        return;
+    }
+    node.address = address;
+    node.set(NodeFlags::NO_ADDRESS, false);
+    let link = node.link;
+    world.note_change();
+    world.log_node(BusEvent::Address, key, "has this address now");
+    if let Some(ticket) = link {
+        world.close_link(LinkId::Outbound(ticket));
+    }
+}

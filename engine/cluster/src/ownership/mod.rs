@@ -1,0 +1,415 @@
+//! Which primary owns a slot: the one that claims it with the highest config epoch.
+//!
+//! A node that loses its last slot, or wins an election, changes its role here. `moves` has the slots that operators move.
+
+mod moves;
+
+pub use moves::SlotChange;
+
+use crate::failover::Failover;
+use crate::flags::{MessageFlags, NodeFlags};
+use crate::host::BusEvent;
+use crate::message::{Body, Header};
+use crate::node::{ME, Node, NodeKey};
+use crate::node_id::NodeId;
+use crate::nodes_conf::ClusterRecord;
+use crate::slots::{SlotBits, SlotSet, slots_in};
+use crate::world::World;
+use dovetail_base::Micros;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What this node knows about slots besides their owners, which are in the table.
+#[derive(Debug, Default)]
+pub(crate) struct Ownership {
+    /// Slots that leave this node, and where they go.
+    migrating: BTreeMap<u16, NodeId>,
+    /// Slots that come to this node, and from where.
+    importing: BTreeMap<u16, NodeId>,
+    /// Slots that their owner does not claim any more. The next claim gets them, whatever its epoch.
+    unclaimed: SlotSet,
+    /// Slots of other nodes whose keys are only copies here.
+    copied_slots: SlotSet,
+}
+
+impl Ownership {
+    /// The state that `nodes.conf` has.
+    pub(crate) fn from_record(record: &ClusterRecord) -> Self {
+        let mut ownership = Self {
+            copied_slots: record.copied_slots.clone(),
+            ..Self::default()
+        };
+        let own = record
+            .nodes
+            .iter()
+            .filter(|node| node.flags.intersects(NodeFlags::MYSELF));
+        for open in own.flat_map(|node| &node.open_slots) {
+            let list = match open.is_importing {
+                true => &mut ownership.importing,
+                false => &mut ownership.migrating,
+            };
+            list.insert(open.slot, open.other);
+        }
+        ownership
+    }
+
+    /// A header tells whether its sender is a primary.
+    pub(crate) fn on_role(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        sender: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let Some(node) = world.table.get_mut(sender) else {
+            return;
+        };
+        // A node that copies itself would be a primary without a shard.
+        if node.primary == header.primary || header.primary == Some(header.sender) {
+            return;
+        }
+        if let Some(primary) = header.primary {
+            // The new primary first gets what is its own, so that no slot is without an owner meanwhile.
+            if let Some(key) = world.table.find_member(primary) {
+                let has_slots = slots_in(header.slots).next().is_some();
+                let is_newer = header.config_epoch > world.table.shard_epoch(key);
+                if let Some(node) = world.table.get_mut(key).filter(|_| has_slots && is_newer)
+                    && key != ME
+                {
+                    node.set_role(None);
+                }
+                self.apply_claim(world, failover, key, header.config_epoch, header.slots);
+                if let Some(node) = world.table.get_mut(key) {
+                    node.set(NodeFlags::TAKES_REPLICAS, true);
+                }
+            }
+            world.table.take_slots(sender);
+            let former = world.table.get(sender).map(|node| node.id);
+            let me = world.table.me();
+            let mine = [Some(me.id), me.primary];
+            for open in [&mut self.migrating, &mut self.importing] {
+                // The other half of a move goes on with the node that has taken over. Within this shard, nothing is left to move.
+                open.retain(|_, other| {
+                    if Some(*other) == former {
+                        *other = primary;
+                        return !mine.contains(&Some(primary));
+                    }
+                    true
+                });
+            }
+        }
+        yield_epoch(world, sender, header);
+        if let Some(node) = world.table.get_mut(sender) {
+            node.set_role(header.primary);
+            world.note_change();
+            let primary = header.primary.map(|id| {
+                let node = world.table.member(id);
+                node.map_or_else(|| id.to_string(), Node::name_and_address)
+            });
+            let line = match primary {
+                Some(primary) => format!("is a replica of {primary} now"),
+                None => "is a primary now".to_owned(),
+            };
+            world.log_node(BusEvent::Role, sender, &line);
+        }
+    }
+
+    /// A header tells which slots its sender owns, or those of the primary that it copies.
+    pub(crate) fn on_claims(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        sender: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let Some(claimant) = world.table.shard_primary(sender) else {
+            return;
+        };
+        let Some(node) = world.table.get_mut(claimant) else {
+            return;
+        };
+        let is_known =
+            node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
+        if claimant == sender && node.config_epoch <= header.config_epoch {
+            // The owner may have given them up, and claimed them again.
+            self.unclaimed.remove_all(header.slots);
+        }
+        if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
+            self.apply_claim(world, failover, claimant, header.config_epoch, header.slots);
+            if claimant == sender {
+                self.note_unclaimed(world, claimant, header.slots);
+            }
+        }
+        if !is_known {
+            correct(world, sender, claimant, header);
+        }
+        if claimant == sender {
+            resolve_collision(world, sender, header.config_epoch);
+        }
+    }
+
+    /// Slots that their owner has given up stay with it until another node claims them: the new owner may have been
+    /// heard by others first.
+    fn note_unclaimed(&mut self, world: &World, owner: NodeKey, claimed: &SlotBits) {
+        let Some(node) = world.table.get(owner) else {
+            return;
+        };
+        for slot in node.slots.iter() {
+            let is_claimed = claimed[usize::from(slot / 8)] >> (slot % 8) & 1 == 1;
+            if !is_claimed {
+                self.unclaimed.insert(slot);
+            }
+        }
+    }
+
+    /// The slots that their owners do not claim any more.
+    pub(crate) fn unclaimed_slots(&self) -> &SlotSet {
+        &self.unclaimed
+    }
+
+    /// Another node knows a newer owner of slots than this one.
+    pub(crate) fn on_update(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        owner: NodeId,
+        config_epoch: u64,
+        slots: &SlotBits,
+    ) {
+        let key = world.table.find_member(owner);
+        let Some(key) = key.filter(|key| *key != ME) else {
+            return;
+        };
+        let Some(node) = world.table.get_mut(key) else {
+            return;
+        };
+        if node.config_epoch >= config_epoch {
+            return;
+        }
+        if node.is_replica() {
+            node.set_role(None);
+            world.log_node(BusEvent::Role, key, "is a primary now");
+        }
+        world.learn_epoch(config_epoch);
+        self.apply_claim(world, failover, key, config_epoch, slots);
+    }
+
+    /// Gives a primary the slots that it claims, except those that another node has claimed with a newer epoch.
+    pub(crate) fn apply_claim(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        claimant: NodeKey,
+        epoch: u64,
+        slots: &SlotBits,
+    ) {
+        let mine = world.table.shard_primary(ME);
+        let Some(node) = world.table.get_mut(claimant) else {
+            return;
+        };
+        if claimant == ME || !node.is_primary() {
+            return;
+        }
+        if epoch > node.config_epoch {
+            node.config_epoch = epoch;
+            world.is_unsaved = true;
+        }
+        let (mut taken, mut taken_from_mine) = (0, 0);
+        for slot in slots_in(slots) {
+            let owner = world.table.owner(slot);
+            let is_open = owner.is_none_or(|owner| {
+                let former = world.table.get(owner).map_or(0, |owner| owner.config_epoch);
+                owner == claimant || former < epoch || self.unclaimed.has(slot)
+            });
+            if !is_open {
+                continue;
+            }
+            self.unclaimed.remove(slot);
+            if owner == Some(claimant) {
+                continue;
+            }
+            world.table.set_owner(slot, Some(claimant));
+            match Some(claimant) == mine {
+                // This replica may know already that the slot also leaves its primary again.
+                true => self.importing.remove(&slot),
+                false => {
+                    if !owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant)) {
+                        self.forget_arrived(world, slot);
+                    }
+                    self.migrating.remove(&slot)
+                }
+            };
+            taken += 1;
+            taken_from_mine += u16::from(owner.is_some() && owner == mine);
+        }
+        if taken > 0 {
+            world.note_change();
+            world.log_node(
+                BusEvent::Slots,
+                claimant,
+                &format!("owns {taken} more slots"),
+            );
+        }
+        if taken_from_mine > 0 {
+            self.on_lost_slots(world, failover, claimant, taken_from_mine);
+        }
+    }
+
+    /// Another primary has taken slots from the shard of this node. If none is left, this node follows it.
+    fn on_lost_slots(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        to: NodeKey,
+        lost: u16,
+    ) {
+        let mine = world.table.my_shard_primary();
+        let has_slots = mine.is_some_and(|node| !node.slots.is_empty());
+        let Some(new) = world.table.get(to) else {
+            return;
+        };
+        // After a failover the new primary has the slots of this shard only.
+        let is_failover = new.slots.len() == lost;
+        // But the last slot may be one that has moved to another shard meanwhile.
+        let (new, shard) = (new.id, world.table.my_shard());
+        let is_successor = |node: &Node| {
+            node.is_primary() && !node.slots.is_empty() && shard.is_some() && node.shard == shard
+        };
+        let successor = (world.table.others())
+            .find(|(_, node)| is_successor(node))
+            .map(|(_, node)| node.id);
+        let may_follow = successor.is_some() || is_failover || world.settings.allows_migration;
+        if !has_slots && may_follow {
+            self.follow(world, failover, successor.unwrap_or(new));
+        }
+    }
+
+    /// Makes this node a replica.
+    pub(crate) fn follow(&mut self, world: &mut World, failover: &mut Failover, primary: NodeId) {
+        debug_assert_ne!(primary, world.table.me().id, "a node cannot copy itself");
+        world.table.take_slots(ME);
+        self.migrating.clear();
+        self.importing.clear();
+        failover.cancel(world);
+        world.table.me_mut().set_role(Some(primary));
+        world.note_change();
+        if let Some(key) = world.table.find_member(primary) {
+            // This node is a replica that can replace the primary.
+            if let Some(node) = world.table.get_mut(key) {
+                node.set(NodeFlags::TAKES_REPLICAS, true);
+            }
+            world.log_node(BusEvent::Role, key, "is the primary of this node now");
+        }
+        // The primary can hand over to this node as soon as it knows about it.
+        world.announce();
+    }
+
+    /// If the primary of this node has become a replica itself, follows its primary.
+    pub(crate) fn follow_chain(&mut self, world: &mut World, failover: &mut Failover) {
+        let next = world
+            .table
+            .primary_of(ME)
+            .and_then(|key| world.table.get(key)?.primary);
+        let next = next.filter(|next| *next != world.table.me().id);
+        let is_primary = |next: &NodeId| {
+            let next = world.table.member(*next);
+            next.is_some_and(Node::is_primary)
+        };
+        // Two nodes can be replicas of each other, until both have been heard.
+        if let Some(next) = next.filter(is_primary) {
+            self.follow(world, failover, next);
+        }
+    }
+
+    /// Makes this node the primary of its shard, with an epoch that it has won or was told to take.
+    pub(crate) fn take_over(&mut self, world: &mut World, failover: &mut Failover) {
+        let former = world.table.primary_of(ME);
+        let slots = former.map(|former| world.table.take_slots(former));
+        let mut slots = slots.unwrap_or_default();
+        // The former primary has told its replicas that it owns these, but maybe nobody else. If this node has not heard it for
+        // long, they may have gone back meanwhile.
+        let longest = Micros(world.settings.node_timeout.0.saturating_mul(3));
+        let is_recent = |at| world.time().minus(at) <= longest;
+        if world.replication.last_contact.is_some_and(is_recent) {
+            let open = self.importing.keys();
+            slots.extend(open.copied().filter(|slot| self.has_arrived(world, *slot)));
+        }
+        // The shard keeps its name when its primary changes.
+        let shard = world.table.my_shard();
+        let me = world.table.me_mut();
+        me.shard = shard;
+        me.set_role(None);
+        for slot in slots.iter() {
+            world.table.set_owner(slot, Some(ME));
+            self.unclaimed.remove(slot);
+            self.importing.remove(&slot);
+        }
+        let table = &world.table;
+        self.migrating
+            .retain(|slot, _| table.owner(*slot) == Some(ME));
+        failover.cancel(world);
+        world.note_change();
+        let line = format!(
+            "This node is a primary now, with {} slots and config epoch {}",
+            world.table.me().slots.len(),
+            world.table.me().config_epoch
+        );
+        world.host.log(BusEvent::Role, &line);
+        world.announce();
+    }
+}
+
+/// A replica of this node has become a primary. If both have the same epoch, the replica was elected in it, and this node has
+/// taken it without a vote. So the replica gets the slots: it has what clients have written since.
+fn yield_epoch(world: &mut World, replica: NodeKey, header: &Header<'_>) {
+    let (me, node) = (world.table.me(), world.table.get(replica));
+    let is_replaced = header.primary.is_none()
+        && node.is_some_and(|node| node.primary == Some(me.id))
+        && slots_in(header.slots).next().is_some();
+    // The former primary of an elected node becomes its replica. An older message of it may arrive after that.
+    let was_elected = me.config_epoch == world.last_vote_epoch;
+    if is_replaced && !was_elected && me.config_epoch == header.config_epoch {
+        world.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
+    }
+}
+
+/// Tells a node which of the slots that it claims belong to others.
+fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
+    let mut owners = BTreeSet::new();
+    for slot in slots_in(header.slots) {
+        let owner = world.table.owner(slot).filter(|owner| *owner != claimant);
+        let owner = owner.filter(|owner| world.table.shard_epoch(*owner) > header.config_epoch);
+        owners.extend(owner);
+    }
+    for owner in owners {
+        let Some(node) = world.table.get(owner) else {
+            continue;
+        };
+        let (config_epoch, id, slots) = (node.config_epoch, node.id, node.slots.clone());
+        let body = Body::Update {
+            config_epoch,
+            owner: id,
+            slots: slots.bits(),
+        };
+        world.send_to(sender, &body, MessageFlags::default());
+    }
+}
+
+/// Two primaries have the same config epoch. The one with the smaller name takes a new one.
+fn resolve_collision(world: &mut World, sender: NodeKey, epoch: u64) {
+    let (me, node) = (world.table.me(), world.table.get(sender));
+    let is_mine = me.is_primary()
+        && me.config_epoch == epoch
+        && node.is_some_and(|node| node.is_primary() && me.id < node.id);
+    if is_mine {
+        let epoch = world.take_new_epoch();
+        let line = format!("Another primary has the same config epoch: this node has {epoch} now");
+        world.host.log(BusEvent::Slots, &line);
+    }
+}
+
+/// Whether a node, or one that has replaced it, owns a slot.
+fn has_shard_of(world: &World, node: NodeId, slot: u16) -> bool {
+    let node = world.table.find_member(node);
+    let both = node.zip(world.table.owner(slot));
+    both.is_some_and(|(node, owner)| world.table.are_one_shard(node, owner))
+}

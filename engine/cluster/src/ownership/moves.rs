@@ -1,0 +1,191 @@
+//! Slots that operators assign, or move key by key from one primary to another.
+
+use super::Ownership;
+use super::has_shard_of;
+use crate::failover::Failover;
+use crate::node::{ME, NodeKey};
+use crate::node_id::NodeId;
+use crate::nodes_conf::OpenSlot;
+use crate::slots::{SLOTS, SlotSet};
+use crate::view::ClusterView;
+use crate::world::World;
+
+/// What CLUSTER SETSLOT does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotChange {
+    /// Its keys begin to move to this node.
+    Migrating(NodeId),
+    /// Its keys begin to arrive from this node.
+    Importing(NodeId),
+    /// Its keys do not move any more.
+    Stable,
+    /// It belongs to this node now.
+    Owner(NodeId),
+}
+
+impl Ownership {
+    /// The slots that are being moved.
+    pub(crate) fn list_open(&self) -> Vec<OpenSlot> {
+        let migrating = self.migrating.iter().map(|open| (open, false));
+        let importing = self.importing.iter().map(|open| (open, true));
+        let open = migrating.chain(importing);
+        let open = open.map(|((slot, other), is_importing)| OpenSlot {
+            slot: *slot,
+            other: *other,
+            is_importing,
+        });
+        open.collect()
+    }
+
+    /// Copies the open slots into a view.
+    pub(crate) fn show_open(&self, view: &mut ClusterView) {
+        view.migrating.clone_from(&self.migrating);
+        view.importing.clone_from(&self.importing);
+    }
+
+    pub(crate) fn is_importing(&self, slot: u16) -> bool {
+        self.importing.contains_key(&slot)
+    }
+
+    /// The keys of a slot begin to move to the node `to`.
+    pub(crate) fn begin_migrating(&mut self, slot: u16, to: NodeId) {
+        self.migrating.insert(slot, to);
+    }
+
+    /// The keys of a slot begin to arrive from the node `from`.
+    pub(crate) fn begin_importing(&mut self, slot: u16, from: NodeId) {
+        self.importing.insert(slot, from);
+        // The keys that come now exist nowhere else.
+        self.copied_slots.remove(slot);
+    }
+
+    /// The keys of a slot do not move any more.
+    pub(crate) fn close_slot(&mut self, slot: u16) {
+        self.migrating.remove(&slot);
+        self.importing.remove(&slot);
+    }
+
+    /// Gives a slot to a node, or takes it from all, as an operator or the former owner has asked. A slot that this node
+    /// gets no longer arrives, and no slot that changes its owner leaves any longer.
+    pub(crate) fn give_slot(&mut self, world: &mut World, slot: u16, owner: Option<NodeKey>) {
+        world.table.set_owner(slot, owner);
+        self.unclaimed.remove(slot);
+        self.migrating.remove(&slot);
+        if owner == Some(ME) {
+            self.importing.remove(&slot);
+        }
+    }
+
+    /// Ends the move of a slot with its new owner. A primary that has given away its last slot may follow that owner.
+    pub(crate) fn assign_slot(
+        &mut self,
+        world: &mut World,
+        failover: &mut Failover,
+        slot: u16,
+        owner: NodeKey,
+    ) {
+        let was_mine = world.table.set_owner(slot, Some(owner)) == Some(ME);
+        self.unclaimed.remove(slot);
+        let is_import = self.importing.remove(&slot).is_some();
+        if owner == ME {
+            if is_import {
+                // The others accept the claim only with a newer epoch than that of the former owner.
+                world.take_highest_epoch();
+                world.announce();
+            }
+            return;
+        }
+        self.migrating.remove(&slot);
+        let is_emptied = was_mine && world.table.me().slots.is_empty();
+        if let Some(id) = world.table.get(owner).map(|node| node.id)
+            && is_emptied
+            && world.settings.allows_migration
+        {
+            self.follow(world, failover, id);
+        }
+    }
+
+    /// Notes a change that the primary of this replica has made to a slot.
+    pub(crate) fn copy_slot_change(&mut self, world: &mut World, slot: u16, change: SlotChange) {
+        let primary = world.table.me().primary;
+        if primary.is_none() || slot >= SLOTS {
+            return;
+        }
+        match change {
+            SlotChange::Migrating(to) => {
+                self.migrating.insert(slot, to);
+                self.importing.remove(&slot);
+            }
+            SlotChange::Importing(from) => {
+                self.begin_importing(slot, from);
+                self.migrating.remove(&slot);
+            }
+            // The keys are here, but the others do not know it yet. If this node replaces its primary now, it owns the slot. A
+            // replica that was away may hear this when the move is over, and others own the slot.
+            SlotChange::Owner(owner) if Some(owner) == primary => {
+                let source = self.importing.get(&slot).copied();
+                if source.is_some_and(|id| id == owner || has_shard_of(world, id, slot)) {
+                    self.importing.insert(slot, owner);
+                } else {
+                    self.importing.remove(&slot);
+                }
+            }
+            _ => self.close_slot(slot),
+        }
+        world.note_change();
+    }
+
+    /// Replaces the open slots of this replica by those of its primary.
+    pub(crate) fn copy_open_slots(&mut self, world: &mut World, open: &[OpenSlot]) {
+        if world.table.me().is_primary() || self.list_open() == open {
+            return;
+        }
+        self.migrating.clear();
+        self.importing.clear();
+        for open in open.iter().filter(|open| open.slot < SLOTS) {
+            let change = match open.is_importing {
+                true => SlotChange::Importing(open.other),
+                false => SlotChange::Migrating(open.other),
+            };
+            self.copy_slot_change(world, open.slot, change);
+        }
+        world.note_change();
+    }
+
+    /// Whether the primary of this replica has said that it is about to own a slot.
+    pub(super) fn has_arrived(&self, world: &World, slot: u16) -> bool {
+        let primary = world.table.me().primary;
+        primary.is_some() && self.importing.get(&slot).copied() == primary
+    }
+
+    /// Another shard has taken a slot that was about to belong to the primary of this replica.
+    pub(super) fn forget_arrived(&mut self, world: &World, slot: u16) {
+        if self.has_arrived(world, slot) {
+            self.importing.remove(&slot);
+        }
+    }
+
+    pub(crate) fn slots_with_copies(&self) -> &SlotSet {
+        &self.copied_slots
+    }
+
+    pub(crate) fn set_copied(&mut self, world: &mut World, slots: SlotSet) {
+        if self.copied_slots != slots {
+            self.copied_slots = slots;
+            world.is_unsaved = true;
+        }
+    }
+
+    /// Asserts that a primary owns the slots that leave it.
+    pub(crate) fn check(&self, world: &World) {
+        // A replica has noted the moves of its primary.
+        let is_primary = world.table.me().is_primary();
+        for slot in self.migrating.keys().filter(|_| is_primary) {
+            assert_eq!(
+                world.table.owner(*slot),
+                Some(ME),
+                "the owner of slot {slot}, which leaves"
+            );
+        }
+    }
+}

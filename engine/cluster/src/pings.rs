@@ -1,0 +1,213 @@
+//! Keeps the connections to all nodes, sends PING when it is due, and notices nodes that do not answer.
+
+use crate::availability;
+use crate::flags::NodeFlags;
+use crate::links::LinkId;
+use crate::members::Members;
+use crate::message::Heartbeat;
+use crate::node::{Node, NodeKey};
+use crate::world::World;
+use dovetail_base::Micros;
+use std::net::SocketAddr;
+
+/// The time between two ticks.
+const TICK: Micros = Micros::from_millis(100);
+/// How many ticks are between two PINGs to a random node.
+const TICKS_PER_RANDOM_PING: u64 = 10;
+/// How many random nodes are compared: the one with the oldest PONG gets a PING.
+const RANDOM_CANDIDATES: usize = 5;
+/// How many more nodes there must be for the ticks to share the connections among one more of them.
+const NODES_PER_PART: usize = 200;
+/// How long after its last answer a node gets the next PING, in a small cluster.
+const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
+/// In a large cluster the pause grows by so much with each node, so that a node sends no more than 40 PINGs a second.
+const PING_PAUSE_PER_NODE: u64 = 25_000;
+/// The shortest time that a node has to tell its name.
+const HANDSHAKE_MIN: Micros = Micros::from_secs(1);
+/// The time between two attempts to connect to a node that has failed.
+const FAILED_RETRY: Micros = Micros::from_secs(1);
+
+/// The timer of a node.
+#[derive(Debug)]
+pub(crate) struct Pings {
+    ticks: u64,
+    next_tick_at: Micros,
+}
+
+impl Pings {
+    pub(crate) fn new(now: Micros) -> Self {
+        Self {
+            ticks: 0,
+            next_tick_at: now,
+        }
+    }
+
+    pub(crate) fn tick_due(&self) -> Micros {
+        self.next_tick_at
+    }
+
+    /// Does the work of one tick for the connections. Returns true for each tenth tick, in which slower work is due.
+    pub(crate) fn maintain_links(&mut self, world: &mut World, members: &mut Members) -> bool {
+        self.next_tick_at = world.time().plus(TICK);
+        self.ticks += 1;
+        let (now, pause, parts) = (world.time(), ping_pause(world), tick_parts(world));
+        let part = self.ticks % parts;
+        let needs_care = |(key, node): &(NodeKey, &Node)| {
+            u64::from(key.0) % parts == part && node.needs_care(now, pause)
+        };
+        let nodes = world.table.others().filter(needs_care);
+        for key in nodes.map(|(key, _)| key).collect::<Vec<_>>() {
+            maintain_link(world, members, key);
+        }
+        let is_slow_tick = self.ticks.is_multiple_of(TICKS_PER_RANDOM_PING);
+        if is_slow_tick {
+            ping_random_node(world);
+            close_silent_links(world);
+        }
+        is_slow_tick
+    }
+}
+
+/// In how many ticks all connections have their turn: one in a small cluster, and never more than a thirtieth of the node
+/// timeout.
+fn tick_parts(world: &World) -> u64 {
+    let parts = 1 + world.table.len() / NODES_PER_PART;
+    let parts_max = world.settings.node_timeout.0 / 30 / TICK.0;
+    u64::try_from(parts)
+        .unwrap_or(u64::MAX)
+        .min(parts_max.max(1))
+}
+
+/// The time from the last answer of a node to the next PING. A failure is noticed so much later than the node timeout.
+fn ping_pause(world: &World) -> Micros {
+    let nodes = u64::try_from(world.table.len()).unwrap_or(u64::MAX);
+    let suitable = Micros(nodes.saturating_mul(PING_PAUSE_PER_NODE)).max(PING_PAUSE_MIN);
+    let chosen = world.settings.ping_pause;
+    chosen
+        .unwrap_or(suitable)
+        .min(Micros(world.settings.node_timeout.0 / 2))
+}
+
+/// Opens and replaces the connection to a node, sends PING if it is due, and notices that there is no answer.
+fn maintain_link(world: &mut World, members: &mut Members, key: NodeKey) {
+    let (now, timeout) = (world.time(), world.settings.node_timeout);
+    let half = Micros(timeout.0 / 2);
+    let Some(node) = world.table.get(key) else {
+        return;
+    };
+    if !node.is_member() && now.minus(node.known_since) > timeout.max(HANDSHAKE_MIN) {
+        members.give_up_handshake(world, key);
+        return;
+    }
+    let Some(ticket) = node.link else {
+        connect(world, key);
+        return;
+    };
+    let link = LinkId::Outbound(ticket);
+    let silence = node.silence(now);
+    // After a partition, an attempt may never end although the other node is heard.
+    let is_useless = silence > half || !world.links.is_open(link);
+    if is_useless && now.minus(node.link_since) > half {
+        world.close_link(link);
+        connect(world, key);
+    } else if node.needs_ping(now, ping_pause(world)) {
+        world.send_heartbeat(link, Heartbeat::Ping);
+    }
+    if silence > timeout {
+        availability::suspect(world, key);
+    }
+}
+
+/// Connects to a node that has no connection, unless the last attempt is too recent.
+fn connect(world: &mut World, key: NodeKey) {
+    let now = world.time();
+    let Some(node) = world.table.get_mut(key) else {
+        return;
+    };
+    let pause = if node.has_failed() {
+        FAILED_RETRY
+    } else {
+        TICK
+    };
+    // An attempt that cannot even begin counts as a PING without an answer.
+    node.ping_sent_at.get_or_insert(now);
+    let is_too_early = node.link_since != Micros(0) && now.minus(node.link_since) < pause;
+    let ip = node.address.ip;
+    if let Some(ip) = ip.filter(|_| !is_too_early && !node.has(NodeFlags::NO_ADDRESS)) {
+        node.link_since = now;
+        let to = SocketAddr::new(ip, node.address.bus_port);
+        node.link = Some(world.links.connect(key, to));
+    }
+    if node.silence(now) > world.settings.node_timeout {
+        availability::suspect(world, key);
+    }
+}
+
+/// Sends a PING to a random node, preferably to one that has not answered for long.
+fn ping_random_node(world: &mut World) {
+    let mut oldest: Option<(Option<Micros>, LinkId)> = None;
+    for _ in 0..RANDOM_CANDIDATES {
+        let node = random_node(world).and_then(|key| world.table.get(key));
+        let Some(node) = node else {
+            continue;
+        };
+        let link = node.link.filter(|_| node.ping_sent_at.is_none());
+        let Some(link) = link
+            .map(LinkId::Outbound)
+            .filter(|it| world.links.is_open(*it))
+        else {
+            continue;
+        };
+        let answered_at = node.pong_received_at;
+        if oldest.is_none_or(|(oldest, _)| answered_at < oldest) {
+            oldest = Some((answered_at, link));
+        }
+    }
+    if let Some((_, link)) = oldest {
+        world.send_heartbeat(link, Heartbeat::Ping);
+    }
+}
+
+/// A random other member; sometimes none.
+fn random_node(world: &mut World) -> Option<NodeKey> {
+    let first = world.random_key();
+    let (key, node) = world.table.others_from(first).next()?;
+    node.is_member().then_some(key)
+}
+
+/// Closes accepted connections whose node has disappeared without a word.
+fn close_silent_links(world: &mut World) {
+    let limit = Micros(
+        world
+            .settings
+            .node_timeout
+            .max(HANDSHAKE_MIN)
+            .0
+            .saturating_mul(4),
+    );
+    let before = world.time().minus(limit);
+    for conn in world.links.silent_since(before) {
+        world.close_link(LinkId::Inbound(conn));
+    }
+}
+
+impl Node {
+    /// Whether there may be something to do for the connection to this node.
+    fn needs_care(&self, now: Micros, pause: Micros) -> bool {
+        let is_quiet = self.link.is_some() && self.ping_sent_at.is_none() && self.is_member();
+        !is_quiet || self.needs_ping(now, pause)
+    }
+
+    /// Whether the last answer of the node is so old that the node should get a PING.
+    fn needs_ping(&self, now: Micros, pause: Micros) -> bool {
+        let answered_at = self.pong_received_at.unwrap_or(self.link_since);
+        self.ping_sent_at.is_none() && now.minus(answered_at) > pause
+    }
+
+    /// How long the node has owed an answer, and not been heard of.
+    fn silence(&self, now: Micros) -> Micros {
+        let heard_at = self.heard_at;
+        let since = self.ping_sent_at.map(|sent| sent.max(heard_at));
+        since.map_or(Micros(0), |since| now.minus(since))
+    }
+}

@@ -1,0 +1,129 @@
+//! Opens and closes the connections to other nodes, and limits the bytes that wait to be sent on them.
+
+use super::World;
+use crate::held::{FileProgress, MessageKind};
+use crate::host::BusEvent;
+use crate::links::LinkId;
+use crate::message::{GOSSIP_ENTRY_BYTES, Heartbeat};
+use crate::traffic::Traffic;
+use dovetail_base::ConnId;
+
+/// The longest message on a connection whose node has not told its name yet, apart from what it says about the nodes that
+/// are known here: a heartbeat of a cluster with thousands of nodes that this one has not joined.
+const STRANGER_BYTES_MAX: usize = 64 * 1024;
+
+impl World {
+    /// A connection that this node has opened is ready: greets the other node.
+    pub(crate) fn on_connection_open(&mut self, conn: ConnId) {
+        let Some((link, key)) = self.links.on_open(conn) else {
+            return;
+        };
+        let needs_meet = self.table.get(key).is_some_and(|node| node.needs_meet);
+        let kind = match needs_meet {
+            true => Heartbeat::Meet,
+            false => Heartbeat::Ping,
+        };
+        self.held.expect_greeting(link);
+        self.send_heartbeat(link, kind);
+    }
+
+    pub(crate) fn on_connection_closed(&mut self, conn: ConnId) {
+        if let Some(link) = self.links.find(conn) {
+            self.held.forget_link(link);
+        }
+        if let Some((key, is_own)) = self.links.on_closed(conn)
+            && let Some(node) = self.table.get_mut(key)
+        {
+            match is_own {
+                true => node.link = None,
+                false if node.inbound == Some(conn) => node.inbound = None,
+                false => {}
+            }
+        }
+    }
+
+    /// Closes a connection, and forgets it in its node.
+    pub(crate) fn close_link(&mut self, link: LinkId) {
+        let node = self.links.node_of(link);
+        self.links.close(link);
+        self.held.forget_link(link);
+        if let Some(node) = node.and_then(|key| self.table.get_mut(key)) {
+            match link {
+                LinkId::Outbound(ticket) if node.link == Some(ticket) => node.link = None,
+                LinkId::Inbound(conn) if node.inbound == Some(conn) => node.inbound = None,
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn close_bad_link(&mut self, link: LinkId, why: &str) {
+        let node = self.links.node_of(link).and_then(|key| self.table.get(key));
+        let name = match (node, self.links.addresses(link).0) {
+            (Some(node), _) => format!("node {}", node.id),
+            (None, Some(ip)) => format!("an unknown node at {ip}"),
+            (None, None) => "an unknown node".to_owned(),
+        };
+        let line = format!("The bus connection of {name} was closed, because {why}");
+        self.host.log(BusEvent::BadInput, &line);
+        self.close_link(link);
+    }
+
+    /// How many bytes a node that has not told its name yet may make this one keep, in each direction. After a partition,
+    /// heartbeats are about all nodes that could not be reached.
+    pub(crate) fn stranger_bytes_max(&self) -> usize {
+        STRANGER_BYTES_MAX + self.table.len() * GOSSIP_ENTRY_BYTES
+    }
+
+    /// Sends a message that tells nothing of this node. It waits for the greeting only.
+    pub(super) fn send_in_order(&mut self, link: LinkId, bytes: &[u8]) {
+        match self.held.waits_for_greeting(link) {
+            true => self.hold(link, bytes.to_vec(), MessageKind::Neutral),
+            false => self.send_bytes(link, bytes),
+        }
+    }
+
+    pub(super) fn hold(&mut self, link: LinkId, bytes: Vec<u8>, kind: MessageKind) {
+        if self.links.is_open(link) {
+            let waiting = self.held.hold(link, bytes, kind) + self.links.unsent(link);
+            self.limit_unsent(link, waiting);
+        }
+    }
+
+    /// Sends the held messages that no longer wait for the file.
+    pub(crate) fn send_saved(&mut self, file: FileProgress) {
+        for (link, bytes) in self.held.release(file) {
+            self.send_bytes(link, &bytes);
+        }
+    }
+
+    /// Sends bytes on a connection at the end of this turn, and closes it if too many wait.
+    fn send_bytes(&mut self, link: LinkId, bytes: &[u8]) {
+        let Some(waiting) = self.links.send(link, bytes) else {
+            return;
+        };
+        self.sent.note(bytes);
+        self.limit_unsent(link, waiting);
+    }
+
+    /// Closes a connection if too many bytes wait to be sent on it.
+    fn limit_unsent(&mut self, link: LinkId, waiting: usize) {
+        let limit = self.settings.unsent_bytes_max;
+        if limit > 0 && waiting > limit {
+            self.overfull_links += 1;
+            let why =
+                format!("{waiting} bytes wait to be sent, more than cluster-link-sendbuf-limit");
+            self.close_bad_link(link, &why);
+        } else if waiting > self.stranger_bytes_max() && self.links.node_of(link).is_none() {
+            self.close_bad_link(link, "it does not read the answers");
+        }
+    }
+
+    pub(crate) fn sent_traffic(&self) -> &Traffic {
+        &self.sent
+    }
+
+    /// How many connections were closed because too many bytes waited to be sent.
+    pub(crate) fn overfull_count(&self) -> u64 {
+        self.overfull_links
+    }
+}

@@ -1,0 +1,181 @@
+//! What all parts of a node share: the time, the table of nodes, the epochs, and the connections to other nodes.
+//!
+//! The `World` knows no part. `connections` moves bytes and closes connections; `send` writes the messages of this node.
+
+mod connections;
+mod send;
+
+use crate::held::HeldMessages;
+use crate::host::{BusEvent, ClusterHost};
+use crate::links::{LinkId, Links};
+use crate::node::{ME, NodeKey};
+use crate::node_id::NodeId;
+use crate::settings::Settings;
+use crate::table::NodeTable;
+use crate::traffic::Traffic;
+use dovetail_base::rng::Rng;
+use dovetail_base::{Micros, Now};
+
+/// What the server tells the bus about its data. The bus spreads it, and uses it in elections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationStatus {
+    /// How much of the replication stream this server has produced, or executed as a replica.
+    pub offset: u64,
+    /// When a replica has last heard of its primary. `None` if it has no data of a primary.
+    pub last_contact: Option<Micros>,
+    /// Whether a replica has keys, of whatever age.
+    pub has_keys: bool,
+    /// Whether this primary has restarted, and may lack data that its replicas have. Then it serves no clients.
+    pub may_lack_data: bool,
+    /// Whether no client can write now, because [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes)
+    /// asks for it.
+    pub has_paused_writes: bool,
+}
+
+/// The state that all parts read and change.
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) host: Box<dyn ClusterHost>,
+    pub(crate) rng: Rng,
+    pub(crate) now: Now,
+    pub(crate) settings: Settings,
+    pub(crate) table: NodeTable,
+    pub(crate) links: Links,
+    pub(crate) held: HeldMessages,
+    pub(crate) current_epoch: u64,
+    pub(crate) last_vote_epoch: u64,
+    pub(crate) replication: ReplicationStatus,
+    /// Whether this node serves clients. Only `Availability` sets it.
+    pub(crate) is_ok: bool,
+    /// Whether clients must not write, because a replica is taking over. Only `Failover` sets it.
+    pub(crate) must_pause_writes: bool,
+    /// The state has changed since the file was written.
+    pub(crate) is_unsaved: bool,
+    /// Something has changed that the view shows, or that may begin or end a failover.
+    pub(crate) is_changed: bool,
+    /// While this is set, heartbeats tell that the named node must stay away for so long.
+    news_of_removal: Option<(NodeId, Micros)>,
+    sent: Traffic,
+    overfull_links: u64,
+}
+
+impl World {
+    pub(crate) fn new(
+        host: Box<dyn ClusterHost>,
+        rng: Rng,
+        settings: Settings,
+        table: NodeTable,
+        links: Links,
+        now: Now,
+    ) -> Self {
+        Self {
+            host,
+            rng,
+            now,
+            settings,
+            table,
+            links,
+            held: HeldMessages::default(),
+            current_epoch: 0,
+            last_vote_epoch: 0,
+            replication: ReplicationStatus::default(),
+            is_ok: false,
+            must_pause_writes: false,
+            is_unsaved: true,
+            is_changed: true,
+            news_of_removal: None,
+            sent: Traffic::default(),
+            overfull_links: 0,
+        }
+    }
+
+    /// The monotonic time of this turn.
+    pub(crate) fn time(&self) -> Micros {
+        self.now.monotonic
+    }
+
+    /// The wall clock at an earlier point of the monotonic time, in milliseconds.
+    pub(crate) fn unix_ms(&self, at: Micros) -> u64 {
+        self.now
+            .unix_ms()
+            .saturating_sub(self.time().minus(at).as_millis())
+    }
+
+    /// Notes a change that both `nodes.conf` and the view must show.
+    pub(crate) fn note_change(&mut self) {
+        (self.is_unsaved, self.is_changed) = (true, true);
+    }
+
+    /// Logs something about a node.
+    pub(crate) fn log_node(&mut self, event: BusEvent, key: NodeKey, what: &str) {
+        if let Some(node) = self.table.get(key) {
+            let line = format!("Node {} {what}", node.name_and_address());
+            self.host.log(event, &line);
+        }
+    }
+
+    /// Another node knows this epoch.
+    pub(crate) fn learn_epoch(&mut self, epoch: u64) {
+        if epoch > self.current_epoch {
+            self.current_epoch = epoch;
+            self.is_unsaved = true;
+        }
+    }
+
+    /// Gives the slots of this node a config epoch that is newer than all others.
+    pub(crate) fn take_new_epoch(&mut self) -> u64 {
+        self.current_epoch += 1;
+        let epoch = self.current_epoch;
+        self.table.me_mut().config_epoch = epoch;
+        self.is_unsaved = true;
+        epoch
+    }
+
+    /// Gives this node the highest config epoch, unless it has it. Returns the epoch, and whether it is new.
+    pub(crate) fn take_highest_epoch(&mut self) -> (u64, bool) {
+        let own = self.table.me().config_epoch;
+        let others = self.table.others().map(|(_, node)| node.config_epoch);
+        let highest = others.max().unwrap_or(0);
+        // An election in a newer epoch may be under way.
+        match own > highest && own == self.current_epoch && own != 0 {
+            true => (own, false),
+            false => (self.take_new_epoch(), true),
+        }
+    }
+
+    /// Removes a node and closes its connections.
+    pub(crate) fn remove_node(&mut self, key: NodeKey) {
+        let Some(node) = self.table.get(key) else {
+            return;
+        };
+        let (was_member, link, inbound) = (node.is_member(), node.link, node.inbound);
+        for link in link
+            .map(LinkId::Outbound)
+            .into_iter()
+            .chain(inbound.map(LinkId::Inbound))
+        {
+            self.close_link(link);
+        }
+        self.table.remove(key);
+        (self.is_unsaved, self.is_changed) = (self.is_unsaved || was_member, true);
+    }
+
+    /// Asserts the invariants of the connections, the table and the epochs.
+    pub(crate) fn check(&self) {
+        self.links.check();
+        self.table.check();
+        let epoch = self.current_epoch;
+        assert!(
+            self.last_vote_epoch <= epoch,
+            "this node has voted in epoch {}, but knows only {epoch}",
+            self.last_vote_epoch
+        );
+        for (key, node) in self.table.iter() {
+            assert!(
+                key != ME || node.config_epoch <= epoch,
+                "the slots of this node have epoch {}, but it knows only {epoch}",
+                node.config_epoch
+            );
+        }
+    }
+}
