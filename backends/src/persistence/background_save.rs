@@ -1,14 +1,15 @@
 //! Writes the file of a save on a thread of the disk.
 //!
 //! Shape: either the event loop or a job of the disk has the [`FileWriter`]. A job gets a part of the data, and returns
-//! the writer with the result through a channel. The end of a job wakes the event loop.
+//! the writer with the result.
 
+use super::files::Files;
+use super::jobs::Jobs;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::Save;
 use dovetail_seam::save_file::{BackgroundSave, Packer, Part, RawData, SaveFile};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// The file, as the jobs use it.
 #[derive(Debug)]
@@ -48,18 +49,12 @@ impl FileWriter {
     }
 }
 
-/// What a job returns: the writer and the result.
-type Returned = (Box<FileWriter>, DiskResult<()>);
-
 /// A file that jobs of a disk write.
 #[derive(Debug)]
 pub(super) struct JobSave {
-    /// Runs the jobs.
-    disk: Box<dyn Disk + Send>,
+    jobs: Jobs<(Box<FileWriter>, DiskResult<()>)>,
     /// `None` while a job has it.
     writer: Option<Box<FileWriter>>,
-    sender: Sender<Returned>,
-    receiver: Receiver<Returned>,
     is_cancelled: Arc<AtomicBool>,
     /// Bytes of the data that a job has.
     lent_bytes: usize,
@@ -67,21 +62,18 @@ pub(super) struct JobSave {
 
 impl JobSave {
     /// Nothing is written yet, and the file does not exist.
-    pub(super) fn new(disk: Box<dyn Disk + Send>, save: &Save, packer: Box<dyn Packer>) -> Self {
-        let (sender, receiver) = channel();
+    pub(super) fn new(files: &Files, save: &Save, packer: Box<dyn Packer>) -> Self {
         let is_cancelled = Arc::new(AtomicBool::new(false));
         let writer = FileWriter {
-            disk: disk.new_handle(),
+            disk: files.new_handle(),
             save: save.clone(),
             file: None,
             packer,
             is_cancelled: Arc::clone(&is_cancelled),
         };
         Self {
-            disk,
+            jobs: Jobs::new(files.new_handle()),
             writer: Some(Box::new(writer)),
-            sender,
-            receiver,
             is_cancelled,
             lent_bytes: 0,
         }
@@ -90,9 +82,7 @@ impl JobSave {
 
 impl BackgroundSave for JobSave {
     fn is_ready(&mut self) -> DiskResult<bool> {
-        if self.writer.is_none()
-            && let Ok((writer, result)) = self.receiver.try_recv()
-        {
+        if let Some((writer, result)) = self.jobs.take_result() {
             (self.writer, self.lent_bytes) = (Some(writer), 0);
             result?;
         }
@@ -101,13 +91,11 @@ impl BackgroundSave for JobSave {
 
     fn write(&mut self, raw: RawData, part: Part) {
         let mut writer = self.writer.take().expect("the last data were written");
-        let sender = self.sender.clone();
         self.lent_bytes = raw.pieces.len();
-        self.disk.start_job(Box::new(move || {
+        self.jobs.start(move || {
             let result = writer.write(raw, part);
-            // If nobody receives it, the save was cancelled.
-            drop(sender.send((writer, result)));
-        }));
+            (writer, result)
+        });
     }
 
     fn memory(&self) -> usize {
@@ -116,8 +104,6 @@ impl BackgroundSave for JobSave {
 
     fn cancel(&mut self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
-        if self.writer.is_none() {
-            self.disk.finish_jobs();
-        }
+        self.jobs.wait();
     }
 }

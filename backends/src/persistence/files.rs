@@ -54,7 +54,7 @@ impl Files {
         self.disk().start_sync(file, what);
     }
 
-    pub(super) fn synced(&self) -> Option<FinishedSync> {
+    pub(super) fn take_finished_sync(&self) -> Option<FinishedSync> {
         self.disk().take_finished_sync()
     }
 

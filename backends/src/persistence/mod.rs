@@ -11,6 +11,8 @@
 
 mod background_save;
 mod files;
+mod folder;
+mod jobs;
 mod log;
 mod rdb;
 
@@ -46,8 +48,6 @@ fn open_log(
         base_format,
         ..settings.clone()
     };
-    Box::new(log::BackgroundLog::new(
-        disk.borrow().new_handle(),
-        &settings,
-    ))
+    let files = Files::new(disk.borrow().new_handle());
+    Box::new(log::Log::new(files, settings))
 }

@@ -4,7 +4,7 @@
 
 use super::background_save::JobSave;
 use super::files::{self, Files};
-use super::log;
+use super::folder::{Folder, KeptIncrement};
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
     FileRole, Format, LogStart, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
@@ -42,6 +42,14 @@ pub(super) fn begin_save(files: &Files, settings: &Settings) -> Save {
         temporary: settings.dir.join(temporary_name(settings)),
         target: settings.dir.join(&settings.snapshot),
         sync_bytes: settings.snapshot_sync_bytes,
+    }
+}
+
+/// Removes the files of an aborted save. Their names are free at once, because the next save uses them again.
+pub(super) fn remove_aborted(files: &Files, save: &Save) {
+    files.start_removal(&save.temporary);
+    if save.purpose == SaveKind::Base {
+        files.start_removal(&save.target);
     }
 }
 
@@ -104,8 +112,17 @@ impl Rdb {
         }
     }
 
-    fn folder(&self) -> log::Folder {
-        log::Folder::new(self.files.clone(), &self.settings)
+    fn folder(&self) -> Folder {
+        Folder::new(self.files.clone(), &self.settings)
+    }
+
+    /// Makes a finished base the only file of the log. A later start with `appendonly yes` loads it.
+    fn install_base(&self, save: &Save) -> PersistResult<()> {
+        let mut folder = self.folder();
+        folder.load()?;
+        folder.make()?;
+        let base = folder.install_base(save, KeptIncrement::None, self.settings.keeps_history)?;
+        Ok(base.manifest.synced?)
     }
 }
 
@@ -143,7 +160,7 @@ impl Persistence for Rdb {
             ));
         }
         if snapshot.is_none()
-            && let Some(manifest) = log::manifest_of(&self.files, &self.settings)?
+            && let Some(manifest) = self.folder().find_manifest()?
         {
             notes.push(format!(
                 "The append-only log {} was not loaded because appendonly is no, so the dataset is \
@@ -172,18 +189,14 @@ impl Persistence for Rdb {
     fn append(&mut self, _now: Now, _records: &[u8], _end: u64) {}
 
     fn advance(&mut self, _now: Now) -> Progress {
-        Progress {
-            released: u64::MAX,
-            durable_offset: u64::MAX,
-            ..Progress::default()
-        }
+        Progress::without_log()
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
         match purpose {
             SaveKind::Snapshot => Ok(begin_save(&self.files, &self.settings)),
             // The base file of a log that a later start with appendonly yes loads.
-            SaveKind::Base => Ok(log::base_save(&self.settings.dir, &self.settings)),
+            SaveKind::Base => Ok(self.folder().base_save(&self.settings)),
         }
     }
 
@@ -192,26 +205,18 @@ impl Persistence for Rdb {
         save: &Save,
         packer: Box<dyn Packer>,
     ) -> PersistResult<Box<dyn BackgroundSave>> {
-        Ok(Box::new(JobSave::new(
-            self.files.new_handle(),
-            save,
-            packer,
-        )))
+        Ok(Box::new(JobSave::new(&self.files, save, packer)))
     }
 
     fn finish_save(&mut self, _now: Now, save: Save) -> Poll<PersistResult<()>> {
-        let keeps_history = self.settings.keeps_history;
         Poll::Ready(match save.purpose {
             SaveKind::Snapshot => Ok(()),
-            SaveKind::Base => self.folder().start_from_base(&save, keeps_history),
+            SaveKind::Base => self.install_base(&save),
         })
     }
 
     fn abort_save(&mut self, _now: Now, save: Save) {
-        self.files.start_removal(&save.temporary);
-        if save.purpose == SaveKind::Base {
-            self.files.start_removal(&save.target);
-        }
+        remove_aborted(&self.files, &save);
     }
 
     fn close(&mut self, _now: Now) -> PersistResult<()> {

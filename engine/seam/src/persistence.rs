@@ -15,9 +15,10 @@
 //! 3. *No gap.* After each single call to the disk, the stored files give a dataset with at least all
 //!    released changes.
 //! 4. *No waiting.* While the log is open, no call waits for the disk, except [`Persistence::close`], and
-//!    [`Persistence::abort_save`] for the removal of a name. What may take long is done by a job of the disk,
-//!    which wakes the event loop at its end. [`Persistence::append`] may wait with [`Fsync::Always`], because
-//!    all replies wait for the disk then, and when the disk is so slow that the memory would fill up.
+//!    [`Persistence::abort_save`] for the removal of a name or for a pending [`Persistence::finish_save`]. A job of
+//!    the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
+//!    [`Fsync::Always`], because all replies wait for the disk then, and when the disk is so slow that the memory
+//!    would fill up.
 //! 5. *Recovery from errors.* After a failed write, the batch is kept and written again later, before all
 //!    newer ones. A failed sync is not repeated, because the system may have dropped the bytes. Instead,
 //!    [`Progress::needs_base`] asks for a new base file. With [`Fsync::Always`], nothing more is released
@@ -210,6 +211,18 @@ pub struct Progress {
     pub longest_write_delay: Micros,
     /// The longest sync for which replies have waited since the last call.
     pub slowest_sync: Micros,
+}
+
+impl Progress {
+    /// The progress while no log is open: no reply waits.
+    #[must_use]
+    pub fn without_log() -> Self {
+        Self {
+            released: u64::MAX,
+            durable_offset: u64::MAX,
+            ..Self::default()
+        }
+    }
 }
 
 /// Why the log cannot be written.
@@ -425,11 +438,7 @@ impl Persistence for NullPersistence {
     }
 
     fn advance(&mut self, _now: Now) -> Progress {
-        Progress {
-            released: u64::MAX,
-            durable_offset: u64::MAX,
-            ..Progress::default()
-        }
+        Progress::without_log()
     }
 
     fn begin_save(&mut self, _now: Now, _purpose: SaveKind) -> PersistResult<Save> {

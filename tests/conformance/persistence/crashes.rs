@@ -268,6 +268,7 @@ fn run_with_random_faults(entry: &'static PersistenceEntry, seed: u64) -> bool {
         &torn_writes[..1]
     };
     test.rig.sim().set_torn_writes(torn_writes);
+    test.rig.sim().set_job_steps(0..=seed % 4);
     test.rig.apply(|settings| {
         settings.fsync = fsync;
         settings.checksums = true;

@@ -344,6 +344,61 @@ fn a_save_can_follow_an_aborted_one_at_once() {
 }
 
 #[test]
+fn changes_between_aborted_rewrites_reach_the_right_files() {
+    started("between", |rig, _| {
+        rig.apply(|settings| settings.checksums = true);
+        rig.sim().set_job_steps(2..=2);
+        for _ in 0..3 {
+            rig.append(1);
+            let aborted = rig.begin_save(SaveKind::Base).unwrap();
+            rig.append(2);
+            rig.abort_save(aborted);
+        }
+        let (save, number) = (rig.begin_save(SaveKind::Base).unwrap(), rig.number);
+        rig.append(1);
+        rig.write_save(&save, number).unwrap();
+        rig.finish_save(save).unwrap();
+        rig.member.close(rig.now).unwrap();
+        assert_eq!(rig.manifest().lines().count(), 2);
+        assert_eq!(rig.restart(), number + 1);
+    });
+}
+
+#[test]
+fn a_rewrite_that_is_aborted_at_its_end_does_not_take_the_next_base() {
+    started("taken", |rig, _| {
+        let aborted = rig.begin_save(SaveKind::Base).unwrap();
+        rig.write_save(&aborted, 2).unwrap();
+        rig.append(2);
+        rig.sim().set_job_steps(2..=2);
+        let result = rig.member.finish_save(rig.now, aborted.clone());
+        assert_eq!(result, Poll::Pending);
+        rig.abort_save(aborted);
+        let save = rig.begin_save(SaveKind::Base).unwrap();
+        rig.write_save(&save, 4).unwrap();
+        rig.sim().finish();
+        assert_eq!(rig.look().number, 4);
+        rig.finish_save(save).unwrap();
+        assert_eq!(rig.restart(), 4);
+    });
+}
+
+#[test]
+fn a_batch_whose_job_has_failed_is_written_before_later_ones() {
+    started("order", |rig, _| {
+        let save = rig.begin_save(SaveKind::Snapshot).unwrap();
+        rig.sim().set_job_steps(1..=1);
+        rig.sim().fail_nth(Call::Write, 1, libc::EIO);
+        rig.append(1);
+        rig.append(2);
+        rig.until("all is written", |progress| progress.buffered == 0);
+        assert_eq!(rig.advance().failure, None);
+        assert_eq!(rig.look().number, 5);
+        rig.abort_save(save);
+    });
+}
+
+#[test]
 fn a_late_failure_to_prepare_a_base_is_reported_at_its_end() {
     for entry in logs() {
         let mut rig = Rig::<SimulatedFolder>::new(entry, "late");

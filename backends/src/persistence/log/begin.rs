@@ -1,18 +1,38 @@
 //! Finds the stored files, and opens the log for appending.
 
 use super::super::files::Files;
+use super::super::folder::Folder;
 use super::super::rdb;
-use super::folder::{CommitError, Folder};
-use super::writer::LogWriter;
-use super::{AwaitingBase, Increment, Log, OpenLog};
-use dovetail_aof::{Manifest, ManifestEntry, Sealer};
+use super::rewrite::create_temporary_increment;
+use super::writer::Increment;
+use dovetail_aof::{Manifest, Sealer};
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{
-    FileRole, Format, LogEnd, PersistError, PersistResult, StoredFile, StoredFiles,
+    FileRole, Format, LogEnd, PersistError, PersistResult, Settings, StoredFile, StoredFiles,
 };
 use std::path::Path;
 
-impl Log {
+/// A log that is not open yet.
+pub(super) struct Opener<'s> {
+    /// The handle in which the last increment will be open.
+    pub(super) files: Files,
+    pub(super) folder: Folder,
+    pub(super) settings: &'s Settings,
+}
+
+/// A log whose last increment is open in `files`.
+pub(super) struct Opened {
+    pub(super) files: Files,
+    pub(super) folder: Folder,
+    pub(super) increment: Increment,
+    /// Whether the manifest lists `increment`.
+    pub(super) is_listed: bool,
+    /// Size of the files before `increment`.
+    pub(super) earlier_bytes: u64,
+}
+
+impl Opener<'_> {
+    /// The files to load: those of the log, or else the snapshot.
     pub(super) fn find_stored(&mut self) -> PersistResult<StoredFiles> {
         let mut notes = Vec::new();
         self.folder.load()?;
@@ -36,13 +56,10 @@ impl Log {
             ));
         }
         if self.folder.has_log() {
-            let parts = self.folder.parts()?;
-            return Ok(StoredFiles {
-                files: parts,
-                notes,
-            });
+            let files = self.folder.stored_files()?;
+            return Ok(StoredFiles { files, notes });
         }
-        let snapshot = rdb::find(&self.files, &self.settings)?;
+        let snapshot = rdb::find(&self.files, self.settings)?;
         if let Some(part) = &snapshot {
             notes.push(format!(
                 "There is no append-only log yet: loading the snapshot {}, which becomes the base of \
@@ -56,107 +73,95 @@ impl Log {
         })
     }
 
+    /// Opens the log after the files `loaded`, the last of which has this `end`. Creates a log if there is none.
     pub(super) fn open_loaded(
-        &mut self,
-        offset: u64,
+        mut self,
+        loaded: Option<Vec<StoredFile>>,
         end: LogEnd,
         empty_snapshot: &[u8],
-    ) -> PersistResult<OpenLog> {
+    ) -> PersistResult<Opened> {
         let stored = self.find_stored()?;
-        if let Some(loaded) = self.loaded_files.take() {
+        if let Some(loaded) = loaded {
             expect_same(&loaded, &stored.files, &self.folder)?;
         }
         if self.folder.has_log() {
-            self.resume(offset, end, &stored.files)
+            self.resume(end, &stored.files)
         } else {
-            self.create_log(offset, stored.files.first(), empty_snapshot)
+            self.create_log(stored.files.first(), empty_snapshot)
         }
     }
 
     /// Opens an existing log, to append to its last increment.
-    fn resume(&mut self, offset: u64, end: LogEnd, parts: &[StoredFile]) -> PersistResult<OpenLog> {
+    fn resume(mut self, end: LogEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
         self.folder.make()?;
-        let increments = parts.iter().filter(|part| part.role == FileRole::Increment);
-        // A killed process may have left data in the page cache only: sync it before appending to
-        // it.
-        for part in increments.clone() {
+        // A killed process may have left data in the page cache only: sync those before appending to them.
+        for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
             self.files.sync_file(&part.path)?;
         }
-        let mut manifest = self.folder.manifest.clone();
-        let mut older: Vec<Increment> = manifest
-            .incrs
-            .iter()
-            .zip(increments)
-            .map(|(listed, part)| Increment {
-                seq: listed.seq,
-                len: part.len,
-            })
-            .collect();
-        let (listed, how) = match manifest.incrs.last_mut() {
-            Some(last) => {
+        let mut manifest = self.folder.manifest().clone();
+        let increment = match manifest.incrs.last_mut().zip(parts.last()) {
+            Some((last, part)) => {
+                if part.len != end.len {
+                    return Err(PersistError::Changed(part.path.clone()));
+                }
                 // The file grows from now on, so its listed end no longer holds.
                 last.end_offset = None;
                 last.bytes = None;
-                (last.clone(), Open::Append)
-            }
-            None => {
-                let listed = self.folder.next_incr()?;
-                manifest.incrs.push(listed.clone());
-                (listed, Open::CreateNew)
-            }
-        };
-        let sealer = match how {
-            Open::Append => {
-                let len = older.pop().map_or(0, |last| last.len);
-                if len != end.len {
-                    return Err(PersistError::Changed(self.folder.at(&listed.name)));
+                Increment {
+                    file: self.files.open(&part.path, Open::Append)?,
+                    path: part.path.clone(),
+                    len: part.len,
+                    sealer: sealer(end),
                 }
-                sealer(end)
             }
-            _ => Sealer::new(),
+            None => self.add_increment(&mut manifest)?,
         };
-        let writer = self.open_writer(&listed, how, sealer, offset)?;
-        // The last process may have died between renaming the manifest and syncing the folder.
-        self.folder.sync_names()?;
-        if manifest != self.folder.manifest {
-            self.folder.commit(manifest).map_err(CommitError::error)?;
-        }
-        self.folder
-            .remove_replaced_files(self.settings.keeps_history);
-        self.folder.remove_leftovers(self.settings.keeps_history);
-        let base = parts.iter().find(|part| part.role == FileRole::Base);
-        let mut open_log = OpenLog::new(writer, listed.seq);
-        open_log.older = older;
-        open_log.base_len = base.map_or(0, |part| part.len);
-        open_log.size_after_rewrite = open_log.size();
-        Ok(open_log)
+        let size: u64 = parts.iter().map(|part| part.len).sum();
+        let earlier_bytes = size - increment.len;
+        let mut opened = self.list(manifest, increment, earlier_bytes)?;
+        let keeps_history = self.settings.keeps_history;
+        opened.folder.remove_replaced_files(keeps_history);
+        opened.folder.remove_leftovers(keeps_history);
+        Ok(opened)
     }
 
-    fn open_writer(
-        &self,
-        listed: &ManifestEntry,
-        how: Open,
-        sealer: Sealer,
-        offset: u64,
-    ) -> PersistResult<LogWriter> {
-        let path = self.folder.at(&listed.name);
-        let file = self.files.open(&path, how)?;
-        let len = match how {
-            Open::Append => self.files.len(file),
-            _ => Ok(0),
-        };
-        let len = len.inspect_err(|_| self.files.close(file))?;
-        let files = self.files.clone();
-        Ok(LogWriter::new(files, file, path, len, sealer, offset))
+    /// Creates the next increment, and adds it to `manifest`.
+    fn add_increment(&self, manifest: &mut Manifest) -> PersistResult<Increment> {
+        let entry = self.folder.next_incr()?;
+        let path = self.folder.at(&entry.name);
+        manifest.incrs.push(entry);
+        let file = self.files.open(&path, Open::CreateNew)?;
+        Ok(Increment::empty(file, path))
+    }
+
+    /// Makes `manifest` durable, whose last file is `increment`.
+    fn list(
+        &mut self,
+        manifest: Manifest,
+        increment: Increment,
+        earlier_bytes: u64,
+    ) -> PersistResult<Opened> {
+        // Also for an unchanged manifest: the last process may have died between renaming it and syncing the folder.
+        let mut listed = self.folder.sync_names();
+        if listed.is_ok() && manifest != *self.folder.manifest() {
+            listed = self.folder.commit(manifest).and_then(|new| new.synced);
+        }
+        listed.inspect_err(|_| self.files.close(increment.file))?;
+        Ok(Opened {
+            files: self.files.clone(),
+            folder: self.folder.clone(),
+            increment,
+            is_listed: true,
+            earlier_bytes,
+        })
     }
 
     /// Creates a new log. Its base is a copy of the loaded snapshot, or an empty dataset.
     fn create_log(
-        &mut self,
-        offset: u64,
+        mut self,
         snapshot: Option<&StoredFile>,
         empty_snapshot: &[u8],
-    ) -> PersistResult<OpenLog> {
+    ) -> PersistResult<Opened> {
         self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers(self.settings.keeps_history);
@@ -177,38 +182,25 @@ impl Log {
                 bytes.len() as u64
             }
         };
-        let incr = self.folder.next_incr()?;
-        let writer = self.open_writer(&incr, Open::CreateNew, Sealer::new(), offset)?;
-        let seq = incr.seq;
-        self.folder.sync_names()?;
-        let manifest = Manifest {
+        let mut manifest = Manifest {
             base: Some(base),
-            incrs: vec![incr],
-            history: Vec::new(),
+            ..Manifest::default()
         };
-        self.folder.commit(manifest).map_err(CommitError::error)?;
-        let mut open_log = OpenLog::new(writer, seq);
-        open_log.base_len = base_len;
-        open_log.size_after_rewrite = base_len;
-        Ok(open_log)
+        let increment = self.add_increment(&mut manifest)?;
+        self.list(manifest, increment, base_len)
     }
 
     /// Starts a log while the server runs. The stored files stay until the first base is finished.
-    pub(super) fn start_live(&mut self, offset: u64) -> PersistResult<OpenLog> {
+    pub(super) fn start_live(mut self) -> PersistResult<Opened> {
         self.folder.load()?;
         self.folder.make()?;
-        let path = self.folder.temporary_increment();
-        self.files.discard(&path);
-        let file = self.files.open(&path, Open::CreateNew)?;
-        let files = self.files.clone();
-        let writer = LogWriter::new(files, file, path, 0, Sealer::new(), offset);
-        let mut open_log = OpenLog::new(writer, 0);
-        open_log.awaiting_base = Some(AwaitingBase {
-            is_unused: true,
-            release_limit: None,
-        });
-        open_log.durable_until = Some(offset);
-        Ok(open_log)
+        Ok(Opened {
+            increment: create_temporary_increment(&self.files, &self.folder)?,
+            files: self.files,
+            folder: self.folder,
+            is_listed: false,
+            earlier_bytes: 0,
+        })
     }
 }
 

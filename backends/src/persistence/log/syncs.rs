@@ -1,236 +1,171 @@
-//! Tracks which part of the log survives a power loss.
+//! Syncs the log, and knows which part of it survives a power loss.
 //!
-//! Shape: a mark pairs a file length with an offset: once the file is synced up to that length, all
-//! changes before the offset are durable. Marks count in their order. Each file has a generation, one
-//! higher than the file before. After a failed sync nothing more becomes durable until a new base
-//! replaces the files up to the failed generation.
+//! Shape: one sync runs in the background at a time. After a failed sync nothing more becomes durable, until a new base
+//! replaces the file that may have lost data.
 
 use super::super::files::Files;
-use dovetail_base::{Micros, Now};
-use dovetail_seam::disk::{DiskError, FileId, FinishedSync, Sync};
-use std::collections::VecDeque;
-use std::path::PathBuf;
+use dovetail_base::Micros;
+use dovetail_seam::disk::{DiskError, DiskResult, FileId, Sync};
+use dovetail_seam::persistence::Fsync;
+use std::path::{Path, PathBuf};
 
-/// A file of the log: the current one or an earlier one.
-#[derive(Clone, Debug)]
-pub(super) struct Target {
-    pub(super) file: FileId,
-    pub(super) path: PathBuf,
-    pub(super) generation: u64,
-}
+/// Shortest time between the starts of two syncs under `appendfsync everysec`.
+const SYNC_EVERY: Micros = Micros::from_secs(1);
+/// Under `appendfsync always` there is a pause between two syncs: a quarter of the time that the last
+/// one took, 200 us at most. Clients that just got their replies send new writes meanwhile, and the
+/// next sync covers them all.
+const ALWAYS_PAUSE_DIVISOR: u64 = 4;
+const ALWAYS_PAUSE_MAX: Micros = Micros(200);
 
+/// A sync that a thread of the disk is doing.
 #[derive(Debug)]
-struct SyncMark {
-    generation: u64,
-    len: u64,
-    offset: u64,
-    is_reached: bool,
-}
-
-/// A sync of the current file that the disk's thread is doing.
-#[derive(Clone, Copy, Debug)]
 struct RunningSync {
+    file: FileId,
+    /// The path of the file, once the log has continued in another one.
+    earlier_path: Option<PathBuf>,
     since: Micros,
-    /// Length of the file at the last request.
-    len: u64,
+    /// If the sync succeeds, all changes before this offset are synced.
+    offset: u64,
 }
 
 #[derive(Debug)]
 struct Failure {
-    /// Latest generation that may be lost.
-    generation: u64,
-    /// Latest generation whose sync failed. `None` if only the manifest may be lost.
-    file: Option<u64>,
     error: DiskError,
+    /// Only the changes before this offset are durable, whatever later syncs report.
+    durable: u64,
 }
 
 /// The syncs of the log.
-#[derive(Debug)]
-pub(super) struct SyncTracker {
-    marks: VecDeque<SyncMark>,
-    /// Offset of the last mark: a sync of everything before it has ended or runs.
-    requested: u64,
-    /// All changes before this offset are durable.
+#[derive(Debug, Default)]
+pub(super) struct Syncs {
+    /// The offset of the last successful sync.
     synced: u64,
-    running_sync: Option<RunningSync>,
-    last_requested: Option<Micros>,
-    /// Earlier files, whose syncs may still run.
-    retired: Vec<Target>,
+    running: Option<RunningSync>,
     failure: Option<Failure>,
+    /// A sync of the current file has failed. The file may have lost data, so it is not synced again.
+    is_file_lost: bool,
+    /// The earliest start of the next sync under `appendfsync everysec`, and under `always`.
+    next_everysec: Micros,
+    next_always: Micros,
+    /// The longest sync that has ended since [`Self::take_slowest`].
+    slowest: Micros,
 }
 
-impl SyncTracker {
+impl Syncs {
     /// Starts with everything before `offset` durable.
     pub(super) fn new(offset: u64) -> Self {
         Self {
-            marks: VecDeque::new(),
-            requested: offset,
             synced: offset,
-            running_sync: None,
-            last_requested: None,
-            retired: Vec::new(),
-            failure: None,
+            ..Self::default()
         }
     }
 
-    pub(super) fn synced(&self) -> u64 {
-        self.synced
+    /// All changes before this offset are durable.
+    pub(super) fn durable(&self) -> u64 {
+        let failure = self.failure.as_ref();
+        failure.map_or(self.synced, |failure| failure.durable)
     }
 
-    pub(super) fn requested(&self) -> u64 {
-        self.requested
-    }
-
-    /// The failure that stops progress, if there is one.
+    /// Why nothing more becomes durable.
     pub(super) fn failure(&self) -> Option<&DiskError> {
         self.failure.as_ref().map(|failure| &failure.error)
     }
 
-    /// Whether a sync of this generation failed. The file may have lost data, so it is not synced again.
-    pub(super) fn has_failed(&self, generation: u64) -> bool {
-        let failed = self.failure.as_ref().and_then(|failure| failure.file);
-        failed.is_some_and(|failed| failed >= generation)
+    pub(super) const fn is_file_lost(&self) -> bool {
+        self.is_file_lost
     }
 
-    /// When the running sync of the current file started.
-    pub(super) fn running_since(&self) -> Option<Micros> {
-        self.running_sync.map(|running_sync| running_sync.since)
+    pub(super) const fn is_running(&self) -> bool {
+        self.running.is_some()
     }
 
-    /// When the last sync of the current file was requested.
-    pub(super) fn last_requested(&self) -> Option<Micros> {
-        self.last_requested
+    pub(super) fn take_slowest(&mut self) -> Micros {
+        std::mem::take(&mut self.slowest)
     }
 
-    /// Starts a sync of a file of `len` bytes, which contains all changes before `offset`.
-    pub(super) fn start_sync(
-        &mut self,
-        files: &Files,
-        target: &Target,
-        len: u64,
-        offset: u64,
-        now: Now,
-    ) {
-        files.start_sync(target.file, Sync::Data);
-        let since = self
-            .running_sync
-            .map_or(now.monotonic, |running_sync| running_sync.since);
-        self.running_sync = Some(RunningSync { since, len });
-        self.last_requested = Some(now.monotonic);
-        self.mark(target.generation, len, offset);
+    /// When to sync the changes before the offset `written`. `None` while a sync runs, or if none is needed.
+    pub(super) fn next_start(&self, fsync: Fsync, written: u64) -> Option<Micros> {
+        if written <= self.synced || self.is_file_lost || self.is_running() {
+            return None;
+        }
+        match fsync {
+            Fsync::Always => Some(self.next_always),
+            Fsync::EverySec => Some(self.next_everysec),
+            Fsync::No => None,
+        }
     }
 
-    fn mark(&mut self, generation: u64, len: u64, offset: u64) {
-        self.requested = offset;
-        self.marks.push_back(SyncMark {
-            generation,
-            len,
+    /// Starts a sync of the current file, which has all changes before `offset`.
+    pub(super) fn start(&mut self, now: Micros, files: &Files, file: FileId, offset: u64) {
+        files.start_sync(file, Sync::Data);
+        self.next_everysec = now.plus(SYNC_EVERY);
+        self.running = Some(RunningSync {
+            file,
+            earlier_path: None,
+            since: now,
             offset,
-            is_reached: false,
         });
     }
 
-    /// Syncs a file and waits for the result.
-    pub(super) fn sync_and_wait(&mut self, files: &Files, target: &Target, len: u64, offset: u64) {
-        if self.has_failed(target.generation) {
-            return;
-        }
-        if let Err(error) = files.sync(target.file, Sync::All) {
-            self.fail(target.generation, error);
-            return;
-        }
-        self.mark(target.generation, len, offset);
-        // If another sync of this file still runs, wait for its result too: the kernel reports lost data
-        // to only one of two simultaneous syncs.
-        let requested_len = self.running_sync.map_or(0, |running_sync| running_sync.len);
-        for mark in &mut self.marks {
-            if mark.generation == target.generation {
-                mark.len = mark.len.min(requested_len);
-                mark.is_reached |= self.running_sync.is_none();
+    /// Takes the result of the running sync, if it has ended. `path` is that of the current file.
+    pub(super) fn poll(&mut self, now: Micros, files: &Files, path: &Path) {
+        while self.is_running()
+            && let Some(end) = files.take_finished_sync()
+        {
+            // Other results belong to files that a base has replaced.
+            let Some(sync) = self.running.take_if(|sync| sync.file == end.file) else {
+                continue;
+            };
+            let duration = now.minus(sync.since);
+            self.slowest = self.slowest.max(duration);
+            let pause = Micros(duration.0 / ALWAYS_PAUSE_DIVISOR).min(ALWAYS_PAUSE_MAX);
+            self.next_always = now.plus(pause);
+            match end.result {
+                Ok(()) => self.synced = self.synced.max(sync.offset),
+                Err(cause) => {
+                    self.is_file_lost |= sync.earlier_path.is_none();
+                    let path = sync.earlier_path.unwrap_or_else(|| path.to_path_buf());
+                    self.fail(DiskError { path, cause });
+                }
             }
         }
-        self.advance_synced();
     }
 
-    /// The log continues in another file; `target` was the last one.
-    pub(super) fn retire(&mut self, target: Target) {
-        self.running_sync = None;
-        self.last_requested = None;
-        self.retired.push(target);
-    }
-
-    /// Records that the sync of this generation's file failed.
-    fn fail(&mut self, generation: u64, error: DiskError) {
-        self.mark_not_durable(generation, error);
-        if let Some(failure) = &mut self.failure {
-            failure.file = failure.file.max(Some(generation));
+    /// Notes the result of a blocking sync of the current file, which has all changes before `offset`.
+    pub(super) fn on_blocking_sync(&mut self, result: DiskResult<()>, offset: u64) {
+        match (result, &mut self.running) {
+            // The running sync must succeed too: the kernel reports lost data to only one of two simultaneous syncs.
+            (Ok(()), Some(sync)) => sync.offset = offset,
+            (Ok(()), None) => self.synced = offset,
+            (Err(error), _) => {
+                self.is_file_lost = true;
+                self.fail(error);
+            }
         }
     }
 
-    /// Records that the manifest is not durable: a power loss may drop files up to this generation.
-    pub(super) fn mark_not_durable(&mut self, generation: u64, error: DiskError) {
-        let failure = self.failure.get_or_insert(Failure {
-            generation,
-            file: None,
-            error,
-        });
-        failure.generation = failure.generation.max(generation);
+    /// Notes that the sync of a file or of the manifest has failed.
+    pub(super) fn fail(&mut self, error: DiskError) {
+        let durable = self.synced;
+        self.failure.get_or_insert(Failure { error, durable });
     }
 
-    /// Processes the results of finished syncs.
-    pub(super) fn process_finished_syncs(&mut self, files: &Files, present: &Target) {
-        while let Some(end) = files.synced() {
-            self.take(end, present);
+    /// Notes that the log continues in a new file. `earlier_path` is that of the file before.
+    pub(super) fn on_new_file(&mut self, earlier_path: PathBuf) {
+        if let Some(sync) = &mut self.running {
+            sync.earlier_path.get_or_insert(earlier_path);
         }
+        self.is_file_lost = false;
+        self.next_everysec = Micros(0);
     }
 
-    fn take(&mut self, end: FinishedSync, present: &Target) {
-        let retired = self.retired.iter().find(|past| past.file == end.file);
-        let target = retired.unwrap_or(present);
-        if target.file != end.file {
-            return;
-        }
-        let generation = target.generation;
-        let path = &target.path;
-        let failure = end.result.err().map(|fault| DiskError {
-            path: path.clone(),
-            cause: fault,
-        });
-        if present.file == end.file
-            && (failure.is_some()
-                || self
-                    .running_sync
-                    .is_some_and(|running_sync| running_sync.len <= end.len))
-        {
-            self.running_sync = None;
-        }
-        if let Some(error) = failure {
-            self.fail(generation, error);
-            return;
-        }
-        for mark in &mut self.marks {
-            mark.is_reached |= mark.generation == generation && mark.len <= end.len;
-        }
-        self.advance_synced();
-    }
-
-    /// Records that a new base contains everything before `offset` and replaces earlier generations.
-    pub(super) fn on_new_base(&mut self, offset: u64, generation: u64) {
-        self.marks.retain(|mark| mark.generation >= generation);
-        self.retired.retain(|file| file.generation >= generation);
+    /// Notes that a base with all changes before `offset` has replaced all files except the current one.
+    pub(super) fn on_new_base(&mut self, offset: u64) {
+        self.running.take_if(|sync| sync.earlier_path.is_some());
         self.synced = self.synced.max(offset);
-        self.requested = self.requested.max(offset);
-        self.failure
-            .take_if(|failure| failure.generation < generation);
-        self.advance_synced();
-    }
-
-    fn advance_synced(&mut self) {
-        if self.failure.is_some() {
-            return;
-        }
-        while let Some(mark) = self.marks.pop_front_if(|mark| mark.is_reached) {
-            self.synced = self.synced.max(mark.offset);
+        match &mut self.failure {
+            Some(failure) if self.is_file_lost => failure.durable = failure.durable.max(offset),
+            _ => self.failure = None,
         }
     }
 }

@@ -1,280 +1,263 @@
-//! Appends batches of changes to the last file of the log.
+//! Appends changes to the last file of the log.
 //!
-//! Shape: batches gather in one buffer, which is written as a whole. If a write fails in the middle, the
-//! written part is truncated again. If the truncation fails too, the next write continues after it.
+//! Shape: changes gather in a batch, which is written as a whole: by the event loop, or by a job while the next batch
+//! gathers. A batch that cannot be written is kept, and later changes are added to it.
 
 use super::super::files::Files;
-use super::syncs::{SyncTracker, Target};
+use super::super::jobs::Jobs;
 use dovetail_aof::{Sealer, write};
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, DiskResult, FileId};
-use dovetail_seam::persistence::{Fsync, Settings};
+use dovetail_seam::persistence::{LogFailure, Progress, Settings};
 use std::path::PathBuf;
 
 /// Time until a failed write is retried.
 const RETRY_AFTER: Micros = Micros::from_millis(100);
-/// Shortest time between the starts of two syncs under `appendfsync everysec`.
-const SYNC_EVERY: Micros = Micros::from_secs(1);
-/// Under `appendfsync always` there is a pause between two syncs: a quarter of the time that the last
-/// one took, 200 us at most. Clients that just got their replies send new writes meanwhile, and the
-/// next sync covers them all.
-const ALWAYS_PAUSE_DIVISOR: u64 = 4;
-const ALWAYS_PAUSE_MAX: Micros = Micros(200);
-/// Capacity that the buffer keeps after a write.
+/// A batch that waits so long to be written counts as delayed.
+const LONG_DELAY: Micros = Micros::from_secs(2);
+/// Capacity that a batch keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
 
-/// Writes to the end of the log.
+/// An increment of the log that is open for appending.
 #[derive(Debug)]
-pub(super) struct LogWriter {
-    files: Files,
-    pub(super) target: Target,
+pub(super) struct Increment {
+    pub(super) file: FileId,
+    pub(super) path: PathBuf,
     /// Bytes of complete batches in the file.
-    len: u64,
-    sealer: Sealer,
-    /// The last timestamp annotation in this file, in unix seconds.
-    second: Option<u64>,
-    /// Batches that are not written yet.
-    buffer: Vec<u8>,
-    /// Bytes at the start of the buffer that a failed write left in the file, where truncating failed too.
-    partly_written: usize,
-    /// Offset where the last batch ends, and offset where the last written batch ends.
-    end: u64,
-    written: u64,
-    /// The last failure to write, and when to retry.
-    failed: Option<(DiskError, Micros)>,
-    /// When the next sync may start under `appendfsync always`.
-    next_always_sync: Micros,
-    /// The longest sync that has ended since it was reported.
-    pub(super) slowest_sync: Micros,
-    pub(super) syncs: SyncTracker,
+    pub(super) len: u64,
+    pub(super) sealer: Sealer,
 }
 
-impl Drop for LogWriter {
-    fn drop(&mut self) {
-        self.files.close(self.target.file);
-    }
-}
-
-impl LogWriter {
-    /// Appends to an open file of `len` bytes. The next batch starts at `offset`.
-    pub(super) fn new(
-        files: Files,
-        file: FileId,
-        path: PathBuf,
-        len: u64,
-        sealer: Sealer,
-        offset: u64,
-    ) -> Self {
+impl Increment {
+    /// A file that has just been created.
+    pub(super) fn empty(file: FileId, path: PathBuf) -> Self {
         Self {
-            files,
-            target: Target {
-                file,
-                path,
-                generation: 1,
-            },
-            len,
-            sealer,
-            second: None,
-            buffer: Vec::new(),
-            partly_written: 0,
-            end: offset,
-            written: offset,
-            failed: None,
-            next_always_sync: Micros(0),
-            slowest_sync: Micros(0),
-            syncs: SyncTracker::new(offset),
+            file,
+            path,
+            len: 0,
+            sealer: Sealer::new(),
         }
     }
+}
 
-    /// Offset where the last batch ends, written or not.
-    pub(super) fn end(&self) -> u64 {
-        self.end
-    }
+/// Bytes for the end of the file.
+#[derive(Debug, Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    /// How many of the bytes are in the file.
+    in_file: usize,
+    /// The offset where the last change ends.
+    end: u64,
+    /// When the first change came. `None` if there is no change.
+    since: Option<Micros>,
+}
 
-    /// All batches before this offset are in the file.
-    pub(super) fn written(&self) -> u64 {
-        self.written
-    }
-
-    /// Length of the file in bytes.
-    pub(super) fn len(&self) -> u64 {
-        self.len + self.partly_written as u64
-    }
-
-    /// Bytes that wait to be written.
-    pub(super) fn unwritten_bytes(&self) -> usize {
-        self.buffer.len() - self.partly_written
-    }
-
-    /// Capacity of the buffer in bytes.
-    pub(super) fn buffer_memory(&self) -> usize {
-        self.buffer.capacity()
-    }
-
-    /// Why writing fails at the moment.
-    pub(super) fn failed(&self) -> Option<&DiskError> {
-        self.failed.as_ref().map(|(error, _)| error)
-    }
-
-    /// Adds a batch that ends at offset `end` to the buffer.
-    pub(super) fn take(&mut self, now: Now, records: &[u8], end: u64, settings: &Settings) {
-        self.end = end;
-        if records.is_empty() {
-            return;
-        }
-        let from = self.buffer.len();
-        let second = now.unix_secs();
-        if settings.timestamps && self.second != Some(second) {
-            let time = i64::try_from(second).unwrap_or(i64::MAX);
-            write::timestamp(&mut self.buffer, time);
-            self.second = Some(second);
-        }
-        self.buffer.extend_from_slice(records);
-        if settings.checksums {
-            self.sealer.seal(&mut self.buffer, from);
-        } else {
-            self.sealer.skip();
-        }
-    }
-
-    /// Writes the buffer.
-    pub(super) fn write(&mut self, now: Now) {
-        if self.end > self.written {
-            // After a failure the batches stay in the buffer, and `retry_write` retries.
-            drop(self.write_now(now));
-        }
-    }
-
-    /// Whether the writer must write again now, after a failure.
-    pub(super) fn is_retry_due(&self, now: Now) -> bool {
-        let failed = self.failed.as_ref();
-        failed.is_some_and(|(_, again)| now.monotonic >= *again)
-    }
-
-    /// Writes again after a failure, if it is time.
-    pub(super) fn retry_write(&mut self, now: Now) {
-        if self.is_retry_due(now) {
-            self.write(now);
-        }
-    }
-
-    /// Writes the buffer now.
-    pub(super) fn write_now(&mut self, now: Now) -> DiskResult<()> {
-        self.write_buffer().inspect_err(|error| {
-            let again = now.monotonic.plus(RETRY_AFTER);
-            self.failed = Some((error.clone(), again));
-        })
-    }
-
-    /// Writes the buffer, without scheduling a retry after a failure.
-    pub(super) fn write_buffer(&mut self) -> DiskResult<()> {
-        let mut at = self.partly_written;
-        while at < self.buffer.len() {
-            match self.files.write(self.target.file, &self.buffer[at..]) {
-                Ok(taken) => at += taken,
-                Err(mut error) => {
-                    self.truncate_partial_write(at);
-                    // The file may have been renamed since it was opened: report its present path.
-                    error.path.clone_from(&self.target.path);
+impl Batch {
+    /// Appends the batch to a file that has `len` bytes without it. If a write fails in the middle, the written part is
+    /// truncated again. If the truncation fails too, the next call continues after that part.
+    fn write(&mut self, files: &Files, file: FileId, len: u64) -> DiskResult<()> {
+        while self.in_file < self.bytes.len() {
+            match files.write(file, &self.bytes[self.in_file..]) {
+                Ok(taken) => self.in_file += taken,
+                Err(error) => {
+                    if self.in_file > 0 && files.truncate(file, len).is_ok() {
+                        self.in_file = 0;
+                    }
                     return Err(error);
                 }
             }
         }
-        self.len += self.buffer.len() as u64;
-        self.partly_written = 0;
-        self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_KEPT_BYTES);
-        self.written = self.end;
-        self.failed = None;
         Ok(())
     }
+}
 
-    /// Truncates the first `got` bytes of the buffer from the file, where a failed write left them.
-    fn truncate_partial_write(&mut self, got: usize) {
-        self.partly_written = got;
-        if got > 0 && self.files.truncate(self.target.file, self.len).is_ok() {
-            self.partly_written = 0;
+/// Writes to the end of the log.
+#[derive(Debug)]
+pub(super) struct Writer {
+    files: Files,
+    increment: Increment,
+    /// The last timestamp annotation in this file, in unix seconds.
+    second: Option<u64>,
+    batch: Batch,
+    /// When `batch` is to be written. `None` if it has no change.
+    write_at: Option<Micros>,
+    jobs: Jobs<(Batch, DiskResult<()>)>,
+    /// Size of the batch that a job is writing.
+    job_bytes: usize,
+    written: u64,
+    failure: Option<DiskError>,
+    long_delays: u64,
+    longest_delay: Micros,
+}
+
+impl Drop for Writer {
+    /// Waits for the job, which could otherwise write while the next log begins.
+    fn drop(&mut self) {
+        self.jobs.wait();
+        self.files.close(self.increment.file);
+    }
+}
+
+impl Writer {
+    /// Appends to `increment`, which is open in `files`. The next change starts at `offset`.
+    pub(super) fn new(files: Files, increment: Increment, offset: u64) -> Self {
+        Self {
+            jobs: Jobs::new(files.new_handle()),
+            files,
+            increment,
+            second: None,
+            batch: Batch::default(),
+            write_at: None,
+            job_bytes: 0,
+            written: offset,
+            failure: None,
+            long_delays: 0,
+            longest_delay: Micros(0),
         }
     }
 
-    /// Whether a sync of the file has failed.
-    pub(super) fn has_failed(&self) -> bool {
-        self.syncs.has_failed(self.target.generation)
+    /// The current file.
+    pub(super) const fn increment(&self) -> &Increment {
+        &self.increment
     }
 
-    /// Starts a sync if it is time for one.
-    pub(super) fn sync(&mut self, now: Now, fsync: Fsync) {
-        let is_due = match fsync {
-            Fsync::No => false,
-            Fsync::Always | Fsync::EverySec => {
-                let next = self.next_sync(fsync);
-                next.is_some_and(|next| now.monotonic >= next)
-            }
-        };
-        if is_due {
-            self.syncs
-                .start_sync(&self.files, &self.target, self.len, self.written, now);
+    /// All changes before this offset are in the file.
+    pub(super) const fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Why the last write has failed.
+    pub(super) const fn failure(&self) -> Option<&DiskError> {
+        self.failure.as_ref()
+    }
+
+    /// Bytes that wait for the next write.
+    pub(super) const fn waiting_bytes(&self) -> usize {
+        self.batch.bytes.len() - self.batch.in_file
+    }
+
+    /// Whether a job is writing. Calls to the disk would wait for that job.
+    pub(super) const fn has_job(&self) -> bool {
+        self.jobs.is_running()
+    }
+
+    /// The part of the log's progress that concerns writing.
+    pub(super) fn progress(&self) -> Progress {
+        Progress {
+            failure: self.failure.clone().map(LogFailure::Write),
+            next_deadline: self.write_at,
+            buffered: self.waiting_bytes() + self.job_bytes,
+            buffer_memory: self.batch.bytes.capacity() + self.job_bytes,
+            delayed_fsyncs: self.long_delays,
+            longest_write_delay: self.longest_delay,
+            ..Progress::default()
         }
     }
 
-    /// Whether written batches are not yet part of any sync.
-    fn is_unsynced(&self) -> bool {
-        self.written > self.syncs.requested() && !self.has_failed()
-    }
-
-    /// When the next sync starts; `None` while one runs or none is needed.
-    fn next_sync(&self, fsync: Fsync) -> Option<Micros> {
-        if !self.is_unsynced() || self.syncs.running_since().is_some() {
-            return None;
+    /// Adds changes that end at the offset `end` to the batch.
+    pub(super) fn push(&mut self, now: Now, records: &[u8], end: u64, settings: &Settings) {
+        self.batch.end = end;
+        self.batch.since.get_or_insert(now.monotonic);
+        self.end_retry_pause();
+        if records.is_empty() {
+            return;
         }
-        if fsync == Fsync::Always {
-            return Some(self.next_always_sync);
+        let bytes = &mut self.batch.bytes;
+        let from = bytes.len();
+        let second = now.unix_secs();
+        if settings.timestamps && self.second != Some(second) {
+            write::timestamp(bytes, i64::try_from(second).unwrap_or(i64::MAX));
+            self.second = Some(second);
         }
-        let last = self.syncs.last_requested();
-        Some(last.map_or(Micros(0), |last| last.plus(SYNC_EVERY)))
-    }
-
-    /// When this writer must be called again, for a retry or a sync.
-    pub(super) fn due(&self, fsync: Fsync) -> Option<Micros> {
-        let again = self.failed.as_ref().map(|(_, again)| *again);
-        let sync = match fsync {
-            Fsync::EverySec | Fsync::Always => self.next_sync(fsync),
-            Fsync::No => None,
-        };
-        [again, sync].into_iter().flatten().min()
-    }
-
-    /// Syncs the file and waits for the result.
-    pub(super) fn sync_now(&mut self) {
-        self.syncs
-            .sync_and_wait(&self.files, &self.target, self.len, self.written);
-    }
-
-    /// Processes the results of finished syncs.
-    pub(super) fn process_finished_syncs(&mut self, now: Now) {
-        let since = self.syncs.running_since();
-        self.syncs.process_finished_syncs(&self.files, &self.target);
-        if let (Some(since), None) = (since, self.syncs.running_since()) {
-            let taken = now.monotonic.minus(since);
-            self.slowest_sync = self.slowest_sync.max(taken);
-            let rest = Micros(taken.0 / ALWAYS_PAUSE_DIVISOR).min(ALWAYS_PAUSE_MAX);
-            self.next_always_sync = now.monotonic.plus(rest);
+        bytes.extend_from_slice(records);
+        if settings.checksums {
+            self.increment.sealer.seal(bytes, from);
+        } else {
+            self.increment.sealer.skip();
         }
     }
 
-    /// Continues in another, empty file. The buffer must be empty.
-    pub(super) fn switch_file(&mut self, file: FileId, path: PathBuf) {
-        let generation = self.target.generation + 1;
-        let next = Target {
-            file,
-            path,
-            generation,
-        };
-        let last = std::mem::replace(&mut self.target, next);
-        self.files.close(last.file);
-        self.syncs.retire(last);
-        self.len = 0;
-        self.sealer = Sealer::new();
+    /// Makes the batch due at once, even if the last write has only just failed.
+    pub(super) fn end_retry_pause(&mut self) {
+        self.write_at = self.batch.since.and(Some(Micros(0)));
+    }
+
+    /// Whether it is time to write the batch.
+    pub(super) fn is_due(&self, now: Micros) -> bool {
+        self.write_at.is_some_and(|at| at <= now)
+    }
+
+    /// Writes the batch, and waits for the disk. No job may be running.
+    pub(super) fn write_now(&mut self, now: Micros) {
+        debug_assert!(!self.has_job(), "the batches would change their order");
+        if self.write_at.take().is_some() {
+            let mut batch = std::mem::take(&mut self.batch);
+            let result = batch.write(&self.files, self.increment.file, self.increment.len);
+            self.end_write(now, batch, result);
+        }
+    }
+
+    /// Gives the batch to a job.
+    pub(super) fn start_job(&mut self) {
+        (self.write_at, self.job_bytes) = (None, self.waiting_bytes());
+        let mut batch = std::mem::take(&mut self.batch);
+        let (files, file, len) = (self.files.clone(), self.increment.file, self.increment.len);
+        self.jobs.start(move || {
+            let result = batch.write(&files, file, len);
+            (batch, result)
+        });
+    }
+
+    /// Takes the result of the job, if it has ended.
+    pub(super) fn poll_job(&mut self, now: Micros) {
+        if let Some((batch, result)) = self.jobs.take_result() {
+            self.job_bytes = 0;
+            self.end_write(now, batch, result);
+        }
+    }
+
+    /// See [`Jobs::wait`].
+    pub(super) fn wait_for_job(&mut self) -> bool {
+        self.jobs.wait()
+    }
+
+    fn end_write(&mut self, now: Micros, mut batch: Batch, result: DiskResult<()>) {
+        if let Err(error) = result {
+            // The file may have been renamed since it was opened: report its present path.
+            let path = self.increment.path.clone();
+            self.failure = Some(DiskError { path, ..error });
+            self.write_at.get_or_insert(now.plus(RETRY_AFTER));
+            batch.bytes.append(&mut self.batch.bytes);
+            batch.end = batch.end.max(self.batch.end);
+            self.batch = batch;
+            return;
+        }
+        self.increment.len += batch.bytes.len() as u64;
+        self.written = batch.end;
+        self.failure = None;
+        let delay = batch.since.map_or(Micros(0), |since| now.minus(since));
+        self.longest_delay = self.longest_delay.max(delay);
+        self.long_delays += u64::from(delay >= LONG_DELAY);
+        if self.batch.bytes.is_empty() {
+            // The next batch uses the same memory.
+            batch.bytes.clear();
+            batch.bytes.shrink_to(BUFFER_KEPT_BYTES);
+            self.batch.bytes = batch.bytes;
+        }
+    }
+
+    /// Continues in an empty file. Returns the file before, which the caller has closed.
+    pub(super) fn switch_file(&mut self, next: Increment) -> Increment {
+        debug_assert!(
+            self.batch.since.is_none() && !self.has_job(),
+            "changes with the checksums of one file would go to another"
+        );
         self.second = None;
+        std::mem::replace(&mut self.increment, next)
+    }
+
+    /// Notes that the current file has been renamed.
+    pub(super) fn set_path(&mut self, path: PathBuf) {
+        self.increment.path = path;
     }
 }

@@ -220,11 +220,7 @@ impl Persist {
             disk,
             pid,
             store,
-            progress: Progress {
-                released: u64::MAX,
-                durable_offset: u64::MAX,
-                ..Progress::default()
-            },
+            progress: Progress::without_log(),
             restriction: PersistRestriction::None,
             failing_since: None,
             has_log_given_up: false,

@@ -6,10 +6,10 @@
 //! An empty manifest means that a new log was about to start: other files in the folder are leftovers.
 //! Files without any manifest are different: they are a log whose manifest was lost, so loading fails.
 
-use super::super::files::Files;
+use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
-use dovetail_seam::disk::{DiskError, DiskResult};
+use dovetail_seam::disk::DiskResult;
 use dovetail_seam::persistence::{
     FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings, StoredFile,
 };
@@ -20,34 +20,37 @@ const MANIFEST_BYTES_MAX: usize = 1 << 20;
 /// The text of a manifest without files.
 const EMPTY_MANIFEST: &[u8] = b"# This log has not begun.\n";
 
-/// A failure to replace the manifest.
+/// A manifest that has replaced the one before.
 #[derive(Debug)]
-pub(super) enum CommitError {
-    /// The old manifest is still in place.
-    NotReplaced(DiskError),
-    /// The new manifest is in place, but a power loss may bring the old one back.
-    NotDurable(DiskError),
+#[must_use]
+pub(super) struct Committed {
+    /// After an error, a power loss may bring the old manifest back.
+    pub(super) synced: DiskResult<()>,
 }
 
-impl CommitError {
-    /// The error of the disk.
-    pub(super) fn error(self) -> DiskError {
-        match self {
-            Self::NotReplaced(error) | Self::NotDurable(error) => error,
-        }
-    }
+/// The increment that follows a new base. The base replaces all others.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum KeptIncrement {
+    /// No increment follows, because `appendonly` is off.
+    None,
+    /// The last increment of the manifest.
+    Last,
+    /// The temporary increment, which gets its final name.
+    Temporary,
 }
 
-/// A base with its final name, which the manifest does not list yet.
+/// A base that the manifest lists.
 #[derive(Debug)]
-pub(super) struct PlacedBase {
-    pub(super) listed: ManifestEntry,
+pub(super) struct InstalledBase {
     pub(super) len: u64,
+    /// The final path of the increment that was temporary.
+    pub(super) renamed_increment: Option<PathBuf>,
+    pub(super) manifest: Committed,
 }
 
 /// The folder of the log.
-#[derive(Debug)]
-pub(in super::super) struct Folder {
+#[derive(Clone, Debug)]
+pub(super) struct Folder {
     files: Files,
     /// The parent folder, where snapshots and unfinished files are.
     pub(super) dir: PathBuf,
@@ -55,13 +58,12 @@ pub(in super::super) struct Folder {
     /// The name of this folder, and the beginning of the names of its files.
     name: String,
     prefix: String,
-    /// The manifest, as last read or written.
-    pub(super) manifest: Manifest,
+    manifest: Manifest,
     has_manifest: bool,
 }
 
 impl Folder {
-    pub(in super::super) fn new(files: Files, settings: &Settings) -> Self {
+    pub(super) fn new(files: Files, settings: &Settings) -> Self {
         Self {
             files,
             dir: settings.dir.clone(),
@@ -71,6 +73,11 @@ impl Folder {
             manifest: Manifest::default(),
             has_manifest: false,
         }
+    }
+
+    /// The manifest, as last read or written.
+    pub(super) const fn manifest(&self) -> &Manifest {
+        &self.manifest
     }
 
     /// The path of the file `name` in this folder.
@@ -84,7 +91,7 @@ impl Folder {
     }
 
     /// Reads the manifest. Log files without a manifest are an error.
-    pub(in super::super) fn load(&mut self) -> PersistResult<()> {
+    pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
         let name = names::manifest(&self.prefix);
         if found.contains(&name) {
@@ -124,7 +131,7 @@ impl Folder {
     }
 
     /// The files to load, in order.
-    pub(super) fn parts(&self) -> PersistResult<Vec<StoredFile>> {
+    pub(super) fn stored_files(&self) -> PersistResult<Vec<StoredFile>> {
         let base = self.manifest.base.iter().map(|file| (file, FileRole::Base));
         let incrs = self.manifest.incrs.iter();
         let all = base.chain(incrs.map(|file| (file, FileRole::Increment)));
@@ -173,7 +180,7 @@ impl Folder {
             base: Some(ManifestEntry::new(self.prefix.clone(), 1)),
             ..Manifest::default()
         };
-        self.commit(manifest).map_err(CommitError::error)?;
+        self.commit(manifest)?.synced?;
         Ok(Some(old))
     }
 
@@ -209,24 +216,22 @@ impl Folder {
         self.files.sync_folder(&self.path)
     }
 
-    /// Replaces the manifest. The files that it lists must be durable already.
-    pub(super) fn commit(&mut self, manifest: Manifest) -> Result<(), CommitError> {
+    /// Replaces the manifest. The files that it lists must be durable already. After an error, the old manifest is still
+    /// in place.
+    pub(super) fn commit(&mut self, manifest: Manifest) -> DiskResult<Committed> {
         let path = self.at(&names::manifest(&self.prefix));
         let temporary = self.at(&names::manifest_temporary(&self.prefix));
         let mut text = manifest.to_bytes();
         if text.is_empty() {
             text.extend_from_slice(EMPTY_MANIFEST);
         }
-        self.files
-            .make(&temporary, &text)
-            .map_err(CommitError::NotReplaced)?;
-        if let Err(error) = self.files.rename(&temporary, &path) {
-            self.files.discard(&temporary);
-            return Err(CommitError::NotReplaced(error));
-        }
+        self.files.make(&temporary, &text)?;
+        let renamed = self.files.rename(&temporary, &path);
+        renamed.inspect_err(|_| self.files.discard(&temporary))?;
         self.manifest = manifest;
         self.has_manifest = true;
-        self.sync_names().map_err(CommitError::NotDurable)
+        let synced = self.sync_names();
+        Ok(Committed { synced })
     }
 
     /// Writes an empty manifest if there is none. Without it, the next start would take the files of an
@@ -235,8 +240,7 @@ impl Folder {
         if self.has_manifest {
             return Ok(());
         }
-        let nothing = Manifest::default();
-        Ok(self.commit(nothing).map_err(CommitError::error)?)
+        Ok(self.commit(Manifest::default())?.synced?)
     }
 
     /// The next increment, with an unused name.
@@ -254,49 +258,83 @@ impl Folder {
         let listed = self.manifest.next_base(&self.prefix, format);
         self.skip_used_names(listed, |seq| names::base(&self.prefix, seq, format))
     }
-    /// Gives a finished base its final name and makes that durable. Removes the base if this fails.
-    pub(super) fn place_base(&mut self, save: &Save) -> PersistResult<PlacedBase> {
-        let placed = self.try_to_place(save);
-        placed.inspect_err(|_| self.files.discard(&save.target))
+
+    /// The files for writing a new base. They are beside this folder.
+    pub(super) fn base_save(&self, settings: &Settings) -> Save {
+        let (dir, folder, log, pid) = (&self.dir, &self.name, &self.prefix, settings.pid);
+        Save {
+            purpose: SaveKind::Base,
+            format: settings.base_format,
+            temporary: dir.join(names::rewrite_temporary(folder, log, pid)),
+            target: dir.join(names::rewrite_done(folder, log, pid)),
+            sync_bytes: settings.base_sync_bytes,
+        }
     }
 
-    fn try_to_place(&mut self, save: &Save) -> PersistResult<PlacedBase> {
+    /// Lists a finished base instead of the older files, and removes those unless `keeps_history`. After an error, the
+    /// base is removed and the older files stay listed.
+    pub(super) fn install_base(
+        &mut self,
+        save: &Save,
+        kept: KeptIncrement,
+        keeps_history: bool,
+    ) -> PersistResult<InstalledBase> {
+        let moved = self.move_base_in(save);
+        let (base, len) = moved.inspect_err(|_| self.discard_base(save))?;
+        let path = self.at(&base.name);
+        let listed = self.list_base(base, kept);
+        let (manifest, renamed_increment) = listed.inspect_err(|_| self.files.discard(&path))?;
+        if manifest.synced.is_ok() {
+            self.remove_replaced_files(keeps_history);
+        }
+        Ok(InstalledBase {
+            len,
+            renamed_increment,
+            manifest,
+        })
+    }
+
+    /// Removes a finished base that cannot be installed.
+    pub(super) fn discard_base(&self, save: &Save) {
+        self.files.discard(&save.target);
+    }
+
+    /// Gives a finished base its final name. Returns its entry for the manifest, and its length.
+    fn move_base_in(&mut self, save: &Save) -> PersistResult<(ManifestEntry, u64)> {
         let Some(len) = self.files.len_of(&save.target)? else {
             return Err(PersistError::Missing(save.target.clone()));
         };
         self.ensure_manifest()?;
-        let listed = self.next_base(save.format)?;
-        let path = self.at(&listed.name);
-        self.files.rename(&save.target, &path)?;
-        let synced = self.sync_names();
-        synced
-            .and_then(|()| self.files.sync_folder(&self.dir))
-            .inspect_err(|_| self.files.discard(&path))?;
-        Ok(PlacedBase { listed, len })
+        let base = self.next_base(save.format)?;
+        self.files.rename(&save.target, &self.at(&base.name))?;
+        Ok((base, len))
     }
 
-    /// Makes a finished base the only file of the log. Used while `appendonly` is off: a later start
-    /// with `appendonly yes` loads it.
-    pub(in super::super) fn start_from_base(
+    /// Makes the name of `base` durable, and lists the base. Also returns the new path of a temporary increment.
+    fn list_base(
         &mut self,
-        save: &Save,
-        keeps_history: bool,
-    ) -> PersistResult<()> {
-        self.load()?;
-        self.make()?;
-        let base = self.place_base(save)?;
-        let path = self.at(&base.listed.name);
+        base: ManifestEntry,
+        kept: KeptIncrement,
+    ) -> DiskResult<(Committed, Option<PathBuf>)> {
+        self.sync_names()?;
+        self.files.sync_folder(&self.dir)?;
         let mut manifest = self.manifest.clone();
-        manifest.replace_base(base.listed, u64::MAX);
-        match self.commit(manifest) {
-            Ok(()) => self.remove_replaced_files(keeps_history),
-            Err(CommitError::NotReplaced(error)) => {
-                self.files.discard(&path);
-                return Err(error.into());
-            }
-            Err(CommitError::NotDurable(error)) => return Err(error.into()),
+        let first_kept = match (kept, manifest.incrs.last()) {
+            (KeptIncrement::Last, Some(last)) => last.seq,
+            _ => u64::MAX,
+        };
+        manifest.replace_base(base, first_kept);
+        if !matches!(kept, KeptIncrement::Temporary) {
+            return Ok((self.commit(manifest)?, None));
         }
-        Ok(())
+        let incr = self.next_incr()?;
+        let (from, to) = (self.temporary_increment(), self.at(&incr.name));
+        self.files.rename(&from, &to)?;
+        manifest.incrs.push(incr);
+        let committed = self.sync_names().and_then(|()| self.commit(manifest));
+        // Undo the rename. If that fails too, no harm: the next attempt starts a new increment.
+        let committed = committed.inspect_err(|_| drop(self.files.rename(&to, &from)))?;
+        Ok((committed, Some(to)))
     }
 
     /// Raises the sequence number until the name is unused: an unlisted file may still await removal.
@@ -315,7 +353,7 @@ impl Folder {
 
     /// Removes replaced files from the disk and from the manifest, unless `keeps_history`. A failure is
     /// ignored: the next rewrite or start tries again.
-    pub(in super::super) fn remove_replaced_files(&mut self, keeps_history: bool) {
+    pub(super) fn remove_replaced_files(&mut self, keeps_history: bool) {
         if keeps_history || self.manifest.history.is_empty() {
             return;
         }
@@ -372,32 +410,16 @@ impl Folder {
             names::rewriting_process(&self.name, &self.prefix, name)
         });
     }
-}
 
-/// The files for writing a new base. They are in `dir`, beside the folder of the log.
-pub(in super::super) fn base_save(dir: &Path, settings: &Settings) -> Save {
-    let (folder, log, pid) = (&settings.log_folder, &settings.log, settings.pid);
-    Save {
-        purpose: SaveKind::Base,
-        format: settings.base_format,
-        temporary: dir.join(names::rewrite_temporary(folder, log, pid)),
-        target: dir.join(names::rewrite_done(folder, log, pid)),
-        sync_bytes: settings.base_sync_bytes,
+    /// The path of the manifest, if it exists.
+    pub(super) fn find_manifest(&self) -> DiskResult<Option<PathBuf>> {
+        let name = names::manifest(&self.prefix);
+        let is_there = self.files.names(&self.path)?.contains(&name);
+        Ok(is_there.then(|| self.at(&name)))
     }
 }
 
 /// Whether a file of this kind has data of the dataset.
 const fn is_data(part: Option<Kind>) -> bool {
     matches!(part, Some(Kind::Base(_) | Kind::Incr(_)))
-}
-
-/// The path of the log's manifest, if it exists.
-pub(in super::super) fn manifest_of(
-    files: &Files,
-    settings: &Settings,
-) -> DiskResult<Option<PathBuf>> {
-    let folder = settings.dir.join(&settings.log_folder);
-    let name = names::manifest(&settings.log);
-    let is_there = files.names(&folder)?.contains(&name);
-    Ok(is_there.then(|| folder.join(name)))
 }

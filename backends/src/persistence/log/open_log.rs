@@ -1,0 +1,481 @@
+//! A log that is open for appending: decides when to write, sync and rewrite, and which replies may be sent.
+//!
+//! Shape: the event loop owns all state. Calls only note what is wanted, and then [`OpenLog::work`] does what is possible
+//! without waiting. Whatever may wait for the disk is a job, which gets values and returns a result. One job writes a
+//! batch, and one changes the folder. Both may run at once, except that nothing is written during a rotation.
+
+use super::super::files::Files;
+use super::super::folder::{Folder, InstalledBase, KeptIncrement};
+use super::super::jobs::Jobs;
+use super::begin::Opened;
+use super::rewrite::{FolderChange, NextIncrement, Rotated, Rotation};
+use super::syncs::Syncs;
+use super::writer::Writer;
+use dovetail_base::{Micros, Now};
+use dovetail_seam::disk::{DiskError, Sync};
+use dovetail_seam::persistence::{
+    Fsync, LogFailure, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
+};
+use std::collections::VecDeque;
+use std::task::Poll;
+
+/// If more bytes than this wait for the disk, the event loop waits too: clients that do not read replies could
+/// otherwise fill the memory.
+const WAITING_BYTES_MAX: usize = 256 << 20;
+
+/// Whether a restart would load the current increment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Listing {
+    /// The manifest lists the increment.
+    Listed,
+    /// The increment is temporary until the next base, because the log was switched on while the server runs.
+    NewLog,
+    /// The increment is temporary until the next base, because a sync has failed. The stored log ends at this offset,
+    /// so replies to later changes wait for the base.
+    AfterFailedSync(u64),
+}
+
+/// The stage of a rewrite.
+#[derive(Debug)]
+enum Rewrite {
+    None,
+    /// The engine or its child process is writing the base.
+    Writing,
+    /// The base waits for the job that installs it.
+    Written(Save),
+    Installing,
+    /// The engine has not asked for this result yet.
+    Ended(PersistResult<()>),
+}
+
+/// The changes after the beginning of a rewrite. They wait for its rotation, which decides their file.
+#[derive(Debug, Default)]
+struct HeldChanges {
+    records: Vec<u8>,
+    /// When the first change came, and the offset where the last one ends.
+    since_and_end: Option<(Now, u64)>,
+}
+
+/// A log that is open for appending.
+#[derive(Debug)]
+pub(super) struct OpenLog {
+    settings: Settings,
+    /// The time of the last call.
+    now: Now,
+    /// The handle in which the current increment is open.
+    files: Files,
+    writer: Writer,
+    syncs: Syncs,
+    listing: Listing,
+    /// For a log that was switched on: the offset where it began, until its first base is durable.
+    durable_limit: Option<u64>,
+    released: u64,
+    /// Size of the files before the current increment.
+    earlier_bytes: u64,
+    /// Size of the log at startup, or after the last rewrite.
+    size_after_rewrite: u64,
+    running_snapshots: u32,
+    folder: Folder,
+    /// Each job returns the folder as it is afterwards.
+    folder_jobs: Jobs<(Folder, FolderChange)>,
+    rewrite: Rewrite,
+    /// One entry for each rotation that has not ended. There are several only if rewrites were aborted.
+    rotations: VecDeque<HeldChanges>,
+    is_rotating: bool,
+    /// The offset where the last rotation began the current increment, or why that rotation failed.
+    last_rotation: PersistResult<u64>,
+    is_history_removal_due: bool,
+}
+
+impl Drop for OpenLog {
+    /// Waits for the job, which could otherwise change the folder while the next log begins.
+    fn drop(&mut self) {
+        self.folder_jobs.wait();
+    }
+}
+
+impl OpenLog {
+    /// Continues `opened`. The next change starts at `offset`.
+    pub(super) fn new(opened: Opened, settings: &Settings, offset: u64) -> Self {
+        let (listing, durable_limit) = match opened.is_listed {
+            true => (Listing::Listed, None),
+            false => (Listing::NewLog, Some(offset)),
+        };
+        Self {
+            settings: settings.clone(),
+            now: Now::default(),
+            listing,
+            durable_limit,
+            released: offset,
+            earlier_bytes: opened.earlier_bytes,
+            size_after_rewrite: opened.earlier_bytes + opened.increment.len,
+            running_snapshots: 0,
+            folder: opened.folder,
+            folder_jobs: Jobs::new(opened.files.new_handle()),
+            rewrite: Rewrite::None,
+            rotations: VecDeque::new(),
+            is_rotating: false,
+            last_rotation: Err(PersistError::NoPersistence),
+            is_history_removal_due: false,
+            syncs: Syncs::new(offset),
+            writer: Writer::new(opened.files.clone(), opened.increment, offset),
+            files: opened.files,
+        }
+    }
+
+    pub(super) fn apply(&mut self, settings: &Settings) {
+        self.settings = settings.clone();
+        self.is_history_removal_due = !settings.keeps_history;
+        if !self.folder_jobs.is_running() {
+            self.start_folder_job();
+        }
+    }
+
+    pub(super) fn append(&mut self, now: Now, records: &[u8], end: u64) {
+        match self.rotations.back_mut() {
+            Some(held) => {
+                held.records.extend_from_slice(records);
+                held.since_and_end.get_or_insert((now, end)).1 = end;
+            }
+            None => self.writer.push(now, records, end, &self.settings),
+        }
+        self.work(now);
+        if self.writer.waiting_bytes() + self.held_bytes() > WAITING_BYTES_MAX {
+            self.finish_jobs();
+        }
+    }
+
+    pub(super) fn advance(&mut self, now: Now) -> Progress {
+        self.work(now);
+        let is_always = self.settings.fsync == Fsync::Always;
+        let slowest_sync = self.syncs.take_slowest();
+        let mut progress = self.writer.progress();
+        progress.released = self.update_released();
+        progress.durable_offset = self.durable_limit.unwrap_or(self.syncs.durable());
+        progress.delays_reads = is_always;
+        if let Some(error) = self.syncs.failure() {
+            progress.failure = Some(LogFailure::Sync(error.clone()));
+        }
+        progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
+        let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
+        // While writes wait for a job, the end of that job wakes the event loop.
+        let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
+        progress.next_deadline = deadlines.min().filter(|_| !waits_for_job);
+        progress.size = self.total_bytes();
+        progress.base_size = self.size_after_rewrite;
+        progress.buffered += self.held_bytes();
+        progress.buffer_memory += self.held_bytes();
+        progress.pending_syncs = u32::from(self.syncs.is_running());
+        progress.slowest_sync = if is_always { slowest_sync } else { Micros(0) };
+        progress
+    }
+
+    pub(super) const fn on_snapshot_begun(&mut self) {
+        self.running_snapshots += 1;
+    }
+
+    pub(super) fn on_snapshot_ended(&mut self, now: Now) {
+        self.running_snapshots = self.running_snapshots.saturating_sub(1);
+        self.work(now);
+    }
+
+    /// Begins a rewrite, whose base will have all changes so far. Returns the files for that base.
+    pub(super) fn begin_rewrite(&mut self, now: Now) -> PersistResult<Save> {
+        self.rewrite = Rewrite::Writing;
+        self.rotations.push_back(HeldChanges::default());
+        self.writer.end_retry_pause();
+        self.work(now);
+        if self.rotations.is_empty()
+            && let Err(error) = &self.last_rotation
+        {
+            self.rewrite = Rewrite::None;
+            return Err(error.clone());
+        }
+        Ok(self.folder.base_save(&self.settings))
+    }
+
+    /// Installs the base of the rewrite. [`Self::poll_rewrite`] has the result.
+    pub(super) fn finish_rewrite(&mut self, now: Now, base: Save) {
+        self.rewrite = Rewrite::Written(base);
+        self.work(now);
+    }
+
+    pub(super) fn poll_rewrite(&mut self) -> Poll<PersistResult<()>> {
+        self.work(self.now);
+        match std::mem::replace(&mut self.rewrite, Rewrite::None) {
+            Rewrite::Ended(result) => Poll::Ready(result),
+            stage => {
+                self.rewrite = stage;
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Gives the rewrite up. The increment that it has begun stays.
+    pub(super) fn abort_rewrite(&mut self, now: Now) {
+        if matches!(self.rewrite, Rewrite::Installing) {
+            // The job could otherwise take the base of the next rewrite, which has the same name.
+            self.finish_jobs();
+        }
+        self.rewrite = Rewrite::None;
+        self.work(now);
+    }
+
+    /// Writes all changes, and returns the files that a restart would load.
+    pub(super) fn stored_files(&mut self) -> PersistResult<Vec<StoredFile>> {
+        self.finish_jobs();
+        if self.listing != Listing::Listed {
+            return Err(PersistError::NoPersistence);
+        }
+        self.write_rest()?;
+        self.folder.stored_files()
+    }
+
+    /// Writes and syncs all changes. A log that was just switched on and has no base yet is removed.
+    pub(super) fn close(&mut self, now: Now) -> PersistResult<()> {
+        self.now = now;
+        self.finish_jobs();
+        if self.listing == Listing::NewLog {
+            self.files.discard(&self.folder.temporary_increment());
+            return Ok(());
+        }
+        self.poll_sync();
+        self.write_rest()?;
+        if !self.syncs.is_file_lost() {
+            let result = self.files.sync(self.writer.increment().file, Sync::All);
+            self.syncs.on_blocking_sync(result, self.writer.written());
+        }
+        self.poll_sync();
+        to_result(self.syncs.failure())
+    }
+
+    /// Takes the results of jobs and syncs, and starts those that are due.
+    fn work(&mut self, now: Now) {
+        self.now = now;
+        loop {
+            if let Some((folder, change)) = self.folder_jobs.take_result() {
+                self.folder = folder;
+                self.on_folder_change(change);
+            }
+            if !self.is_rotating {
+                self.write_and_sync();
+            }
+            // Go on after the start of a job, because some disks run a job at once.
+            if self.folder_jobs.is_running() || !self.start_folder_job() {
+                return;
+            }
+        }
+    }
+
+    fn write_and_sync(&mut self) {
+        let now = self.now.monotonic;
+        self.writer.poll_job(now);
+        while !self.writer.has_job() {
+            self.poll_sync();
+            if self.writer.is_due(now) && !self.is_disk_busy() {
+                self.writer.write_now(now);
+            }
+            if self.next_sync().is_some_and(|start| start <= now) {
+                let (file, offset) = (self.writer.increment().file, self.writer.written());
+                self.syncs.start(now, &self.files, file, offset);
+            }
+            if !self.writer.is_due(now) {
+                return;
+            }
+            self.writer.start_job();
+            self.writer.poll_job(now);
+        }
+    }
+
+    fn poll_sync(&mut self) {
+        let path = &self.writer.increment().path;
+        self.syncs.poll(self.now.monotonic, &self.files, path);
+    }
+
+    /// When the next sync starts. None starts before a rotation, which syncs the file itself.
+    fn next_sync(&self) -> Option<Micros> {
+        let start = self.syncs.next_start(self.fsync(), self.writer.written());
+        start.filter(|_| self.rotations.is_empty())
+    }
+
+    /// Starts the next job on the folder. Returns false if none is due.
+    fn start_folder_job(&mut self) -> bool {
+        if !self.rotations.is_empty() {
+            return self.start_rotation();
+        }
+        if let Rewrite::Written(base) = &self.rewrite {
+            self.start_installation(base.clone());
+            return true;
+        }
+        // After a failed sync, a power loss may bring back a manifest that needs the replaced files.
+        let is_due = std::mem::take(&mut self.is_history_removal_due)
+            && !self.folder.manifest().history.is_empty()
+            && self.syncs.failure().is_none();
+        if is_due {
+            self.change_folder(|folder| {
+                folder.remove_replaced_files(false);
+                FolderChange::RemovedHistory
+            });
+        }
+        is_due
+    }
+
+    fn change_folder(&mut self, job: impl FnOnce(&mut Folder) -> FolderChange + Send + 'static) {
+        let mut folder = self.folder.clone();
+        self.folder_jobs.start(move || {
+            let change = job(&mut folder);
+            (folder, change)
+        });
+    }
+
+    /// Starts the oldest rotation, or lets it fail. Returns false while the changes before it are being written.
+    fn start_rotation(&mut self) -> bool {
+        if self.writer.has_job() {
+            return false;
+        }
+        if let Err(error) = to_result(self.writer.failure()) {
+            self.end_rotation(Err(error));
+            return true;
+        }
+        let rotation = Rotation {
+            files: self.files.clone(),
+            file: self.writer.increment().file,
+            len: self.writer.increment().len,
+            is_intact: self.listing == Listing::Listed && !self.syncs.is_file_lost(),
+        };
+        self.is_rotating = true;
+        self.change_folder(|folder| FolderChange::Rotated(rotation.run(folder)));
+        true
+    }
+
+    fn start_installation(&mut self, base: Save) {
+        self.rewrite = Rewrite::Installing;
+        let kept = match self.listing {
+            Listing::Listed => KeptIncrement::Last,
+            Listing::NewLog | Listing::AfterFailedSync(_) => KeptIncrement::Temporary,
+        };
+        let (rotation, keeps_history) = (self.last_rotation.clone(), self.settings.keeps_history);
+        self.change_folder(move |folder| {
+            let rotation = rotation.inspect_err(|_| folder.discard_base(&base));
+            let installed = rotation.and_then(|_| folder.install_base(&base, kept, keeps_history));
+            FolderChange::Installed(installed)
+        });
+    }
+
+    fn on_folder_change(&mut self, change: FolderChange) {
+        match change {
+            FolderChange::Rotated(Rotated { synced, next }) => {
+                let offset = self.writer.written();
+                if let Some(result) = synced {
+                    self.syncs.on_blocking_sync(result, offset);
+                }
+                let result = next.map(|next| self.switch_file(next, offset));
+                self.end_rotation(result.map(|()| offset).map_err(PersistError::Disk));
+            }
+            FolderChange::Installed(base) => {
+                self.rewrite = Rewrite::Ended(base.and_then(|base| self.on_base_installed(base)));
+            }
+            FolderChange::RemovedHistory => {}
+        }
+    }
+
+    /// Continues in the increment `next`, at `offset`.
+    fn switch_file(&mut self, next: NextIncrement, offset: u64) {
+        let earlier = self.writer.switch_file(next.increment);
+        self.syncs.on_new_file(earlier.path);
+        if self.listing == Listing::Listed {
+            self.earlier_bytes += earlier.len;
+            match next.manifest.map(|manifest| manifest.synced) {
+                None => self.listing = Listing::AfterFailedSync(offset),
+                // A power loss may bring back the old manifest, which does not list the new increment.
+                Some(Err(error)) => self.syncs.fail(error),
+                Some(Ok(())) => {}
+            }
+        }
+    }
+
+    /// Notes how the oldest rotation has ended, and passes on the changes that have waited for it.
+    fn end_rotation(&mut self, result: PersistResult<u64>) {
+        (self.is_rotating, self.last_rotation) = (false, result);
+        if let Some(held) = self.rotations.pop_front()
+            && let Some((since, end)) = held.since_and_end
+        {
+            self.writer.push(since, &held.records, end, &self.settings);
+        }
+    }
+
+    fn on_base_installed(&mut self, base: InstalledBase) -> PersistResult<()> {
+        if let Some(path) = base.renamed_increment {
+            self.writer.set_path(path);
+        }
+        self.listing = Listing::Listed;
+        self.earlier_bytes = base.len;
+        self.size_after_rewrite = self.total_bytes();
+        // If the manifest is not synced, a power loss may leave either manifest. The files of both still exist.
+        let synced = base.manifest.synced;
+        synced.inspect_err(|error| self.syncs.fail(error.clone()))?;
+        self.syncs.on_new_base(self.last_rotation.clone()?);
+        self.durable_limit = None;
+        Ok(())
+    }
+
+    /// Waits until all jobs have ended, including those that follow from their results.
+    fn finish_jobs(&mut self) {
+        while self.writer.has_job() || self.folder_jobs.is_running() {
+            let have_results = self.writer.wait_for_job() && self.folder_jobs.wait();
+            assert!(have_results, "a job of the append-only log has panicked");
+            self.work(self.now);
+        }
+    }
+
+    /// Writes the changes that are not written yet, and waits for the disk.
+    fn write_rest(&mut self) -> PersistResult<()> {
+        self.writer.write_now(self.now.monotonic);
+        to_result(self.writer.failure())
+    }
+
+    /// Whether a snapshot or a base is being written or installed.
+    fn is_saving(&self) -> bool {
+        self.running_snapshots > 0 || !matches!(self.rewrite, Rewrite::None | Rewrite::Ended(_))
+    }
+
+    /// Whether the file system may make a write wait. Under `appendfsync always` that does not count: all replies wait
+    /// for the disk anyway, and a change of threads would cost time.
+    fn is_disk_busy(&self) -> bool {
+        self.settings.fsync != Fsync::Always
+            && (self.syncs.is_running() || self.is_saving() || self.folder_jobs.is_running())
+    }
+
+    /// The rule in force: `no-appendfsync-on-rewrite` can suspend the configured one.
+    fn fsync(&self) -> Fsync {
+        match self.settings.no_fsync_on_rewrite && self.is_saving() {
+            true => Fsync::No,
+            false => self.settings.fsync,
+        }
+    }
+
+    /// The offset up to which changes are as durable as `appendfsync` demands. It never falls.
+    fn update_released(&mut self) -> u64 {
+        let waits_for_syncs = self.settings.fsync == Fsync::Always
+            && (self.fsync() == Fsync::Always || self.syncs.failure().is_some());
+        let reached = match self.listing {
+            _ if waits_for_syncs => self.syncs.durable(),
+            Listing::AfterFailedSync(stored_end) => stored_end,
+            Listing::Listed | Listing::NewLog => self.writer.written(),
+        };
+        self.released = self.released.max(reached);
+        self.released
+    }
+
+    fn total_bytes(&self) -> u64 {
+        self.earlier_bytes + self.writer.increment().len
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.rotations.iter().map(|held| held.records.len()).sum()
+    }
+}
+
+fn to_result(failure: Option<&DiskError>) -> PersistResult<()> {
+    failure.map_or(Ok(()), |error| Err(error.clone().into()))
+}

@@ -1,0 +1,99 @@
+//! The jobs that change the folder of an open log. They wait for the disk, and change no state of the log.
+//!
+//! A rewrite has two jobs. [`Rotation`] lets the log continue in a new increment, so that the new base and that increment
+//! do not overlap. When the base is written, [`Folder::install_base`] lists it instead of the older files.
+
+use super::super::files::Files;
+use super::super::folder::{Committed, Folder, InstalledBase};
+use super::writer::Increment;
+use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
+use dovetail_seam::persistence::PersistResult;
+
+/// What a job on the folder has done.
+#[derive(Debug)]
+pub(super) enum FolderChange {
+    Rotated(Rotated),
+    Installed(PersistResult<InstalledBase>),
+    RemovedHistory,
+}
+
+/// The job that ends the current increment and creates the next one.
+#[derive(Debug)]
+pub(super) struct Rotation {
+    /// The handle in which the increments are open.
+    pub(super) files: Files,
+    /// The current increment, and its length.
+    pub(super) file: FileId,
+    pub(super) len: u64,
+    /// Whether the manifest lists the current increment, and no sync of that file has failed.
+    pub(super) is_intact: bool,
+}
+
+/// The result of a [`Rotation`].
+#[derive(Debug)]
+pub(super) struct Rotated {
+    /// The result of the sync of the old increment, if there was a sync.
+    pub(super) synced: Option<DiskResult<()>>,
+    /// After an error, the log continues in the old increment.
+    pub(super) next: DiskResult<NextIncrement>,
+}
+
+/// The increment in which the log continues.
+#[derive(Debug)]
+pub(super) struct NextIncrement {
+    pub(super) increment: Increment,
+    /// The manifest that lists the increment. `None` if the increment is temporary.
+    pub(super) manifest: Option<Committed>,
+}
+
+impl Rotation {
+    pub(super) fn run(self, folder: &mut Folder) -> Rotated {
+        // Sync first: only the last file of a log may have a torn end.
+        let synced = (self.is_intact).then(|| self.files.sync(self.file, Sync::All));
+        let next = match synced {
+            Some(Ok(())) => self.list_next(folder),
+            // The stored log may lack its end, and changes after a gap must never be loaded.
+            Some(Err(_)) | None => {
+                create_temporary_increment(&self.files, folder).map(|increment| NextIncrement {
+                    increment,
+                    manifest: None,
+                })
+            }
+        };
+        if next.is_ok() {
+            self.files.close(self.file);
+        }
+        Rotated { synced, next }
+    }
+
+    /// Creates the next increment, and lists it in the manifest.
+    fn list_next(&self, folder: &mut Folder) -> DiskResult<NextIncrement> {
+        let entry = folder.next_incr()?;
+        let path = folder.at(&entry.name);
+        let file = self.files.open(&path, Open::CreateNew)?;
+        let mut manifest = folder.manifest().clone();
+        if let Some(last) = manifest.incrs.last_mut() {
+            // With the length in the manifest, a start notices if a power loss cut this file short.
+            last.bytes = Some(self.len);
+        }
+        manifest.incrs.push(entry);
+        let committed = folder.sync_names().and_then(|()| folder.commit(manifest));
+        let committed = committed.inspect_err(|_| {
+            self.files.close(file);
+            self.files.discard(&path);
+        })?;
+        Ok(NextIncrement {
+            increment: Increment::empty(file, path),
+            manifest: Some(committed),
+        })
+    }
+}
+
+/// Creates an increment that no manifest lists until the next base is installed. It replaces an earlier one, whose
+/// changes will be in that base.
+pub(super) fn create_temporary_increment(files: &Files, folder: &Folder) -> DiskResult<Increment> {
+    let path = folder.temporary_increment();
+    files.discard(&path);
+    let file = files.open(&path, Open::CreateNew)?;
+    Ok(Increment::empty(file, path))
+}
