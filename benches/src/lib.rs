@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use anyhow::{Result, anyhow, bail};
 use clap::Parser as _;
 use dovetail_backends::poller::PollerEntry;
-use dovetail_backends::poller::threads::Member;
+use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry, PolicySettings, Touch};
 use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, SharedDisk};
@@ -91,7 +91,7 @@ impl Lab {
     /// Adds a poller. This program then serves clients with it, as the server does with the built-in ones:
     /// `compare poller=epoll,NAME`.
     #[must_use]
-    pub fn poller<P: Member>(mut self) -> Self {
+    pub fn poller<P: SystemPoller>(mut self) -> Self {
         self.own.pollers.push(PollerEntry::of::<P>());
         self
     }

@@ -37,23 +37,23 @@ impl Batch for Numbers {
     }
 }
 
-/// A thread that can sleep. `Notify` stands for its eventfd.
-struct Bed {
+/// A thread that can sleep. `Notify` stands for the eventfd.
+struct Thread {
     sleeper: Sleeper,
-    bell: Notify,
+    eventfd: Notify,
 }
 
-impl Bed {
+impl Thread {
     fn new() -> Self {
         Self {
             sleeper: Sleeper::default(),
-            bell: Notify::new(),
+            eventfd: Notify::new(),
         }
     }
 
     fn wake(&self) {
         if self.sleeper.needs_waking() {
-            self.bell.notify();
+            self.eventfd.notify();
         }
     }
 
@@ -61,12 +61,12 @@ impl Bed {
     fn receive(&self, mailbox: &Mailbox<Numbers>) -> Numbers {
         let mut batch = Numbers::default();
         while !mailbox.take(&mut batch) {
-            self.sleeper.lie_down();
+            self.sleeper.begin_sleep();
             let has_some = mailbox.take_surely(&mut batch);
             if !has_some {
-                self.bell.wait();
+                self.eventfd.wait();
             }
-            self.sleeper.get_up();
+            self.sleeper.end_sleep();
             if has_some {
                 break;
             }
@@ -83,23 +83,23 @@ fn check(model: impl Fn() + Sync + Send + 'static) {
     builder.check(model);
 }
 
-/// If the receiver slept although there is a batch, nobody would go on, which the checker reports.
+/// If the receiver slept although there is a batch, no thread would go on, which the checker reports.
 #[test]
 fn receiver_gets_everything_in_order_and_never_sleeps_too_long() {
     check(|| {
-        let line = Arc::new((Mailbox::default(), Bed::new()));
+        let shared = Arc::new((Mailbox::default(), Thread::new()));
         let sender = {
-            let line = Arc::clone(&line);
+            let shared = Arc::clone(&shared);
             thread::spawn(move || {
                 for number in 1..=2 {
-                    line.0.put(&mut Numbers(vec![number]));
-                    line.1.wake();
+                    shared.0.put(&mut Numbers(vec![number]));
+                    shared.1.wake();
                 }
             })
         };
         let mut got = Vec::new();
         while got.len() < 2 {
-            got.append(&mut line.1.receive(&line.0).0);
+            got.append(&mut shared.1.receive(&shared.0).0);
         }
         assert_eq!(got, [1, 2]);
         sender.join().unwrap();
@@ -109,30 +109,30 @@ fn receiver_gets_everything_in_order_and_never_sleeps_too_long() {
 #[test]
 fn sender_without_room_is_woken_when_there_is_some() {
     check(|| {
-        let line = Arc::new((Mailbox::default(), Bed::new(), Bed::new()));
+        let shared = Arc::new((Mailbox::default(), Thread::new(), Thread::new()));
         let sender = {
-            let line = Arc::clone(&line);
+            let shared = Arc::clone(&shared);
             thread::spawn(move || {
-                let (mailbox, receiver, own) = &*line;
+                let (mailbox, receiver, own) = &*shared;
                 for number in 1..=2 {
                     let mut batch = Numbers(vec![number]);
                     while !mailbox.put_up_to(1, &mut batch) {
-                        own.sleeper.lie_down();
+                        own.sleeper.begin_sleep();
                         if !mailbox.has_room(1) {
-                            own.bell.wait();
+                            own.eventfd.wait();
                         }
-                        own.sleeper.get_up();
+                        own.sleeper.end_sleep();
                     }
                     receiver.wake();
                 }
             })
         };
-        let (mailbox, own, sender_bed) = &*line;
+        let (mailbox, own, sending_thread) = &*shared;
         let mut got = Vec::new();
         while got.len() < 2 {
             let mut batch = own.receive(mailbox);
             if batch.bytes() >= 1 {
-                sender_bed.wake();
+                sending_thread.wake();
             }
             got.append(&mut batch.0);
         }
@@ -141,19 +141,19 @@ fn sender_without_room_is_woken_when_there_is_some() {
     });
 }
 
-/// The event loop has one bed and a mailbox for each thread. Whichever thread finds it asleep wakes it for all.
+/// The event loop has a mailbox for each thread. Whichever thread finds it asleep wakes it for all.
 #[test]
 fn event_loop_hears_every_thread() {
     check(|| {
-        let line = Arc::new(([Mailbox::default(), Mailbox::default()], Bed::new()));
+        let shared = Arc::new(([Mailbox::default(), Mailbox::default()], Thread::new()));
         let senders = [0, 1].map(|index| {
-            let line = Arc::clone(&line);
+            let shared = Arc::clone(&shared);
             thread::spawn(move || {
-                line.0[index].put(&mut Numbers(vec![1]));
-                line.1.wake();
+                shared.0[index].put(&mut Numbers(vec![1]));
+                shared.1.wake();
             })
         });
-        let (mailboxes, bed) = &*line;
+        let (mailboxes, event_loop) = &*shared;
         let take_all = |got: &mut Numbers| {
             for mailbox in mailboxes {
                 let mut batch = Numbers::default();
@@ -163,13 +163,13 @@ fn event_loop_hears_every_thread() {
         };
         let mut got = Numbers::default();
         while got.bytes() < 2 {
-            bed.sleeper.lie_down();
+            event_loop.sleeper.begin_sleep();
             let before = got.bytes();
             take_all(&mut got);
             if got.bytes() == before {
-                bed.bell.wait();
+                event_loop.eventfd.wait();
             }
-            bed.sleeper.get_up();
+            event_loop.sleeper.end_sleep();
         }
         for sender in senders {
             sender.join().unwrap();

@@ -17,7 +17,7 @@ use super::ListenSocket;
 use super::sockets::{
     Conn, Fill, Kept, OpenListener, PendingEvent, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES, Sockets,
 };
-use super::threads::Member;
+use super::threads::SystemPoller;
 use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, Wait, features};
 use crate::sys::{clock, process, socket};
 use dovetail_base::{ConnId, ListenerId, Micros};
@@ -706,7 +706,7 @@ impl<C: Choice> Poller for Uring<C> {
     }
 }
 
-impl<C: Choice> Member for Uring<C> {
+impl<C: Choice> SystemPoller for Uring<C> {
     fn sockets(&mut self) -> &mut Sockets {
         &mut self.sockets
     }

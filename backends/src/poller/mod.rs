@@ -22,7 +22,7 @@ use dovetail_seam::event_loop::{LoopEnd, LoopStart, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
 use dovetail_seam::poller::{Poller, SystemError};
-use threads::{Member, Threads};
+use threads::{SystemPoller, Threads};
 use tls::Tls;
 
 /// A listening socket, as [`Poller::listen`] takes it.
@@ -56,7 +56,7 @@ pub struct PollerEntry {
 impl PollerEntry {
     /// The row of `P`, with its event loops.
     #[must_use]
-    pub const fn of<P: Member>() -> Self {
+    pub const fn of<P: SystemPoller>() -> Self {
         Self {
             name: P::NAME,
             probe: probe::<P>,

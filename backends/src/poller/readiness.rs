@@ -16,7 +16,7 @@ use super::sockets::{
     Conn, Fill, Kept, OpenListener, Output, PendingEvent, Phase, REPLY_KEPT_BYTES,
     SMALL_RECEIVE_BYTES, SMALL_RECEIVES, Sockets,
 };
-use super::threads::Member;
+use super::threads::SystemPoller;
 use crate::sys::epoll::{Interest, Ready};
 use crate::sys::{Fd, clock, is_interrupted, process, socket, would_block};
 use dovetail_base::{ConnId, ListenerId, Micros};
@@ -767,7 +767,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 }
 
-impl<S: ReadySource> Member for Readiness<S> {
+impl<S: ReadySource> SystemPoller for Readiness<S> {
     fn sockets(&mut self) -> &mut Sockets {
         &mut self.sockets
     }

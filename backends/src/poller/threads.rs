@@ -11,10 +11,10 @@
 mod balance;
 mod batches;
 mod exchange;
+mod ids;
 mod io_thread;
 mod meter;
-mod names;
-mod recall;
+mod shutdown;
 mod worker;
 
 use super::ListenSocket;
@@ -34,7 +34,7 @@ use dovetail_seam::poller::{
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, IoThread, Noted, Place, served};
 use meter::Meter;
-use recall::Recall;
+use shutdown::Shutdown;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use worker::{AT_ONCE, FAILED, HANGS};
@@ -53,8 +53,8 @@ const OWN_PAUSE: Micros = Micros(100);
 
 /// A poller over the sockets of the system, whose connections can move one at a time. While it does not read a connection, it
 /// also keeps the input that it has received before, and [`Poller::fill`] takes that first.
-pub trait Member: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
-    /// Its sockets.
+pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
+    /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
     /// Begins to serve a connection that was added to its table.
     fn resume(&mut self, conn: ConnId);
@@ -75,7 +75,7 @@ pub struct Threads<P> {
     options: SocketOptions,
     /// The threads that serve connections now.
     io_threads: Vec<IoThread>,
-    /// By slot: who serves a connection, and how far it is.
+    /// By slot: the thread that serves a connection, and the state of that connection.
     places: Vec<Place>,
     /// How the threads wake the event loop.
     event_loop: Arc<(Sleeper, Arc<Waker>)>,
@@ -109,7 +109,7 @@ enum Step {
     End,
 }
 
-impl<P: Member> Threads<P> {
+impl<P: SystemPoller> Threads<P> {
     /// Lets the thread with the fewest connections serve this one.
     fn give_away(&mut self, conn: Conn, session: Option<Box<Session>>) {
         let io_threads = self.io_threads.iter_mut().enumerate();
@@ -259,7 +259,7 @@ impl<P: Member> Threads<P> {
                 _ if conn.is_none_or(|id| served(&mut self.places, id).is_none()) => {
                     sockets.pending.push_back(event);
                 }
-                // The thread finds it itself.
+                // The thread finds the kept input in the connection.
                 PendingEvent::Kept(_) => {}
                 _ => self.pending.push_back(event),
             }
@@ -288,12 +288,12 @@ impl<P: Member> Threads<P> {
         past.release()
     }
 
-    /// Everything that the threads have.
-    fn take_threads(&mut self) -> Recall {
+    /// Takes the threads out, with the state of their connections, to end them.
+    fn take_threads(&mut self) -> Shutdown {
         for io_thread in &self.io_threads {
             self.past_calls = io_thread.calls.after(self.past_calls);
         }
-        Recall {
+        Shutdown {
             io_threads: std::mem::take(&mut self.io_threads),
             places: std::mem::take(&mut self.places),
             pending: std::mem::take(&mut self.pending),
@@ -346,7 +346,7 @@ impl<P: Member> Threads<P> {
         for io_thread in &mut self.io_threads {
             has_some |= io_thread.take_notes(surely);
             if io_thread.notes.is_last {
-                return Err(io_thread.join().err().unwrap_or(FAILED));
+                return Err(io_thread.wait_for_end().err().unwrap_or(FAILED));
             }
         }
         Ok(has_some)
@@ -409,7 +409,7 @@ impl<P: Member> Threads<P> {
     }
 }
 
-impl<P: Member> Poller for Threads<P> {
+impl<P: SystemPoller> Poller for Threads<P> {
     const NAME: &'static str = P::NAME;
     const ENCRYPTS: bool = P::ENCRYPTS;
     const HAS_THREADS: bool = true;
@@ -489,7 +489,7 @@ impl<P: Member> Poller for Threads<P> {
             io_thread.hand_over();
         }
         if !self.take_notes(false)? {
-            self.event_loop.0.lie_down();
+            self.event_loop.0.begin_sleep();
             let has_notes = self.take_notes(true)?;
             if !has_notes {
                 let timeout = options
@@ -500,7 +500,7 @@ impl<P: Member> Poller for Threads<P> {
                     ..AT_ONCE
                 })?;
             }
-            self.event_loop.0.get_up();
+            self.event_loop.0.end_sleep();
             if !has_notes {
                 return self.take_notes(false).map(drop);
             }

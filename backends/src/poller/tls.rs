@@ -13,7 +13,7 @@ mod state;
 
 use super::ListenSocket;
 use super::sockets::{Fill, Output, REPLY_KEPT_BYTES, Sockets};
-use super::threads::Member;
+use super::threads::SystemPoller;
 use crate::tls::reason::reason;
 use crate::tls::{Credentials, TlsHost};
 use dovetail_base::{ConnId, ListenerId, Micros};
@@ -363,7 +363,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
     }
 }
 
-impl<P: Member> Member for Tls<P> {
+impl<P: SystemPoller> SystemPoller for Tls<P> {
     fn sockets(&mut self) -> &mut Sockets {
         self.below.sockets()
     }

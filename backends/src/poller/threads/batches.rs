@@ -104,7 +104,7 @@ pub(super) enum Note {
     Held(ConnId),
     Stalled(Box<Stalled>),
     Event(Box<PendingEvent>),
-    /// The event loop has dealt with it.
+    /// A note that the event loop has processed.
     Done,
 }
 

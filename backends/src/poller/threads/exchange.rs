@@ -15,7 +15,7 @@ pub(super) trait Batch: Default {
     fn is_empty(&self) -> bool;
     /// Moves everything of `later` to the end, and leaves it empty.
     fn append(&mut self, later: &mut Self);
-    /// The bytes of connections in it.
+    /// The bytes of connections in the batch.
     fn bytes(&self) -> usize;
 }
 
@@ -25,7 +25,7 @@ pub(super) struct Mailbox<B> {
     batch: Mutex<B>,
     /// Saves the receiver the lock of most empty mailboxes.
     has_some: AtomicBool,
-    /// The receiver has looked into it since the last [`Self::is_left`].
+    /// The receiver has looked into the mailbox since the last [`Self::is_left`].
     was_seen: AtomicBool,
 }
 
@@ -40,7 +40,7 @@ impl<B: Batch> Mailbox<B> {
         self.put_up_to(usize::MAX, batch);
     }
 
-    /// The same, unless the receiver has left `max` bytes or more. Returns whether the batch was taken.
+    /// Like [`Self::put`], unless the receiver has left `max` bytes or more. Returns whether the batch was taken.
     pub(super) fn put_up_to(&self, max: usize, batch: &mut B) -> bool {
         let mut waiting = self.lock();
         if waiting.bytes() >= max {
@@ -65,7 +65,7 @@ impl<B: Batch> Mailbox<B> {
         self.has_some.load(Ordering::Relaxed) && self.take_surely(batch)
     }
 
-    /// The same, and overlooks nothing.
+    /// Like [`Self::take`], but overlooks nothing.
     pub(super) fn take_surely(&self, batch: &mut B) -> bool {
         debug_assert!(batch.is_empty(), "a batch is dealt with before the next");
         let mut waiting = self.lock();
@@ -89,13 +89,13 @@ pub(super) struct Sleeper {
 
 impl Sleeper {
     /// The thread will sleep, unless it now finds something in its mailboxes.
-    pub(super) fn lie_down(&self) {
+    pub(super) fn begin_sleep(&self) {
         // A `store` would do too, but `tests/model` takes it for possible that a `swap` overwrites it unseen.
         self.is_asleep.swap(true, Ordering::Relaxed);
     }
 
     /// The thread has woken up, or has found something to do.
-    pub(super) fn get_up(&self) {
+    pub(super) fn end_sleep(&self) {
         self.is_asleep.store(false, Ordering::Relaxed);
     }
 

@@ -1,10 +1,10 @@
-//! A thread as the event loop sees it: what it is told, and what it has told.
+//! A thread as the event loop sees it: the orders for the thread, and its reports.
 
-use super::Member;
+use super::SystemPoller;
 use super::batches::{Note, Notes, Order, Orders};
 use super::exchange::{Batch as _, Sleeper};
 use super::meter::Meter;
-use super::worker::{self, Line, Thread, WAITING_BYTES_MAX};
+use super::worker::{self, Queues, Thread, WAITING_BYTES_MAX};
 use crate::poller::sockets::{Fill, PendingEvent};
 use crate::poller::tls::TlsState;
 use crate::sys::clock::ThreadClock;
@@ -27,10 +27,10 @@ const AHEAD: usize = 6;
 /// A thread as the event loop sees it.
 #[derive(Debug)]
 pub(super) struct IoThread {
-    /// `None`: it has ended.
+    /// `None` when the thread has ended.
     pub(super) thread: Option<Thread>,
     pub(super) waker: Arc<Waker>,
-    pub(super) line: Arc<Line>,
+    pub(super) queues: Arc<Queues>,
     /// For the next hand-over.
     pub(super) orders: Orders,
     /// The report of the thread that the event loop is giving to the machine.
@@ -41,11 +41,11 @@ pub(super) struct IoThread {
     ahead: usize,
     /// The index of the next received byte for the machine.
     pub(super) from: usize,
-    /// The number of its connections.
+    /// How many connections the thread serves.
     pub(super) connections: usize,
-    /// Its system calls so far.
+    /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
-    /// The events with input that it has reported, and the replies that it was given.
+    /// The events with input that the thread has reported, and the replies that it was given.
     pub(super) reads: u64,
     pub(super) writes: u64,
     pub(super) meter: Meter,
@@ -58,11 +58,11 @@ pub(super) struct IoThread {
 pub(super) struct Place {
     /// The generation of the connection while a thread serves it.
     pub(super) served: Option<u32>,
-    /// The machine does not know it, because its handshake is not complete.
+    /// The machine does not know the connection, because the handshake is not complete.
     pub(super) is_unknown: bool,
     /// The index of the thread.
     pub(super) io_thread: usize,
-    /// The machine gets no more input: its peer has finished, or the machine closes it.
+    /// The machine gets no more input: the peer has finished, or the machine closes the connection.
     pub(super) has_input_ended: bool,
     /// Unsent bytes of output, if the kernel has refused some.
     pub(super) unsent: usize,
@@ -73,22 +73,22 @@ pub(super) struct Place {
 }
 
 impl IoThread {
-    pub(super) fn start<P: Member>(
+    pub(super) fn start<P: SystemPoller>(
         number: usize,
         expected: usize,
         tls: Option<Box<TlsState>>,
         event_loop: &Arc<(Sleeper, Arc<Waker>)>,
     ) -> Result<Self, SystemError> {
-        let line = Line::new(event_loop);
-        let (thread, waker) = worker::start::<P>(number, expected, tls, Arc::clone(&line))?;
-        Ok(Self::of(thread, waker, line))
+        let queues = Queues::new(event_loop);
+        let (thread, waker) = worker::start::<P>(number, expected, tls, Arc::clone(&queues))?;
+        Ok(Self::of(thread, waker, queues))
     }
 
-    fn of(thread: Thread, waker: Arc<Waker>, line: Arc<Line>) -> Self {
+    fn of(thread: Thread, waker: Arc<Waker>, queues: Arc<Queues>) -> Self {
         Self {
             thread: Some(thread),
             waker,
-            line,
+            queues,
             orders: Orders::default(),
             notes: Notes::default(),
             at: 0,
@@ -106,14 +106,14 @@ impl IoThread {
     /// Gives the thread the orders of this turn.
     pub(super) fn hand_over(&mut self) {
         if !self.orders.is_empty() {
-            self.line.orders.put(&mut self.orders);
+            self.queues.orders.put(&mut self.orders);
             self.wake();
         }
     }
 
     /// Whether the thread has not looked at its orders for [`LEFT_MAX`] calls. Then the event loop must not wait for its end.
     pub(super) fn hangs(&mut self) -> bool {
-        self.left = match self.line.orders.is_left() {
+        self.left = match self.queues.orders.is_left() {
             true => self.left + 1,
             false => 0,
         };
@@ -136,7 +136,7 @@ impl IoThread {
     }
 
     fn wake(&self) {
-        if self.line.thread.needs_waking() {
+        if self.queues.thread.needs_waking() {
             self.waker.nudge();
         }
     }
@@ -149,8 +149,8 @@ impl IoThread {
         self.notes.clear();
         (self.at, self.ahead, self.from) = (0, 0, 0);
         let has_some = match surely {
-            true => self.line.notes.take_surely(&mut self.notes),
-            false => self.line.notes.take(&mut self.notes),
+            true => self.queues.notes.take_surely(&mut self.notes),
+            false => self.queues.notes.take(&mut self.notes),
         };
         if has_some && !self.notes.is_last {
             self.calls = self.notes.calls;
@@ -299,19 +299,19 @@ mod tests {
     /// A thread that takes its orders each time that it is told to go on.
     fn thread_on_call() -> (IoThread, impl Fn()) {
         let waker = || Arc::new(Waker::new().expect("an eventfd"));
-        let line = Line::new(&Arc::new((Sleeper::default(), waker())));
+        let queues = Queues::new(&Arc::new((Sleeper::default(), waker())));
         let (go_on, calls) = channel::<()>();
         let (report, reports) = channel();
-        let its_line = Arc::clone(&line);
+        let thread_queues = Arc::clone(&queues);
         let thread = std::thread::spawn(move || {
             for () in calls {
                 let mut orders = Orders::default();
-                its_line.orders.take_surely(&mut orders);
+                thread_queues.orders.take_surely(&mut orders);
                 report.send(()).expect("the test listens");
             }
             Ok(worker::Returned::default())
         });
-        let io_thread = IoThread::of(thread, waker(), line);
+        let io_thread = IoThread::of(thread, waker(), queues);
         (io_thread, move || {
             go_on.send(()).expect("the thread listens");
             reports.recv().expect("the thread answers");

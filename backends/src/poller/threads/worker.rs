@@ -1,16 +1,16 @@
 //! An I/O thread: a poller of its own, with its part of the connections.
 //!
-//! Shape: the poller gives the connections other ids than the machine, so that its table has no gaps. `Names` knows
+//! Shape: the poller gives the connections other ids than the machine, so that its table has no gaps. `ConnIds` knows
 //! both. Received bytes are copied into a batch for the event loop; the replies of a turn arrive in another one.
 //! A large value is received into the buffer of the event loop, which travels to the thread and back. Before that, the
 //! thread holds the input of the connection, and says so behind everything that it has received.
-//! Invariants: the thread receives nothing while the event loop has left too much, so that a flood stays in the
-//! kernel. It carries out orders even then.
+//! Invariants: the thread receives nothing while the event loop has too much unread input, so that a flood stays in the
+//! kernel. The thread carries out orders even then.
 
-use super::Member;
+use super::SystemPoller;
 use super::batches::{Ending, Note, Notes, Order, Orders, Stalled};
 use super::exchange::{Batch as _, Mailbox, Sleeper};
-use super::names::Names;
+use super::ids::ConnIds;
 use crate::poller::sockets::{Conn, Fill, PendingEvent, Sockets};
 use crate::poller::tls::{Session, TlsState};
 use crate::sys::alloc::Account;
@@ -25,21 +25,21 @@ use std::thread::{Builder, JoinHandle};
 
 /// The event loop gets a batch at the latest when it has so many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
-/// The thread receives no more while the event loop has left so many bytes.
+/// The thread receives no more while the event loop has this many unread bytes.
 pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024;
 
-/// What the event loop and one thread share.
+/// The queues between the event loop and one thread, and whether either of them sleeps.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Queues {
     pub(super) orders: Mailbox<Orders>,
     pub(super) notes: Mailbox<Notes>,
-    /// The thread.
+    /// Whether the thread sleeps.
     pub(super) thread: Sleeper,
-    /// The event loop, which hears all threads.
+    /// Whether the event loop sleeps, and how to wake it. All threads share this.
     pub(super) event_loop: Arc<(Sleeper, Arc<Waker>)>,
 }
 
-impl Line {
+impl Queues {
     pub(super) fn new(event_loop: &Arc<(Sleeper, Arc<Waker>)>) -> Arc<Self> {
         Arc::new(Self {
             orders: Mailbox::default(),
@@ -57,7 +57,7 @@ impl Line {
     }
 }
 
-/// Everything that a thread gives back when it ends, with the names that the machine uses.
+/// Everything that a thread gives back when it ends, with the ids that the machine uses.
 #[derive(Debug, Default)]
 pub(super) struct Returned {
     pub(super) conns: Vec<(Conn, Option<Box<Session>>)>,
@@ -72,11 +72,11 @@ pub(super) struct Returned {
 pub(super) type Thread = JoinHandle<Result<Returned, SystemError>>;
 
 /// Starts a thread with a poller for about `expected` connections. `tls` has the certificates, if the poller encrypts.
-pub(super) fn start<P: Member>(
+pub(super) fn start<P: SystemPoller>(
     number: usize,
     expected: usize,
     tls: Option<Box<TlsState>>,
-    line: Arc<Line>,
+    queues: Arc<Queues>,
 ) -> Result<(Thread, Arc<Waker>), SystemError> {
     let (ready, is_ready) = channel();
     let account = Account::current();
@@ -84,7 +84,7 @@ pub(super) fn start<P: Member>(
         .name(format!("io-{number}"))
         .spawn(move || {
             let _entered = account.enter();
-            serve::<P>(expected, tls, line, &ready)
+            serve::<P>(expected, tls, queues, &ready)
         })
         .map_err(|error| SystemError {
             op: "pthread_create",
@@ -102,13 +102,13 @@ pub(super) const FAILED: SystemError =
 pub(super) const HANGS: SystemError =
     SystemError::described("a thread that serves connections does not answer");
 
-fn serve<P: Member>(
+fn serve<P: SystemPoller>(
     expected: usize,
     tls: Option<Box<TlsState>>,
-    line: Arc<Line>,
+    queues: Arc<Queues>,
     ready: &Sender<Result<Arc<Waker>, SystemError>>,
 ) -> Result<Returned, SystemError> {
-    let _farewell = Farewell(Arc::clone(&line));
+    let _exit_guard = ExitGuard(Arc::clone(&queues));
     process::set_patient(true);
     let opened = open::<P>(expected, tls).map(|mut poller| {
         let waker = poller.sockets().waker();
@@ -118,14 +118,14 @@ fn serve<P: Member>(
         Ok((_, waker)) => Ok(Arc::clone(waker)),
         Err(error) => Err(*error),
     };
-    // The event loop waits for it.
+    // The event loop waits for this message.
     let _ignored = ready.send(told);
     let (poller, waker) = opened?;
     Worker {
         poller,
         waker,
-        line,
-        names: Names::default(),
+        queues,
+        ids: ConnIds::default(),
         orders: Orders::default(),
         notes: Notes::default(),
         reply: ReplyBuf::new(),
@@ -134,7 +134,7 @@ fn serve<P: Member>(
     .run()
 }
 
-fn open<P: Member>(expected: usize, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
+fn open<P: SystemPoller>(expected: usize, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
     let mut poller = P::open(expected)?;
     if tls.is_some() {
         let mut sockets = Sockets::new()?;
@@ -145,9 +145,9 @@ fn open<P: Member>(expected: usize, tls: Option<Box<TlsState>>) -> Result<P, Sys
 }
 
 /// Tells the event loop that the thread has ended, also if it has panicked.
-struct Farewell(Arc<Line>);
+struct ExitGuard(Arc<Queues>);
 
-impl Drop for Farewell {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.notes.put(&mut Notes {
             is_last: true,
@@ -160,8 +160,8 @@ impl Drop for Farewell {
 struct Worker<P> {
     poller: P,
     waker: Arc<Waker>,
-    line: Arc<Line>,
-    names: Names,
+    queues: Arc<Queues>,
+    ids: ConnIds,
     orders: Orders,
     notes: Notes,
     reply: ReplyBuf,
@@ -179,11 +179,11 @@ const UNTIL_AN_EVENT: WaitOptions = WaitOptions {
     ..AT_ONCE
 };
 
-impl<P: Member> Worker<P> {
+impl<P: SystemPoller> Worker<P> {
     fn run(mut self) -> Result<Returned, SystemError> {
         let mut is_busy = false;
         loop {
-            if self.line.orders.take(&mut self.orders) {
+            if self.queues.orders.take(&mut self.orders) {
                 self.carry_out_orders();
             }
             self.deliver();
@@ -195,12 +195,12 @@ impl<P: Member> Worker<P> {
             if is_busy {
                 self.poller.wait(AT_ONCE)?;
             } else {
-                self.line.thread.lie_down();
-                let has_orders = self.line.orders.take_surely(&mut self.orders);
+                self.queues.thread.begin_sleep();
+                let has_orders = self.queues.orders.take_surely(&mut self.orders);
                 if !has_orders {
                     self.poller.wait(UNTIL_AN_EVENT)?;
                 }
-                self.line.thread.get_up();
+                self.queues.thread.end_sleep();
                 if has_orders {
                     // The poller may send the replies only in its next wait.
                     self.carry_out_orders();
@@ -215,7 +215,7 @@ impl<P: Member> Worker<P> {
     fn carry_out_orders(&mut self) {
         let Self {
             poller,
-            names,
+            ids,
             orders,
             notes,
             reply,
@@ -225,45 +225,45 @@ impl<P: Member> Worker<P> {
         for order in orders.list.drain(..) {
             match order {
                 Order::Serve(conn, session) => {
-                    let (name, reading) = (conn.id, conn.reading);
+                    let (machine_id, reading) = (conn.id, conn.reading);
                     let id = poller.sockets().table.insert_conn(*conn);
-                    names.add(name, id, reading);
+                    ids.add(machine_id, id, reading);
                     if let (Some(session), Some(tls)) = (session, poller.encryption()) {
                         tls.put(id, session);
                         tls.resume_later(id);
                     }
                     poller.resume(id);
                 }
-                Order::Send(name, len) => {
+                Order::Send(machine_id, len) => {
                     let (bytes, rest) = copied.split_at(len);
                     copied = rest;
                     reply.tail().extend_from_slice(bytes);
-                    send(poller, names, notes, name, reply);
+                    send(poller, ids, notes, machine_id, reply);
                 }
-                Order::SendWhole(name) => {
+                Order::SendWhole(machine_id) => {
                     let reply = replies.next().expect("each order has its reply");
-                    send(poller, names, notes, name, reply);
+                    send(poller, ids, notes, machine_id, reply);
                 }
-                Order::Pause(name, reading) => {
-                    if let Some(id) = names.id_of(name)
-                        && names.set_reading(id, reading)
+                Order::Pause(machine_id, reading) => {
+                    if let Some(id) = ids.poller_id(machine_id)
+                        && ids.set_reading(id, reading)
                     {
                         poller.pause(id, reading);
                     }
                 }
-                Order::Hold(name) => {
-                    if let Some(id) = names.id_of(name) {
-                        names.expect_large(id);
-                        hold(poller, names, notes, id);
+                Order::Hold(machine_id) => {
+                    if let Some(id) = ids.poller_id(machine_id) {
+                        ids.expect_large(id);
+                        hold(poller, ids, notes, id);
                     }
                 }
-                Order::GoOn(name, fill) => {
-                    if let Some(id) = names.id_of(name) {
-                        go_on(poller, names, id, fill);
+                Order::GoOn(machine_id, fill) => {
+                    if let Some(id) = ids.poller_id(machine_id) {
+                        go_on(poller, ids, id, fill);
                     }
                 }
-                Order::Close(name, how) => {
-                    if let Some(id) = names.id_of(name) {
+                Order::Close(machine_id, how) => {
+                    if let Some(id) = ids.poller_id(machine_id) {
                         poller.close(id, how);
                     }
                 }
@@ -285,8 +285,8 @@ impl<P: Member> Worker<P> {
             && let Some(event) = self.poller.next()
         {
             has_events = true;
-            if let Some(id) = note(event, &mut self.names, &mut self.notes) {
-                hold(&mut self.poller, &mut self.names, &mut self.notes, id);
+            if let Some(id) = note(event, &mut self.ids, &mut self.notes) {
+                hold(&mut self.poller, &mut self.ids, &mut self.notes, id);
             }
             if self.notes.received.len() >= BATCH_BYTES {
                 self.deliver();
@@ -296,13 +296,13 @@ impl<P: Member> Worker<P> {
         has_events
     }
 
-    /// Gives the batch to the event loop. Waits while that has left too much.
+    /// Gives the batch to the event loop. Waits while the event loop has too much unread input.
     fn deliver(&mut self) {
         while !self.notes.is_empty() && self.ending.is_none() {
             self.notes.calls = self.poller.calls();
-            let Self { line, notes, .. } = self;
-            if line.notes.put_up_to(WAITING_BYTES_MAX, notes) {
-                return self.line.wake_event_loop();
+            let Self { queues, notes, .. } = self;
+            if queues.notes.put_up_to(WAITING_BYTES_MAX, notes) {
+                return self.queues.wake_event_loop();
             }
             self.wait_for_room();
         }
@@ -312,32 +312,32 @@ impl<P: Member> Worker<P> {
     fn wait_for_room(&mut self) {
         // The poller may have left earlier nudges unread.
         self.waker.reset();
-        self.line.thread.lie_down();
-        let has_orders = self.line.orders.take_surely(&mut self.orders);
-        if !has_orders && !self.line.notes.has_room(WAITING_BYTES_MAX) {
+        self.queues.thread.begin_sleep();
+        let has_orders = self.queues.orders.take_surely(&mut self.orders);
+        if !has_orders && !self.queues.notes.has_room(WAITING_BYTES_MAX) {
             self.waker.sleep();
         }
-        self.line.thread.get_up();
+        self.queues.thread.end_sleep();
         self.carry_out_orders();
     }
 
-    /// Gives everything back.
+    /// Returns all connections and undelivered events to the event loop.
     fn end(mut self) -> Returned {
         let mut returned = Returned::default();
-        for id in self.names.held() {
-            go_on(&mut self.poller, &mut self.names, id, None);
+        for id in self.ids.held() {
+            go_on(&mut self.poller, &mut self.ids, id, None);
         }
         let mut sockets = self.poller.release();
         let mut tls = sockets.tls.take();
         for event in tls.iter_mut().flat_map(|tls| tls.take_events()) {
-            note(event, &mut self.names, &mut self.notes);
+            note(event, &mut self.ids, &mut self.notes);
         }
         for event in sockets.pending.drain(..) {
             let conn = event.conn();
             let is_encrypted = conn
                 .zip(tls.as_mut())
                 .is_some_and(|(id, tls)| tls.session(id).is_some());
-            match self.names.rename(event) {
+            match self.ids.with_machine_id(event) {
                 Some(event) if is_encrypted => returned.socket_events.push(event),
                 Some(event) => self.notes.list.push(Note::Event(Box::new(event))),
                 None => {}
@@ -345,7 +345,7 @@ impl<P: Member> Worker<P> {
         }
         for id in sockets.table.ids() {
             if let Some(mut conn) = sockets.table.remove(id) {
-                conn.id = self.names.name_of(id);
+                conn.id = self.ids.machine_id(id);
                 let session = tls.as_mut().and_then(|tls| tls.take(id));
                 returned.conns.push((conn, session));
             }
@@ -356,22 +356,22 @@ impl<P: Member> Worker<P> {
 }
 
 /// Sends a reply, and notes when the kernel does not take all of it.
-fn send<P: Member>(
+fn send<P: SystemPoller>(
     poller: &mut P,
-    names: &mut Names,
+    ids: &mut ConnIds,
     notes: &mut Notes,
-    name: ConnId,
+    machine_id: ConnId,
     reply: &mut ReplyBuf,
 ) {
-    let Some(id) = names.id_of(name) else {
+    let Some(id) = ids.poller_id(machine_id) else {
         return reply.clear(0);
     };
-    let taken = names.count_taken(id, reply.len());
+    let taken = ids.count_taken(id, reply.len());
     let before = poller.unsent(id);
     poller.send(id, reply);
     let unsent = poller.unsent(id);
     if before == 0 && unsent > 0 {
-        let conn = name;
+        let conn = machine_id;
         let stalled = Stalled {
             conn,
             unsent,
@@ -382,52 +382,52 @@ fn send<P: Member>(
 }
 
 /// Receives nothing more from a connection until the event loop says how to go on.
-fn hold<P: Member>(poller: &mut P, names: &mut Names, notes: &mut Notes, id: ConnId) {
-    if let Some(name) = names.hold(id) {
+fn hold<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, notes: &mut Notes, id: ConnId) {
+    if let Some(machine_id) = ids.hold(id) {
         poller.pause(id, Reading::Off);
-        notes.list.push(Note::Held(name));
+        notes.list.push(Note::Held(machine_id));
     }
 }
 
 /// Receives again from a connection, first into the buffer of a large value if there is one.
-fn go_on<P: Member>(poller: &mut P, names: &mut Names, id: ConnId, fill: Option<Box<Fill>>) {
-    let reading = names.go_on(id);
+fn go_on<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, id: ConnId, fill: Option<Box<Fill>>) {
+    let reading = ids.go_on(id);
     if let Some(fill) = fill {
-        names.expect_large(id);
+        ids.expect_large(id);
         poller.fill(id, fill.buffer, fill.wanted);
     }
     poller.pause(id, reading);
 }
 
 /// Notes an event for the event loop. Returns the connection if a large value seems to have begun.
-fn note(event: Event<'_>, names: &mut Names, notes: &mut Notes) -> Option<ConnId> {
+fn note(event: Event<'_>, ids: &mut ConnIds, notes: &mut Notes) -> Option<ConnId> {
     let event = match event {
         Event::Received { conn, bytes } => {
-            let (name, is_large) = names.on_received(conn, bytes.len());
-            notes.add_received(name, bytes);
+            let (machine_id, is_large) = ids.on_received(conn, bytes.len());
+            notes.add_received(machine_id, bytes);
             return is_large.then_some(conn);
         }
         Event::Stalled { conn, unsent } => {
             let stalled = Stalled {
-                conn: names.name_of(conn),
+                conn: ids.machine_id(conn),
                 unsent,
-                taken: names.taken(conn),
+                taken: ids.taken(conn),
             };
             notes.list.push(Note::Stalled(Box::new(stalled)));
             return None;
         }
         Event::Filled { conn, buffer } => PendingEvent::Filled {
-            conn: names.name_of(conn),
+            conn: ids.machine_id(conn),
             buffer,
         },
         Event::EndOfInput { conn } => PendingEvent::EndOfInput {
-            conn: names.name_of(conn),
+            conn: ids.machine_id(conn),
         },
         Event::Drained { conn } => PendingEvent::Drained {
-            conn: names.name_of(conn),
+            conn: ids.machine_id(conn),
         },
         Event::Closed { conn, result } => PendingEvent::Closed {
-            conn: names.name_of(conn),
+            conn: ids.machine_id(conn),
             result,
         },
         Event::Woken => return None,
@@ -438,7 +438,7 @@ fn note(event: Event<'_>, names: &mut Names, notes: &mut Notes) -> Option<ConnId
             socket_info,
             certificate_users,
         } => PendingEvent::Accepted {
-            conn: names.name_of(conn),
+            conn: ids.machine_id(conn),
             listener,
             socket_info,
             certificate_users,

@@ -19,7 +19,7 @@ impl IoThread {
     }
 
     /// Waits until the thread has ended.
-    pub(super) fn join(&mut self) -> Result<Returned, SystemError> {
+    pub(super) fn wait_for_end(&mut self) -> Result<Returned, SystemError> {
         match self.thread.take().map(std::thread::JoinHandle::join) {
             Some(Ok(returned)) => returned,
             Some(Err(_)) | None => Err(FAILED),
@@ -32,21 +32,21 @@ impl Drop for IoThread {
     fn drop(&mut self) {
         if self.thread.is_some() {
             self.order_end(Ending::Close);
-            // There is nobody left to hear of an error.
-            let _ignored = self.join();
+            // The poller is being dropped, so an error cannot be reported.
+            let _ignored = self.wait_for_end();
         }
     }
 }
 
-/// The threads, and everything that the event loop knows of their connections.
+/// The threads that are to end, and everything that the event loop knows of their connections.
 #[derive(Debug)]
-pub(super) struct Recall {
+pub(super) struct Shutdown {
     pub(super) io_threads: Vec<IoThread>,
     pub(super) places: Vec<Place>,
     pub(super) pending: VecDeque<PendingEvent>,
 }
 
-impl Recall {
+impl Shutdown {
     /// Ends all threads, and puts their connections and events into `sockets`.
     pub(super) fn put_into(mut self, sockets: &mut Sockets) -> Result<(), SystemError> {
         for io_thread in &mut self.io_threads {
@@ -55,7 +55,7 @@ impl Recall {
         sockets.pending.extend(self.pending);
         let mut early = Early::new();
         for mut io_thread in self.io_threads {
-            let returned = io_thread.join()?;
+            let returned = io_thread.wait_for_end()?;
             for (conn, session) in returned.conns {
                 if let (Some(session), Some(tls)) = (session, &mut sockets.tls) {
                     tls.put(conn.id, session);
@@ -64,7 +64,7 @@ impl Recall {
             }
             sockets.pending.extend(returned.socket_events);
             let mut waiting = Notes::default();
-            io_thread.line.notes.take_surely(&mut waiting);
+            io_thread.queues.notes.take_surely(&mut waiting);
             let mut present = std::mem::take(&mut io_thread.notes);
             present.list.drain(..io_thread.at);
             present.received.drain(..io_thread.from);
@@ -89,7 +89,7 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
     let mut from = 0;
     for note in notes.list {
         let event = match note {
-            // The thread has gone on before its end.
+            // A thread resumes all held connections before it ends.
             Note::Done | Note::Held(_) => continue,
             Note::Received(conn, len) => {
                 let bytes = &notes.received[from..from + len as usize];
@@ -112,7 +112,7 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
     let session = event.conn().zip(sockets.tls.as_mut());
     let session = session.and_then(|(conn, tls)| tls.session(conn));
     match event {
-        // The next poller reports it after the bytes that came before.
+        // The next poller reports the end after the bytes that came before.
         PendingEvent::EndOfInput { conn } => match (session, sockets.table.get_mut(conn)) {
             (Some(session), _) => session.return_end(),
             (None, Some(conn)) if conn.phase == Phase::EndOfInput => {
@@ -121,7 +121,7 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
             }
             _ => {}
         },
-        // It has ended since. The machine never learns of it.
+        // The connection has ended since, so the machine never learns of it.
         PendingEvent::Accepted { .. } if session.is_none() => {}
         PendingEvent::Closed { conn, .. } if places[conn.index()].is_unknown => {
             sockets.table.remove(conn);

@@ -4,61 +4,63 @@ use crate::poller::sockets::{PendingEvent, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::Reading;
 
-/// The ids of the connections: those of the machine, called names here, and those of this thread's poller.
+/// The ids of the connections: those of the machine, and those of this thread's poller.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct ConnIds {
     /// By the slot of the poller's id.
     served: Vec<Served>,
-    /// By the slot of the name: its generation, and the poller's id.
-    ids: Vec<(u32, ConnId)>,
+    /// By the slot of the machine's id: the generation of that id, and the poller's id.
+    poller_ids: Vec<(u32, ConnId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Served {
-    name: ConnId,
+    machine_id: ConnId,
     /// The bytes of all replies that the poller was given.
     taken: u64,
-    /// Its input waits until the event loop says how to go on.
+    /// The input waits until the event loop says how to go on.
     is_held: bool,
-    /// Whether the machine wants its input.
+    /// Whether the machine wants the input.
     reading: Reading,
-    /// With so many of its next receives, another large value may begin.
+    /// During this many of the next receives, another large value may begin.
     large_soon: u8,
 }
 
-const NOBODY: ConnId = ConnId {
+const NO_CONN: ConnId = ConnId {
     slot: u32::MAX,
     generation: u32::MAX,
 };
 
-impl Names {
-    pub(super) fn add(&mut self, name: ConnId, id: ConnId, reading: Reading) {
-        let served = |name| Served {
-            name,
+impl ConnIds {
+    pub(super) fn add(&mut self, machine_id: ConnId, id: ConnId, reading: Reading) {
+        let served = |machine_id| Served {
+            machine_id,
             taken: 0,
             is_held: false,
             reading,
             large_soon: 0,
         };
         if self.served.len() <= id.index() {
-            self.served.resize(id.index() + 1, served(NOBODY));
+            self.served.resize(id.index() + 1, served(NO_CONN));
         }
-        if self.ids.len() <= name.index() {
-            self.ids.resize(name.index() + 1, (u32::MAX, NOBODY));
+        if self.poller_ids.len() <= machine_id.index() {
+            self.poller_ids
+                .resize(machine_id.index() + 1, (u32::MAX, NO_CONN));
         }
-        self.served[id.index()] = served(name);
-        self.ids[name.index()] = (name.generation, id);
+        self.served[id.index()] = served(machine_id);
+        self.poller_ids[machine_id.index()] = (machine_id.generation, id);
     }
 
-    /// The poller's id of a connection. `None` if it has closed, and another one has its place.
-    pub(super) fn id_of(&self, name: ConnId) -> Option<ConnId> {
-        let (generation, id) = *self.ids.get(name.index())?;
-        let is_served = generation == name.generation && self.served[id.index()].name == name;
+    /// The poller's id of a connection. `None` if the connection has closed, and another one has its slot.
+    pub(super) fn poller_id(&self, machine_id: ConnId) -> Option<ConnId> {
+        let (generation, id) = *self.poller_ids.get(machine_id.index())?;
+        let is_served =
+            generation == machine_id.generation && self.served[id.index()].machine_id == machine_id;
         is_served.then_some(id)
     }
 
-    pub(super) fn name_of(&self, id: ConnId) -> ConnId {
-        self.served[id.index()].name
+    pub(super) fn machine_id(&self, id: ConnId) -> ConnId {
+        self.served[id.index()].machine_id
     }
 
     pub(super) fn taken(&self, id: ConnId) -> u64 {
@@ -71,7 +73,7 @@ impl Names {
         served.taken
     }
 
-    /// The connection has received `len` bytes. Returns its name, and whether a large value seems to have begun: then it is
+    /// The connection has received `len` bytes. Returns the machine's id, and whether a large value seems to have begun: then it is
     /// better to receive nothing more before the event loop has a buffer for the value.
     pub(super) fn on_received(&mut self, id: ConnId, len: usize) -> (ConnId, bool) {
         let served = &mut self.served[id.index()];
@@ -82,7 +84,7 @@ impl Names {
         } else {
             served.large_soon.saturating_sub(1)
         };
-        (served.name, is_large)
+        (served.machine_id, is_large)
     }
 
     /// Expects large values from a connection for some time.
@@ -90,13 +92,13 @@ impl Names {
         self.served[id.index()].large_soon = SMALL_RECEIVES;
     }
 
-    /// Holds the input of a connection. Returns its name, unless its input waits already.
+    /// Holds the input of a connection. Returns the machine's id, unless the input waits already.
     pub(super) fn hold(&mut self, id: ConnId) -> Option<ConnId> {
         let served = &mut self.served[id.index()];
-        (!std::mem::replace(&mut served.is_held, true)).then_some(served.name)
+        (!std::mem::replace(&mut served.is_held, true)).then_some(served.machine_id)
     }
 
-    /// Goes on with the input of a connection. Returns whether the machine wants it.
+    /// Goes on with the input of a connection. Returns whether the machine wants that input.
     pub(super) fn go_on(&mut self, id: ConnId) -> Reading {
         let served = &mut self.served[id.index()];
         served.is_held = false;
@@ -105,7 +107,7 @@ impl Names {
 
     /// The connections whose input waits.
     pub(super) fn held(&self) -> Vec<ConnId> {
-        let ids = self.ids.iter().map(|(_, id)| *id);
+        let ids = self.poller_ids.iter().map(|(_, id)| *id);
         ids.filter(|id| {
             let served = self.served.get(id.index());
             served.is_some_and(|served| served.is_held)
@@ -113,7 +115,7 @@ impl Names {
         .collect()
     }
 
-    /// Notes whether the machine wants the input of a connection. Returns false if it has to wait in any case.
+    /// Notes whether the machine wants the input of a connection. Returns false if the input is held, and must wait in any case.
     pub(super) fn set_reading(&mut self, id: ConnId, reading: Reading) -> bool {
         let served = &mut self.served[id.index()];
         served.reading = reading;
@@ -121,7 +123,7 @@ impl Names {
     }
 
     /// The same event for the machine. Kept input needs none: it stays with its connection.
-    pub(super) fn rename(&self, event: PendingEvent) -> Option<PendingEvent> {
+    pub(super) fn with_machine_id(&self, event: PendingEvent) -> Option<PendingEvent> {
         let mut event = event;
         match &mut event {
             PendingEvent::Kept(_) => return None,
@@ -129,7 +131,7 @@ impl Names {
             | PendingEvent::EndOfInput { conn }
             | PendingEvent::Stalled { conn, .. }
             | PendingEvent::Drained { conn }
-            | PendingEvent::Closed { conn, .. } => *conn = self.name_of(*conn),
+            | PendingEvent::Closed { conn, .. } => *conn = self.machine_id(*conn),
             PendingEvent::Accepted { .. }
             | PendingEvent::AcceptFailed { .. }
             | PendingEvent::Connected { .. } => {
