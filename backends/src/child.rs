@@ -200,9 +200,7 @@ impl Child {
         if let Some(running) = self.running.take()
             && running.exit.is_none()
         {
-            // Both fail only if the child has ended already.
-            let _ignored = process::kill(running.pid, SIGKILL);
-            let _ignored = process::wait_for(running.pid);
+            kill_and_reap(running.pid);
         }
     }
 }
@@ -239,6 +237,13 @@ impl RunningChild {
             self.received.drain(..MESSAGE_BYTES);
         }
     }
+}
+
+/// Kills a child, if it still runs, and waits for its end.
+pub(crate) fn kill_and_reap(pid: u32) {
+    // Both fail only if the child has ended already.
+    let _ignored = process::kill(pid, SIGKILL);
+    let _ignored = process::wait_for(pid);
 }
 
 /// Starts a thread that reads the output of a child, and wakes the event loop for each piece and for the end.

@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`container`] | how much memory and processor time the process may use |
-//! | [`copies`] | copies of the process, in which clients debug scripts |
-//! | [`disk`] | files, with one thread for syncs and one for removals |
+//! | [`debug_children`] | forked child processes, in which clients debug scripts |
+//! | [`disk`] | files, with threads for syncs, removals and other jobs |
 //! | [`eviction`] | the eviction policies |
 //! | [`lazyfree`] | the thread that frees large values |
 //! | [`persistence`] | snapshots and the append-only log |
@@ -19,7 +19,7 @@
 
 pub mod child;
 pub mod container;
-pub mod copies;
+pub mod debug_children;
 pub mod disk;
 pub mod eviction;
 pub mod lazyfree;

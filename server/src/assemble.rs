@@ -14,7 +14,7 @@ use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::{Heartbeat, Watchdog};
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
-use dovetail_backends::copies::Copies;
+use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::lazyfree::Lazyfree;
@@ -160,7 +160,7 @@ impl Assembly {
             oom_score: OomScore::default(),
             is_replica: false,
             child: Child::with_waker(sockets.waker()),
-            copies: Copies::new(sockets.waker()),
+            debug_children: DebugChildren::new(sockets.waker()),
             lazyfree: Lazyfree::default(),
             resolver: Resolver::new(sockets.waker()),
             supervisor,

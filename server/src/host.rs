@@ -13,7 +13,7 @@ use crate::title::Title;
 use crate::tls::ServerTls;
 use crate::watchdog::{Heartbeat, Watchdog};
 use dovetail_backends::child::Child;
-use dovetail_backends::copies::Copies;
+use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::{ListenSocket, choose};
@@ -80,8 +80,8 @@ pub(crate) struct ServerHost {
     pub(crate) is_replica: bool,
     /// The child process, if there is one.
     pub(crate) child: Child,
-    /// The copies of this process in which clients debug scripts.
-    pub(crate) copies: Copies,
+    /// The children in which clients debug scripts.
+    pub(crate) debug_children: DebugChildren,
     /// Frees large values in a thread.
     pub(crate) lazyfree: Lazyfree,
     /// Looks up host names.
@@ -420,7 +420,7 @@ impl Host for ServerHost {
         self.log.follow_rotation();
         // Inside another program, the children are its business.
         if matches!(self.stop_source, StopSource::Signals { .. }) {
-            system::reap_others(&|pid| self.child.has(pid) || self.copies.has(pid));
+            system::reap_others(&|pid| self.child.has(pid) || self.debug_children.has(pid));
         }
     }
 
@@ -491,8 +491,8 @@ impl Host for ServerHost {
     }
 
     fn copy_process(&mut self, client: ConnId) -> Result<CopyProcess, HostError> {
-        let Self { log, copies, .. } = self;
-        let copied = log.with_file(|file| copies.start(client, file))?;
+        let children = &mut self.debug_children;
+        let copied = self.log.with_file(|file| children.start(client, file))?;
         if matches!(copied, CopyProcess::Copy(_)) {
             self.oom_score.apply_to_child(&self.applied);
         }
@@ -500,19 +500,19 @@ impl Host for ServerHost {
     }
 
     fn send_to_copy(&mut self, client: ConnId, bytes: &[u8]) -> usize {
-        self.copies.send(client, bytes)
+        self.debug_children.send(client, bytes)
     }
 
     fn end_input_of_copy(&mut self, client: ConnId) {
-        self.copies.end_input(client);
+        self.debug_children.end_input(client);
     }
 
     fn take_from_copy(&mut self, client: ConnId) -> CopyOutput {
-        self.copies.take_output(client)
+        self.debug_children.take_output(client)
     }
 
     fn end_copy(&mut self, client: ConnId) {
-        self.copies.end(client);
+        self.debug_children.end(client);
     }
 
     fn restart(&mut self, pause: Micros) -> HostError {
@@ -553,7 +553,7 @@ impl ServerHost {
             return HostError(config_file::reason(&error));
         }
         self.child.kill();
-        self.copies.end_all();
+        self.debug_children.end_all();
         // With `io_uring` the listeners would stay open for some milliseconds, and keep the ports in use.
         self.listeners.borrow().refuse_connections();
         let error = invoked.run_again(pause);

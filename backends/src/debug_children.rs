@@ -1,11 +1,11 @@
-//! Copies of this process that talk to one client each, for the script debugger.
+//! Forked children that talk to one client each, for the script debugger.
 //!
-//! Shape: [`Copies::start`] forks and returns in both processes. Two pipes lead to the copy and back. A thread reads
-//! what the copy sends, so that the event loop never waits for it.
-//! Invariants: a copy ends when its [`Conversation`] is dropped, so it cannot run the event loop of the server. It keeps
+//! Shape: [`DebugChildren::start`] forks and returns in both processes. Two pipes lead to the child and back. A thread reads
+//! what the child sends, so that the event loop never waits for it.
+//! Invariants: a child ends when its [`Conversation`] is dropped, so it cannot run the event loop of the server. It keeps
 //! only its pipes, the standard descriptors and the log open. The kernel kills it when the server ends.
 
-use crate::child::{become_child, read_in_thread};
+use crate::child::{become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, is_interrupted};
 use dovetail_base::{ConnId, Now};
@@ -16,52 +16,42 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-/// The maximum number of copies at the same time: each may need as much memory as the server.
-const COPIES_MAX: usize = 64;
-/// The bytes that a copy reads at a time.
+/// The maximum number of children at the same time: each may need as much memory as the server.
+const CHILDREN_MAX: usize = 64;
+/// The bytes that a child reads at a time.
 const CHUNK_BYTES: usize = 16 << 10;
-const SIGKILL: i32 = 9;
 
-/// The copies of this process.
-pub struct Copies {
-    running: Vec<RunningCopy>,
+/// The children in which clients debug scripts.
+pub struct DebugChildren {
+    running: Vec<DebugChild>,
     wake: Arc<dyn Wake>,
 }
 
-impl fmt::Debug for Copies {
+impl fmt::Debug for DebugChildren {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Copies")
+        out.debug_struct("DebugChildren")
             .field("running", &self.running)
             .finish_non_exhaustive()
     }
 }
 
 #[derive(Debug)]
-struct RunningCopy {
+struct DebugChild {
     client: ConnId,
     pid: u32,
-    /// `None` when nothing more will be sent to it.
+    /// `None` when nothing more will be sent to the child.
     input: Option<Fd>,
     output: Receiver<Vec<u8>>,
 }
 
-impl RunningCopy {
-    /// Ends the copy, if it still runs, and waits for its end.
-    fn end(self) {
-        // Both fail only if the copy has ended already.
-        let _ignored = process::kill(self.pid, SIGKILL);
-        let _ignored = process::wait_for(self.pid);
-    }
-}
-
-impl Copies {
-    /// Whether this is the process id of a copy.
+impl DebugChildren {
+    /// Whether this is the process id of a child.
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
         self.running.iter().any(|it| it.pid == pid)
     }
 
-    /// Starts without a copy. `wake` wakes the event loop when a copy has sent something.
+    /// Starts without a child. `wake` wakes the event loop when a child has sent something.
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>) -> Self {
         Self {
@@ -70,29 +60,29 @@ impl Copies {
         }
     }
 
-    /// Copies this process, for a conversation with `client`. The copy keeps the descriptor `log`.
+    /// Forks a child, for a conversation with `client`. The child keeps the descriptor `log`.
     ///
     /// # Errors
-    /// When there are too many copies, or processes, memory or descriptors have run out.
+    /// When there are too many children, or processes, memory or descriptors have run out.
     pub fn start(
         &mut self,
         client: ConnId,
         log: Option<BorrowedFd<'_>>,
     ) -> Result<CopyProcess, HostError> {
-        if self.running.len() == COPIES_MAX {
-            let why = format!("{COPIES_MAX} scripts are being debugged already");
+        if self.running.len() == CHILDREN_MAX {
+            let why = format!("{CHILDREN_MAX} scripts are being debugged already");
             return Err(HostError(why));
         }
         let refused = |fault: SystemError| HostError(fault.to_string());
-        let (from_server, to_copy) = process::pipe(PipeMode::NonBlocking).map_err(refused)?;
-        let (from_copy, to_server) = process::pipe(PipeMode::Blocking).map_err(refused)?;
+        let (from_server, to_child) = process::pipe(PipeMode::NonBlocking).map_err(refused)?;
+        let (from_child, to_server) = process::pipe(PipeMode::Blocking).map_err(refused)?;
         process::let_reads_wait(from_server.as_fd()).map_err(refused)?;
         let begun = clock::monotonic();
         let parent = process::pid();
         match process::fork().map_err(refused)? {
             Forked::Child => {
-                // Close the other ends here: all that is not kept is closed without its owner.
-                drop((to_copy, from_copy));
+                // Close the other ends here: `become_child` would close them behind the back of their `Fd`.
+                drop((to_child, from_child));
                 let kept = [Some(from_server.as_fd()), Some(to_server.as_fd()), log];
                 become_child(parent, &kept.into_iter().flatten().collect::<Vec<_>>());
                 Ok(CopyProcess::Copy(Box::new(PipedConversation {
@@ -103,16 +93,15 @@ impl Copies {
             Forked::Parent(pid) => {
                 let stopped_us = clock::monotonic().minus(begun).0;
                 drop((from_server, to_server));
-                let output = read_in_thread(from_copy, Some(Arc::clone(&self.wake)));
+                let output = read_in_thread(from_child, Some(Arc::clone(&self.wake)));
                 let output = output.map_err(|error| {
-                    let _ignored = process::kill(pid, SIGKILL);
-                    let _ignored = process::wait_for(pid);
+                    kill_and_reap(pid);
                     HostError(error.to_string())
                 })?;
-                self.running.push(RunningCopy {
+                self.running.push(DebugChild {
                     client,
                     pid,
-                    input: Some(to_copy),
+                    input: Some(to_child),
                     output,
                 });
                 Ok(CopyProcess::Server { stopped_us, pid })
@@ -120,27 +109,27 @@ impl Copies {
         }
     }
 
-    fn of(&mut self, client: ConnId) -> Option<&mut RunningCopy> {
-        self.running.iter_mut().find(|copy| copy.client == client)
+    fn of(&mut self, client: ConnId) -> Option<&mut DebugChild> {
+        self.running.iter_mut().find(|child| child.client == client)
     }
 
-    /// Sends bytes to the copy of `client`. Does not wait: returns how many bytes the pipe had room for.
+    /// Sends bytes to the child of `client`. Does not wait: returns how many bytes the pipe had room for.
     pub fn send(&mut self, client: ConnId, bytes: &[u8]) -> usize {
-        let input = self.of(client).and_then(|copy| copy.input.as_ref());
-        // A write fails if the pipe is full, or if the copy has ended, which its output will tell.
+        let input = self.of(client).and_then(|child| child.input.as_ref());
+        // A write fails if the pipe is full, or if the child has ended, which its output will tell.
         input.map_or(0, |input| file::write(input.as_fd(), bytes).unwrap_or(0))
     }
 
-    /// Tells the copy of `client` that no more bytes will come.
+    /// Tells the child of `client` that no more bytes will come.
     pub fn end_input(&mut self, client: ConnId) {
-        if let Some(copy) = self.of(client) {
-            copy.input = None;
+        if let Some(child) = self.of(client) {
+            child.input = None;
         }
     }
 
-    /// Takes the next bytes that the copy of `client` has sent.
+    /// Takes the next bytes that the child of `client` has sent.
     pub fn take_output(&mut self, client: ConnId) -> CopyOutput {
-        match self.of(client).map(|copy| copy.output.try_recv()) {
+        match self.of(client).map(|child| child.output.try_recv()) {
             Some(Ok(bytes)) => CopyOutput::Bytes(bytes),
             Some(Err(TryRecvError::Empty)) => CopyOutput::Nothing,
             Some(Err(TryRecvError::Disconnected)) | None => {
@@ -150,26 +139,28 @@ impl Copies {
         }
     }
 
-    /// Ends the copy of `client`, if there is one.
+    /// Ends the child of `client`, if there is one.
     pub fn end(&mut self, client: ConnId) {
-        if let Some(index) = (self.running.iter()).position(|copy| copy.client == client) {
-            self.running.swap_remove(index).end();
+        if let Some(index) = (self.running.iter()).position(|child| child.client == client) {
+            kill_and_reap(self.running.swap_remove(index).pid);
         }
     }
 
-    /// Ends all copies.
+    /// Ends all children.
     pub fn end_all(&mut self) {
-        self.running.drain(..).for_each(RunningCopy::end);
+        for child in self.running.drain(..) {
+            kill_and_reap(child.pid);
+        }
     }
 }
 
-impl Drop for Copies {
+impl Drop for DebugChildren {
     fn drop(&mut self) {
         self.end_all();
     }
 }
 
-/// The conversation, as the copy sees it.
+/// The conversation, as the child sees it.
 struct PipedConversation {
     input: Fd,
     output: Fd,
@@ -181,7 +172,7 @@ impl Conversation for PipedConversation {
             match file::write(self.output.as_fd(), bytes) {
                 Ok(taken) => bytes = &bytes[taken..],
                 Err(fault) if is_interrupted(fault) => {}
-                // The server has ended or has closed the session, so this copy has no client left.
+                // The server has ended or has closed the session, so this child has no client left.
                 Err(_) => process::exit_now(1),
             }
         }
@@ -211,7 +202,7 @@ impl Conversation for PipedConversation {
 }
 
 impl Drop for PipedConversation {
-    /// A panic must not let the copy return to the event loop.
+    /// A panic must not let the child return to the event loop.
     fn drop(&mut self) {
         process::exit_now(1);
     }
@@ -233,18 +224,18 @@ mod tests {
         generation: 1,
     };
 
-    fn next_output(copies: &mut Copies) -> CopyOutput {
+    fn next_output(children: &mut DebugChildren) -> CopyOutput {
         loop {
-            match copies.take_output(CLIENT) {
+            match children.take_output(CLIENT) {
                 CopyOutput::Nothing => std::thread::yield_now(),
                 other => return other,
             }
         }
     }
 
-    /// Starts a copy that sends back everything in upper case, and `end` when no more will come.
-    fn start_echo(copies: &mut Copies) {
-        if let CopyProcess::Copy(mut conversation) = copies.start(CLIENT, None).unwrap() {
+    /// Starts a child that sends back everything in upper case, and `end` when no more will come.
+    fn start_echo(children: &mut DebugChildren) {
+        if let CopyProcess::Copy(mut conversation) = children.start(CLIENT, None).unwrap() {
             let mut input = Vec::new();
             while conversation.receive(&mut input) {
                 conversation.send(&input.to_ascii_uppercase());
@@ -256,40 +247,46 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_talks_to_its_client() {
-        let mut copies = Copies::new(Arc::new(NoWake));
-        start_echo(&mut copies);
-        assert_eq!(copies.send(CLIENT, b"abc"), 3);
-        assert_eq!(next_output(&mut copies), CopyOutput::Bytes(b"ABC".to_vec()));
-        copies.end_input(CLIENT);
-        assert_eq!(copies.send(CLIENT, b"abc"), 0);
-        assert_eq!(next_output(&mut copies), CopyOutput::Bytes(b"end".to_vec()));
-        assert_eq!(next_output(&mut copies), CopyOutput::Ended);
-        assert!(copies.running.is_empty());
+    fn a_child_talks_to_its_client() {
+        let mut children = DebugChildren::new(Arc::new(NoWake));
+        start_echo(&mut children);
+        assert_eq!(children.send(CLIENT, b"abc"), 3);
+        assert_eq!(
+            next_output(&mut children),
+            CopyOutput::Bytes(b"ABC".to_vec())
+        );
+        children.end_input(CLIENT);
+        assert_eq!(children.send(CLIENT, b"abc"), 0);
+        assert_eq!(
+            next_output(&mut children),
+            CopyOutput::Bytes(b"end".to_vec())
+        );
+        assert_eq!(next_output(&mut children), CopyOutput::Ended);
+        assert!(children.running.is_empty());
     }
 
     #[test]
-    fn a_copy_that_does_not_read_stops_nobody() {
-        let mut copies = Copies::new(Arc::new(NoWake));
-        if let CopyProcess::Copy(mut conversation) = copies.start(CLIENT, None).unwrap() {
+    fn a_child_that_does_not_read_does_not_block_the_server() {
+        let mut children = DebugChildren::new(Arc::new(NoWake));
+        if let CopyProcess::Copy(mut conversation) = children.start(CLIENT, None).unwrap() {
             loop {
                 conversation.now();
             }
         }
         let much = vec![b'x'; 1 << 20];
-        assert!(copies.send(CLIENT, &much) < much.len());
-        assert_eq!(copies.send(CLIENT, &much), 0);
-        copies.end(CLIENT);
-        assert_eq!(copies.take_output(CLIENT), CopyOutput::Ended);
+        assert!(children.send(CLIENT, &much) < much.len());
+        assert_eq!(children.send(CLIENT, &much), 0);
+        children.end(CLIENT);
+        assert_eq!(children.take_output(CLIENT), CopyOutput::Ended);
     }
 
     #[test]
-    fn a_copy_ends_when_its_code_panics() {
-        let mut copies = Copies::new(Arc::new(NoWake));
-        if let CopyProcess::Copy(conversation) = copies.start(CLIENT, None).unwrap() {
+    fn a_child_ends_when_its_code_panics() {
+        let mut children = DebugChildren::new(Arc::new(NoWake));
+        if let CopyProcess::Copy(conversation) = children.start(CLIENT, None).unwrap() {
             drop(conversation);
-            unreachable!("the copy has ended");
+            unreachable!("the child has ended");
         }
-        assert_eq!(next_output(&mut copies), CopyOutput::Ended);
+        assert_eq!(next_output(&mut children), CopyOutput::Ended);
     }
 }
