@@ -9,7 +9,7 @@ use crate::child::{become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, is_interrupted};
 use dovetail_base::{ConnId, Now};
-use dovetail_seam::host::{Conversation, CopyOutput, CopyProcess, HostError};
+use dovetail_seam::host::{Conversation, DebugFork, DebugOutput, HostError};
 use dovetail_seam::poller::{SystemError, Wake};
 use std::fmt;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -68,7 +68,7 @@ impl DebugChildren {
         &mut self,
         client: ConnId,
         log: Option<BorrowedFd<'_>>,
-    ) -> Result<CopyProcess, HostError> {
+    ) -> Result<DebugFork, HostError> {
         if self.running.len() == CHILDREN_MAX {
             let why = format!("{CHILDREN_MAX} scripts are being debugged already");
             return Err(HostError(why));
@@ -85,7 +85,7 @@ impl DebugChildren {
                 drop((to_child, from_child));
                 let kept = [Some(from_server.as_fd()), Some(to_server.as_fd()), log];
                 become_child(parent, &kept.into_iter().flatten().collect::<Vec<_>>());
-                Ok(CopyProcess::Copy(Box::new(PipedConversation {
+                Ok(DebugFork::Child(Box::new(PipedConversation {
                     input: from_server,
                     output: to_server,
                 })))
@@ -104,7 +104,7 @@ impl DebugChildren {
                     input: Some(to_child),
                     output,
                 });
-                Ok(CopyProcess::Server { stopped_us, pid })
+                Ok(DebugFork::Server { stopped_us, pid })
             }
         }
     }
@@ -128,13 +128,13 @@ impl DebugChildren {
     }
 
     /// Takes the next bytes that the child of `client` has sent.
-    pub fn take_output(&mut self, client: ConnId) -> CopyOutput {
+    pub fn take_output(&mut self, client: ConnId) -> DebugOutput {
         match self.of(client).map(|child| child.output.try_recv()) {
-            Some(Ok(bytes)) => CopyOutput::Bytes(bytes),
-            Some(Err(TryRecvError::Empty)) => CopyOutput::Nothing,
+            Some(Ok(bytes)) => DebugOutput::Bytes(bytes),
+            Some(Err(TryRecvError::Empty)) => DebugOutput::Nothing,
             Some(Err(TryRecvError::Disconnected)) | None => {
                 self.end(client);
-                CopyOutput::Ended
+                DebugOutput::Ended
             }
         }
     }
@@ -224,10 +224,10 @@ mod tests {
         generation: 1,
     };
 
-    fn next_output(children: &mut DebugChildren) -> CopyOutput {
+    fn next_output(children: &mut DebugChildren) -> DebugOutput {
         loop {
             match children.take_output(CLIENT) {
-                CopyOutput::Nothing => std::thread::yield_now(),
+                DebugOutput::Nothing => std::thread::yield_now(),
                 other => return other,
             }
         }
@@ -235,7 +235,7 @@ mod tests {
 
     /// Starts a child that sends back everything in upper case, and `end` when no more will come.
     fn start_echo(children: &mut DebugChildren) {
-        if let CopyProcess::Copy(mut conversation) = children.start(CLIENT, None).unwrap() {
+        if let DebugFork::Child(mut conversation) = children.start(CLIENT, None).unwrap() {
             let mut input = Vec::new();
             while conversation.receive(&mut input) {
                 conversation.send(&input.to_ascii_uppercase());
@@ -253,22 +253,22 @@ mod tests {
         assert_eq!(children.send(CLIENT, b"abc"), 3);
         assert_eq!(
             next_output(&mut children),
-            CopyOutput::Bytes(b"ABC".to_vec())
+            DebugOutput::Bytes(b"ABC".to_vec())
         );
         children.end_input(CLIENT);
         assert_eq!(children.send(CLIENT, b"abc"), 0);
         assert_eq!(
             next_output(&mut children),
-            CopyOutput::Bytes(b"end".to_vec())
+            DebugOutput::Bytes(b"end".to_vec())
         );
-        assert_eq!(next_output(&mut children), CopyOutput::Ended);
+        assert_eq!(next_output(&mut children), DebugOutput::Ended);
         assert!(children.running.is_empty());
     }
 
     #[test]
     fn a_child_that_does_not_read_does_not_block_the_server() {
         let mut children = DebugChildren::new(Arc::new(NoWake));
-        if let CopyProcess::Copy(mut conversation) = children.start(CLIENT, None).unwrap() {
+        if let DebugFork::Child(mut conversation) = children.start(CLIENT, None).unwrap() {
             loop {
                 conversation.now();
             }
@@ -277,16 +277,16 @@ mod tests {
         assert!(children.send(CLIENT, &much) < much.len());
         assert_eq!(children.send(CLIENT, &much), 0);
         children.end(CLIENT);
-        assert_eq!(children.take_output(CLIENT), CopyOutput::Ended);
+        assert_eq!(children.take_output(CLIENT), DebugOutput::Ended);
     }
 
     #[test]
     fn a_child_ends_when_its_code_panics() {
         let mut children = DebugChildren::new(Arc::new(NoWake));
-        if let CopyProcess::Copy(conversation) = children.start(CLIENT, None).unwrap() {
+        if let DebugFork::Child(conversation) = children.start(CLIENT, None).unwrap() {
             drop(conversation);
             unreachable!("the child has ended");
         }
-        assert_eq!(next_output(&mut children), CopyOutput::Ended);
+        assert_eq!(next_output(&mut children), DebugOutput::Ended);
     }
 }

@@ -28,7 +28,7 @@ use dovetail_base::{ConnId, Endpoint, ListenerId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::{
-    AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, CopyOutput, CopyProcess, Host,
+    AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, DebugFork, DebugOutput, Host,
     HostError, Job, Lookup, LoopHost, Output, ProcessStats, ProgressReporter, StopSignal,
     TlsCertificates,
 };
@@ -490,28 +490,28 @@ impl Host for ServerHost {
         self.child.kill();
     }
 
-    fn copy_process(&mut self, client: ConnId) -> Result<CopyProcess, HostError> {
+    fn fork_debug_child(&mut self, client: ConnId) -> Result<DebugFork, HostError> {
         let children = &mut self.debug_children;
-        let copied = self.log.with_file(|file| children.start(client, file))?;
-        if matches!(copied, CopyProcess::Copy(_)) {
+        let forked = self.log.with_file(|file| children.start(client, file))?;
+        if matches!(forked, DebugFork::Child(_)) {
             self.oom_score.apply_to_child(&self.applied);
         }
-        Ok(copied)
+        Ok(forked)
     }
 
-    fn send_to_copy(&mut self, client: ConnId, bytes: &[u8]) -> usize {
+    fn send_to_debug_child(&mut self, client: ConnId, bytes: &[u8]) -> usize {
         self.debug_children.send(client, bytes)
     }
 
-    fn end_input_of_copy(&mut self, client: ConnId) {
+    fn end_input_of_debug_child(&mut self, client: ConnId) {
         self.debug_children.end_input(client);
     }
 
-    fn take_from_copy(&mut self, client: ConnId) -> CopyOutput {
+    fn take_from_debug_child(&mut self, client: ConnId) -> DebugOutput {
         self.debug_children.take_output(client)
     }
 
-    fn end_copy(&mut self, client: ConnId) {
+    fn end_debug_child(&mut self, client: ConnId) {
         self.debug_children.end(client);
     }
 

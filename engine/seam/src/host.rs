@@ -178,7 +178,7 @@ impl ChildEnd {
     }
 }
 
-/// The connection of a copied process to the client for which it was made. When it is dropped, the copy ends.
+/// The connection of a debug child to its client. When the connection is dropped, the child ends.
 pub trait Conversation {
     /// Sends bytes to the client.
     fn send(&mut self, bytes: &[u8]);
@@ -190,36 +190,36 @@ pub trait Conversation {
     fn end(self: Box<Self>) -> !;
 }
 
-/// In which process [`Host::copy_process`] has returned. It returns in both.
-pub enum CopyProcess {
-    /// In the one that has called it.
+/// In which process [`Host::fork_debug_child`] has returned. It returns in both.
+pub enum DebugFork {
+    /// In the server.
     Server {
         /// How long this process was stopped, in microseconds.
         stopped_us: u64,
-        /// The process id of the copy.
+        /// The process id of the child.
         pid: u32,
     },
-    /// In the copy. It must not use connections, files or received bytes of the server, nor return to the event loop.
-    Copy(Box<dyn Conversation>),
+    /// In the child, which must not use connections, files or received bytes of the server, nor return to the event loop.
+    Child(Box<dyn Conversation>),
 }
 
-impl fmt::Debug for CopyProcess {
+impl fmt::Debug for DebugFork {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server { pid, .. } => write!(out, "Server {{ pid: {pid} }}"),
-            Self::Copy(_) => out.write_str("Copy"),
+            Self::Child(_) => out.write_str("Child"),
         }
     }
 }
 
-/// What a copied process has sent to its client.
+/// What a debug child has sent to its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyOutput {
+pub enum DebugOutput {
     /// Nothing new.
     Nothing,
     /// These bytes.
     Bytes(Vec<u8>),
-    /// Nothing more: it has ended.
+    /// Nothing more: the child has ended.
     Ended,
 }
 
@@ -399,26 +399,26 @@ pub trait Host {
     }
     /// Kills the child, if there is one, and waits until it has ended.
     fn kill_child(&mut self) {}
-    /// Copies this process with its memory, for a conversation with `client` that must not change the server. There
-    /// can be several copies.
+    /// Forks a debug child, for a conversation with `client` that must not change the server. There can be several
+    /// debug children.
     ///
     /// # Errors
-    /// When there can be no copy, with the reason for the client.
-    fn copy_process(&mut self, _client: ConnId) -> Result<CopyProcess, HostError> {
+    /// When there can be no child, with the reason for the client.
+    fn fork_debug_child(&mut self, _client: ConnId) -> Result<DebugFork, HostError> {
         Err(HostError("there are no child processes here".to_owned()))
     }
-    /// Passes on bytes of the client to its copy. Does not wait: returns how many bytes the copy has room for.
-    fn send_to_copy(&mut self, _client: ConnId, _bytes: &[u8]) -> usize {
+    /// Passes on bytes of the client to its debug child. Does not wait: returns how many bytes the child has room for.
+    fn send_to_debug_child(&mut self, _client: ConnId, _bytes: &[u8]) -> usize {
         0
     }
-    /// Tells the copy of `client` that no more bytes will come.
-    fn end_input_of_copy(&mut self, _client: ConnId) {}
-    /// What the copy has sent to its client. The host wakes the event loop when there is something new.
-    fn take_from_copy(&mut self, _client: ConnId) -> CopyOutput {
-        CopyOutput::Ended
+    /// Tells the debug child of `client` that no more bytes will come.
+    fn end_input_of_debug_child(&mut self, _client: ConnId) {}
+    /// What the debug child has sent to its client. The host wakes the event loop when there is something new.
+    fn take_from_debug_child(&mut self, _client: ConnId) -> DebugOutput {
+        DebugOutput::Ended
     }
-    /// Ends the copy of a client that has gone.
-    fn end_copy(&mut self, _client: ConnId) {}
+    /// Ends the debug child of a client that has gone.
+    fn end_debug_child(&mut self, _client: ConnId) {}
     /// Whether a background thread can free large values.
     fn has_lazy_free(&self) -> bool {
         false

@@ -2,10 +2,10 @@
 //!
 //! Shape: a debugged script is a suspended script. It continues when its client has sent a command for the debugger,
 //! which runs in the VM of the script (`context::script`). With SCRIPT DEBUG SYNC this happens in the server, and the
-//! other clients wait. With SCRIPT DEBUG YES it happens in a forked copy of the server, so other clients are served
-//! and the changes of the script are lost with the copy. The server then only passes on what the client and the copy
+//! other clients wait. With SCRIPT DEBUG YES it happens in a child process, so other clients are served
+//! and the changes of the script are lost with the child. The server then only passes on what the client and the child
 //! send to each other.
-//! Invariant: the copy never returns to the event loop.
+//! Invariant: the child never returns to the event loop.
 
 use super::script::{RunningScript, SuspendedScript, time_of_slice};
 use crate::NEVER;
@@ -15,12 +15,12 @@ use dovetail_context::command::Ctx;
 use dovetail_context::conn::{Partial, SessionFlags};
 use dovetail_context::script::{KillReason, Resume, ScriptRun, Words};
 use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, Stop};
-use dovetail_seam::host::CopyOutput;
+use dovetail_seam::host::DebugOutput;
 use dovetail_seam::log_event;
 
 /// The longest command for the debugger, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// After this time, input is offered again to a copy that has not read it.
+/// After this time, input is offered again to a child that has not read it.
 const RELAY_AGAIN: Micros = Micros::from_millis(1);
 /// How long a script may run without a stop if `busy-reply-threshold` is 0, in milliseconds.
 const DEFAULT_LIMIT_MS: u64 = 5000;
@@ -83,7 +83,7 @@ pub(super) fn next_debugger_step(
             limit => limit,
         };
         let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
-        // In a copy without a client, nobody else could end the script.
+        // In a child without a client, no other client could end the script.
         let is_abandoned = debugging.is_detached && ctx.persist.is_copy();
         return Some(match (is_over, is_abandoned) {
             (true, true) => Resume::Kill(KillReason::ByUser),
@@ -183,7 +183,7 @@ pub(super) fn end_debugging(ctx: &mut Ctx<'_>, running: &RunningScript) {
     ctx.clients.postponed.wake();
 }
 
-/// Passes on what clients and the copies that debug their scripts send to each other.
+/// Passes on what clients and the children that debug their scripts send to each other.
 pub(crate) fn relay_to_children(world: &mut World) {
     for id in world.debug_children.clone() {
         relay_input(world, id);
@@ -196,18 +196,18 @@ fn relay_input(world: &mut World, id: ConnId) {
         return;
     };
     if let Some(mut partial) = conn.input.partial.take() {
-        let taken = world.host.send_to_copy(id, &partial.bytes);
+        let taken = world.host.send_to_debug_child(id, &partial.bytes);
         partial.bytes.drain(..taken);
         conn.input.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
     }
     let is_over = conn.session.flags.intersects(SessionFlags::HALF_CLOSED);
     if is_over && conn.input.is_empty() {
-        world.host.end_input_of_copy(id);
+        world.host.end_input_of_debug_child(id);
     }
     world.clients.update_memory(id);
 }
 
-/// When to try again to pass on input that a copy does not read yet.
+/// When to try again to pass on input that a child does not read yet.
 pub(crate) fn next_relay(world: &World) -> Micros {
     let mut clients = world.debug_children.iter();
     let has_input = |id| {
@@ -224,14 +224,14 @@ pub(crate) fn next_relay(world: &World) -> Micros {
 
 fn relay_output(world: &mut World, id: ConnId) {
     loop {
-        match world.host.take_from_copy(id) {
-            CopyOutput::Nothing => return,
-            CopyOutput::Bytes(bytes) => {
+        match world.host.take_from_debug_child(id) {
+            DebugOutput::Nothing => return,
+            DebugOutput::Bytes(bytes) => {
                 let mut output = world.take_output(id);
                 output.tail().extend_from_slice(&bytes);
                 world.return_output(id, output);
             }
-            CopyOutput::Ended => {
+            DebugOutput::Ended => {
                 world.debug_children.retain(|client| *client != id);
                 world.clients.unblock(id, world.now.monotonic);
                 world.clients.close_after_reply(id);
@@ -241,10 +241,10 @@ fn relay_output(world: &mut World, id: ConnId) {
     }
 }
 
-/// Ends the copy that debugs a script of this client, if there is one.
+/// Ends the child that debugs a script of this client, if there is one.
 pub(crate) fn end_debug_child(world: &mut World, id: ConnId) {
     if world.debug_children.contains(&id) {
         world.debug_children.retain(|client| *client != id);
-        world.host.end_copy(id);
+        world.host.end_debug_child(id);
     }
 }

@@ -31,7 +31,7 @@ use dovetail_context::script::{
     ScriptRun, Yield,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
-use dovetail_seam::host::{Conversation, CopyProcess};
+use dovetail_seam::host::{Conversation, DebugFork};
 use dovetail_seam::log_event::{self, LogValue};
 
 /// How long a slow script runs in a turn, in nanoseconds.
@@ -133,7 +133,7 @@ pub(super) enum ScriptEnd {
 }
 
 impl Runner<'_> {
-    /// Begins to debug a script, here or in a copy of the server.
+    /// Begins to debug a script, here or in a child process.
     fn debug_script(
         &mut self,
         command: CommandId,
@@ -152,13 +152,13 @@ impl Runner<'_> {
             self.ctx.host.log(log_event::SCRIPT_BLOCKS, &line);
             return self.begin_debugging(command, args, run, begun);
         }
-        // The buffers of the poller may be missing in the copy.
+        // The buffers of the poller may be missing in the child.
         let owned = OwnedArgs::copy_of(args);
-        match self.ctx.host.copy_process(self.ctx.conn) {
-            Ok(CopyProcess::Copy(conversation)) => {
+        match self.ctx.host.fork_debug_child(self.ctx.conn) {
+            Ok(DebugFork::Child(conversation)) => {
                 self.debug_in_child(conversation, command, &owned.args(), run)
             }
-            Ok(CopyProcess::Server { stopped_us, pid }) => {
+            Ok(DebugFork::Server { stopped_us, pid }) => {
                 let line = format!("Debugging a script of client {peer} in process {pid}");
                 self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
                 self.ctx.persist.note_fork(stopped_us);
@@ -198,7 +198,7 @@ impl Runner<'_> {
         self.begin_script(command, args, script, begun)
     }
 
-    /// Debugs the script in a copy of the server, which ends with it.
+    /// Debugs the script in a child process, which ends with it.
     fn debug_in_child(
         &mut self,
         mut conversation: Box<dyn Conversation>,
