@@ -15,7 +15,8 @@ mod receiving;
 
 use super::ListenSocket;
 use super::sockets::{
-    Conn, Fill, Kept, OpenListener, PendingEvent, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES, Sockets,
+    ACCEPT_PAUSE, Conn, NO_CONN_SLOT, PendingEvent, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES,
+    Sockets,
 };
 use super::threads::SystemPoller;
 use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, Wait, features};
@@ -35,10 +36,6 @@ use std::sync::Arc;
 /// The rest of a value is received directly into the engine's buffer if it has at least this many bytes. For
 /// fewer, copying costs less than cancelling and restarting the multishot receive.
 const DIRECT_BYTES: usize = 8 * 1024;
-/// How long a listener accepts no clients after a failure, unless a connection closes earlier.
-const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
-/// The slot number in tokens of listeners and of the waker.
-const NO_CONN_SLOT: u32 = u32::MAX;
 /// The token of the waker.
 const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
 /// Flag in the token of a request that waits for an outbound connection.
@@ -50,7 +47,7 @@ pub trait Choice {
     const FEATURES: Features;
 }
 
-/// All of them.
+/// All features that the kernel has.
 #[derive(Debug)]
 pub struct AllFeatures;
 
@@ -86,7 +83,7 @@ pub struct Uring<C> {
     closing: Vec<ConnId>,
     /// Connections that need a new receive request.
     to_receive: Vec<ConnId>,
-    /// The same, but others have used up the pool before: these come first.
+    /// Connections whose last receive found the pool empty. They get their new request first.
     starved: Vec<ConnId>,
     /// Connections to check after this batch: they have ended, or have more to send.
     after_batch: Vec<ConnId>,
@@ -144,17 +141,7 @@ impl<C: Choice> Uring<C> {
         if conn.phase == Phase::Ended {
             return;
         }
-        if conn.phase == Phase::Connecting {
-            conn.fault.get_or_insert(SystemError {
-                op: "connect",
-                errno: libc::ECANCELED,
-            });
-        }
-        conn.requests.was_connecting = conn.phase == Phase::Connecting;
-        conn.phase = Phase::Ended;
-        conn.fill = None;
-        conn.undelivered = Vec::new();
-        conn.output.clear();
+        conn.requests.was_connecting = conn.end();
         // Shut down explicitly: closing alone does not end a connection while requests use its socket.
         self.ring.count_call();
         let _ = socket::shutdown(conn.fd.as_fd(), socket::Directions::Both);
@@ -192,50 +179,15 @@ impl<C: Choice> Uring<C> {
             && requests.sending == 0
         {
             conn.requests.is_end_reported = true;
-            let result = conn.result();
-            self.sockets
-                .pending
-                .push_back(if conn.requests.was_connecting {
-                    PendingEvent::Connected { conn: id, result }
-                } else {
-                    PendingEvent::Closed { conn: id, result }
-                });
+            let event = conn.last_event(conn.requests.was_connecting);
+            self.sockets.pending.push_back(event);
         }
     }
 
     fn fail(&mut self, id: ConnId, fault: SystemError) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
-            // If one side has ended the connection already, later errors are expected and not reported.
-            if !matches!(conn.phase, Phase::EndOfInput | Phase::Closing) {
-                conn.fault.get_or_insert(fault);
-            }
+            conn.note_fault(fault);
             self.end_connection(id);
-        }
-    }
-
-    /// Reports that the peer has ended its stream.
-    fn report_end_of_input(&mut self, id: ConnId) {
-        if let Some(conn) = self.sockets.table.get_mut(id)
-            && conn.phase == Phase::Open
-        {
-            conn.phase = Phase::EndOfInput;
-            conn.fill = None;
-            self.sockets
-                .pending
-                .push_back(PendingEvent::EndOfInput { conn: id });
-        }
-    }
-
-    /// Closes a connection gracefully: replies that the engine gives in this turn are still sent.
-    fn close_after_sending(&mut self, id: ConnId) {
-        if let Some(conn) = self.sockets.table.get_mut(id)
-            && matches!(conn.phase, Phase::Open | Phase::EndOfInput)
-        {
-            conn.phase = Phase::Closing;
-            conn.fill = None;
-            conn.undelivered = Vec::new();
-            self.stop_receiving(id);
-            self.closing.push(id);
         }
     }
 
@@ -336,11 +288,11 @@ impl<C: Choice> Uring<C> {
 
     fn on_waker(&mut self, done: &Completion) -> Processed {
         self.is_waker_armed &= done.has_more;
-        // While the sockets move to another poller, leave the wake to that.
+        // While the sockets move to another poller, leave the wake to that poller.
         if self.is_releasing || matches!(done.outcome, Outcome::Result(result) if result < 0) {
             return Processed::Nothing;
         }
-        // The ring reports each write to the descriptor, so nobody has to read it.
+        // The ring reports each write to the descriptor, so the descriptor need not be read.
         match self.sockets.waker.take() {
             true => Processed::Woken,
             false => Processed::Nothing,
@@ -524,13 +476,8 @@ impl<C: Choice> Poller for Uring<C> {
         listener: ListenerId,
         listen_socket: ListenSocket,
     ) -> Result<(), SystemError> {
-        self.sockets.set_listener_options(&listen_socket);
-        self.sockets.listeners.push(OpenListener {
-            id: listener,
-            fd: listen_socket,
-            is_paused: false,
-        });
-        self.arm_listener(self.sockets.listeners.len() - 1);
+        let at = self.sockets.add_listener(listener, listen_socket);
+        self.arm_listener(at);
         Ok(())
     }
 
@@ -556,8 +503,7 @@ impl<C: Choice> Poller for Uring<C> {
     fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
         let fd = socket::connect(peer, self.sockets.options.source)?;
         self.ring.count_call();
-        self.sockets.set_connection_options(&fd);
-        let id = self.sockets.table.insert(fd, Phase::Connecting);
+        let id = self.sockets.add_connecting(fd);
         self.resume_connection(id);
         Ok(id)
     }
@@ -596,13 +542,8 @@ impl<C: Choice> Poller for Uring<C> {
                     return Some(self.sockets.deliver(pending));
                 };
                 match self.take_kept(conn) {
+                    Some(kept) => return Some(kept.into_event(conn, &mut self.kept)),
                     None => continue,
-                    Some(Kept::Value(buffer)) => return Some(Event::Filled { conn, buffer }),
-                    Some(Kept::Bytes(bytes)) => {
-                        self.kept = bytes;
-                        let bytes = &mut self.kept;
-                        return Some(Event::Received { conn, bytes });
-                    }
                 }
             }
             let done = self.done.pop_front()?;
@@ -652,20 +593,11 @@ impl<C: Choice> Poller for Uring<C> {
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
+        let Some(conn) = self.sockets.table.get_open(id) else {
             return;
         };
-        if conn.phase != Phase::Open {
-            return;
-        }
-        assert!(conn.fill.is_none(), "one value at a time is filled");
-        let fill = Fill::new(buffer, wanted, &mut conn.undelivered);
-        let is_direct = fill.missing() >= DIRECT_BYTES;
-        if is_direct {
+        if conn.begin_fill(buffer, wanted) >= DIRECT_BYTES {
             conn.small_receives = SMALL_RECEIVES;
-        }
-        conn.fill = Some(Box::new(fill));
-        if is_direct {
             self.stop_receiving(id);
         }
         self.resume_receiving(id);
@@ -683,11 +615,16 @@ impl<C: Choice> Poller for Uring<C> {
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
-        let Some(conn) = self.sockets.table.get(id) else {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
         match (how, conn.phase) {
-            (Close::Graceful, Phase::Open | Phase::EndOfInput) => self.close_after_sending(id),
+            (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
+                // Replies that the engine gives in this turn are still sent.
+                conn.begin_closing();
+                self.stop_receiving(id);
+                self.closing.push(id);
+            }
             (Close::Graceful, Phase::Closing) => {}
             _ => self.end_connection(id),
         }

@@ -13,7 +13,7 @@ mod listeners;
 
 use super::ListenSocket;
 use super::sockets::{
-    Conn, Fill, Kept, OpenListener, Output, PendingEvent, Phase, REPLY_KEPT_BYTES,
+    ACCEPT_PAUSE, Conn, Kept, NO_CONN_SLOT, Output, PendingEvent, Phase, REPLY_KEPT_BYTES,
     SMALL_RECEIVE_BYTES, SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
@@ -33,10 +33,6 @@ use std::sync::Arc;
 const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
 /// How many times one connection may fill the buffer in a turn before it is the turn of the next connection.
 const FULL_RECEIVES_MAX: u32 = 4;
-/// How long a listener accepts no clients after a failure, unless a connection closes earlier.
-const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
-/// The slot number in tokens of listeners and of the waker.
-const NO_CONN_SLOT: u32 = u32::MAX;
 /// The token of the waker.
 const WAKER_TOKEN: u64 = u64::MAX;
 
@@ -86,7 +82,7 @@ pub struct Readiness<S> {
     source: S,
     sockets: Sockets,
     is_waker_armed: bool,
-    /// The source reports the waker once for each wake, so that nobody has to read it. A later wait may drop that report, so
+    /// The source reports the waker once for each wake, so the descriptor need not be read. A later wait may drop that report, so
     /// the flag of the waker says whether there was a wake.
     is_waker_unread: bool,
     ready: Vec<Ready>,
@@ -163,17 +159,7 @@ impl<S: ReadySource> Readiness<S> {
         if conn.phase == Phase::Ended {
             return;
         }
-        let was_connecting = conn.phase == Phase::Connecting;
-        if was_connecting {
-            conn.fault.get_or_insert(SystemError {
-                op: "connect",
-                errno: libc::ECANCELED,
-            });
-        }
-        conn.phase = Phase::Ended;
-        conn.fill = None;
-        conn.undelivered = Vec::new();
-        conn.output.clear();
+        let was_connecting = conn.end();
         // Unregister explicitly: closing alone would leave the socket registered while a child process
         // holds it too.
         if conn.registered != Interest::NONE {
@@ -191,21 +177,14 @@ impl<S: ReadySource> Readiness<S> {
         // socket too.
         self.calls.syscalls += 1;
         let _ = socket::shutdown(conn.fd.as_fd(), socket::Directions::Both);
-        let result = conn.result();
-        self.sockets.pending.push_back(if was_connecting {
-            PendingEvent::Connected { conn: id, result }
-        } else {
-            PendingEvent::Closed { conn: id, result }
-        });
+        let event = conn.last_event(was_connecting);
+        self.sockets.pending.push_back(event);
         self.accept_paused_until = self.accept_paused_until.map(|_| Micros(0));
     }
 
     fn fail(&mut self, id: ConnId, fault: SystemError) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
-            // If one side has ended the connection already, later errors are expected and not reported.
-            if !matches!(conn.phase, Phase::EndOfInput | Phase::Closing) {
-                conn.fault.get_or_insert(fault);
-            }
+            conn.note_fault(fault);
             self.end_connection(id);
         }
     }
@@ -269,28 +248,9 @@ impl<S: ReadySource> Readiness<S> {
 
     /// Reports that the peer has ended its stream.
     fn report_end_of_input(&mut self, id: ConnId) {
-        if let Some(conn) = self.sockets.table.get_mut(id)
-            && conn.phase == Phase::Open
-        {
-            conn.phase = Phase::EndOfInput;
-            conn.fill = None;
-            self.sockets
-                .pending
-                .push_back(PendingEvent::EndOfInput { conn: id });
+        if self.sockets.report_end_of_input(id) {
             // A socket at the end of its stream stays readable, so stop watching it.
             self.update_interest(id);
-        }
-    }
-
-    /// Closes a connection gracefully: replies that the engine gives in this turn are still sent.
-    fn close_after_sending(&mut self, id: ConnId) {
-        if let Some(conn) = self.sockets.table.get_mut(id)
-            && matches!(conn.phase, Phase::Open | Phase::EndOfInput)
-        {
-            conn.phase = Phase::Closing;
-            conn.fill = None;
-            conn.undelivered = Vec::new();
-            self.closing.push(id);
         }
     }
 
@@ -564,13 +524,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
         listener: ListenerId,
         listen_socket: ListenSocket,
     ) -> Result<(), SystemError> {
-        self.sockets.set_listener_options(&listen_socket);
-        self.sockets.listeners.push(OpenListener {
-            id: listener,
-            fd: listen_socket,
-            is_paused: false,
-        });
-        let done = self.arm_listener(self.sockets.listeners.len() - 1);
+        let at = self.sockets.add_listener(listener, listen_socket);
+        let done = self.arm_listener(at);
         if done.is_err() {
             self.sockets.listeners.pop();
         }
@@ -608,8 +563,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
             });
         }
         self.calls.syscalls += 2;
-        self.sockets.set_connection_options(&fd);
-        let id = self.sockets.table.insert(fd, Phase::Connecting);
+        let id = self.sockets.add_connecting(fd);
         self.update_interest(id);
         Ok(id)
     }
@@ -648,13 +602,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
                     return Some(self.sockets.deliver(pending));
                 };
                 match self.take_kept(conn) {
+                    Some(kept) => return Some(kept.into_event(conn, &mut self.kept)),
                     None => continue,
-                    Some(Kept::Value(buffer)) => return Some(Event::Filled { conn, buffer }),
-                    Some(Kept::Bytes(bytes)) => {
-                        self.kept = bytes;
-                        let bytes = &mut self.kept;
-                        return Some(Event::Received { conn, bytes });
-                    }
                 }
             }
             let Some(&ready) = self.ready.get(self.at) else {
@@ -723,16 +672,11 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            return;
-        };
-        if conn.phase != Phase::Open {
-            return;
+        if let Some(conn) = self.sockets.table.get_open(id) {
+            conn.begin_fill(buffer, wanted);
+            conn.small_receives = SMALL_RECEIVES;
+            self.resume_receiving(id);
         }
-        assert!(conn.fill.is_none(), "one value at a time is filled");
-        conn.fill = Some(Box::new(Fill::new(buffer, wanted, &mut conn.undelivered)));
-        conn.small_receives = SMALL_RECEIVES;
-        self.resume_receiving(id);
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
@@ -744,11 +688,15 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
-        let Some(conn) = self.sockets.table.get(id) else {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
         match (how, conn.phase) {
-            (Close::Graceful, Phase::Open | Phase::EndOfInput) => self.close_after_sending(id),
+            (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
+                // Replies that the engine gives in this turn are still sent.
+                conn.begin_closing();
+                self.closing.push(id);
+            }
             (Close::Graceful, Phase::Closing) => {}
             _ => self.end_connection(id),
         }

@@ -11,7 +11,7 @@ use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
 use crate::sys::socket;
 use crate::tls::TlsHost;
-use dovetail_base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     CertificateUsers, Endpoint, Event, Reading, SocketInfo, SocketOptions, SystemError,
@@ -21,6 +21,10 @@ use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 
+/// How long a listener accepts no clients after a failure, unless a connection closes earlier.
+pub(super) const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
+/// The slot number in tokens of listeners and of the waker.
+pub(super) const NO_CONN_SLOT: u32 = u32::MAX;
 /// Reply buffers larger than this are freed instead of reused.
 pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
 /// Replies that wait to be sent are merged into one buffer up to this size.
@@ -139,23 +143,44 @@ impl Sockets {
         }
     }
 
-    /// Sets the options of a listener; accepted connections inherit them.
-    pub(super) fn set_listener_options(&self, listen_socket: &Fd) {
-        // Both calls fail on unix sockets, which do not need these options.
-        let _ = socket::set_nodelay(listen_socket.as_fd());
-        let _ = socket::set_keepalive(listen_socket.as_fd(), self.options.keepalive_secs);
+    /// Adds a listener, and returns its position.
+    pub(super) fn add_listener(&mut self, id: ListenerId, fd: Fd) -> usize {
+        self.configure(&fd);
+        let is_paused = false;
+        self.listeners.push(OpenListener { id, fd, is_paused });
+        self.listeners.len() - 1
     }
 
-    /// Sets the options of an outbound connection.
-    pub(super) fn set_connection_options(&self, conn: &Fd) {
-        self.set_listener_options(conn);
+    /// Adds an outbound connection that is not established yet.
+    pub(super) fn add_connecting(&mut self, fd: Fd) -> ConnId {
+        self.configure(&fd);
+        self.table.insert(fd, Phase::Connecting)
+    }
+
+    /// Sets the options of a socket. Accepted connections inherit those of their listener.
+    fn configure(&self, fd: &Fd) {
+        // Both calls fail on unix sockets, which do not need these options.
+        let _ = socket::set_nodelay(fd.as_fd());
+        let _ = socket::set_keepalive(fd.as_fd(), self.options.keepalive_secs);
+    }
+
+    /// Reports that the peer of an open connection has ended its stream. Returns false for other connections.
+    pub(super) fn report_end_of_input(&mut self, id: ConnId) -> bool {
+        let Some(conn) = self.table.get_open(id) else {
+            return false;
+        };
+        conn.phase = Phase::EndOfInput;
+        conn.fill = None;
+        self.pending
+            .push_back(PendingEvent::EndOfInput { conn: id });
+        true
     }
 
     /// Sets new options on all listeners.
     pub(super) fn set_options(&mut self, options: SocketOptions) {
         self.options = options;
         for listen_socket in &self.listeners {
-            self.set_listener_options(&listen_socket.fd);
+            self.configure(&listen_socket.fd);
         }
     }
 
@@ -260,7 +285,7 @@ pub(super) enum PendingEvent {
 }
 
 impl PendingEvent {
-    /// The connection that it is about.
+    /// The connection of the event.
     pub(super) const fn conn(&self) -> Option<ConnId> {
         match self {
             Self::Accepted { conn, .. }
@@ -376,6 +401,19 @@ pub(super) enum Kept {
     Bytes(Vec<u8>),
 }
 
+impl Kept {
+    /// The event for this input. `lent` holds the bytes while the machine reads them.
+    pub(super) fn into_event(self, conn: ConnId, lent: &mut Vec<u8>) -> Event<'_> {
+        match self {
+            Self::Value(buffer) => Event::Filled { conn, buffer },
+            Self::Bytes(bytes) => {
+                *lent = bytes;
+                Event::Received { conn, bytes: lent }
+            }
+        }
+    }
+}
+
 impl Conn {
     /// Whether the machine gets something before the connection receives more.
     pub(super) fn has_kept(&self) -> bool {
@@ -394,9 +432,50 @@ impl Conn {
         })
     }
 
-    /// The result for the `Closed` event.
-    pub(super) fn result(&self) -> Result<(), SystemError> {
-        self.fault.map_or(Ok(()), Err)
+    /// Begins to receive a large value into `buffer`. Returns how many bytes have not arrived yet.
+    pub(super) fn begin_fill(&mut self, buffer: Vec<u8>, wanted: usize) -> usize {
+        assert!(self.fill.is_none(), "one value at a time is filled");
+        let fill = Fill::new(buffer, wanted, &mut self.undelivered);
+        self.fill.insert(Box::new(fill)).missing()
+    }
+
+    /// Notes the error that ends the connection. If one side has ended the connection already, errors are expected and
+    /// not reported.
+    pub(super) fn note_fault(&mut self, fault: SystemError) {
+        if !matches!(self.phase, Phase::EndOfInput | Phase::Closing) {
+            self.fault.get_or_insert(fault);
+        }
+    }
+
+    /// Drops all input. The connection ends when its replies are sent.
+    pub(super) fn begin_closing(&mut self) {
+        self.phase = Phase::Closing;
+        self.fill = None;
+        self.undelivered = Vec::new();
+    }
+
+    /// Drops all input and output. Returns whether the connection was not established yet.
+    pub(super) fn end(&mut self) -> bool {
+        let was_connecting = self.phase == Phase::Connecting;
+        if was_connecting {
+            self.fault.get_or_insert(SystemError {
+                op: "connect",
+                errno: libc::ECANCELED,
+            });
+        }
+        self.begin_closing();
+        self.phase = Phase::Ended;
+        self.output.clear();
+        was_connecting
+    }
+
+    /// The last event of a connection that has ended.
+    pub(super) fn last_event(&self, was_connecting: bool) -> PendingEvent {
+        let (conn, result) = (self.id, self.fault.map_or(Ok(()), Err));
+        match was_connecting {
+            true => PendingEvent::Connected { conn, result },
+            false => PendingEvent::Closed { conn, result },
+        }
     }
 }
 
@@ -597,6 +676,11 @@ impl Table {
         } else {
             None
         }
+    }
+
+    /// The connection with this id, if it is open in both directions.
+    pub(super) fn get_open(&mut self, id: ConnId) -> Option<&mut Conn> {
+        self.get_mut(id).filter(|conn| conn.phase == Phase::Open)
     }
 
     /// Removes a connection, lent or not. Dropping the result closes its descriptor. The slot gets a new generation.

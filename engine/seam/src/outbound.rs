@@ -84,15 +84,7 @@ impl<T> OutboundConnections<T> {
 
     /// Opens a connection to `target`.
     pub fn open(&mut self, data: T, target: Target, actions: &mut Vec<Action>) -> ConnectTicket {
-        self.tickets_issued += 1;
-        let ticket = ConnectTicket(self.tickets_issued);
-        let connection = Connection {
-            data,
-            stage: Stage::Requested,
-            output: ReplyBuf::new(),
-            unsent: 0,
-        };
-        self.connections.insert(ticket, connection);
+        let ticket = self.add(data);
         let Target { peer, tls_host } = target;
         actions.push(Action::Connect {
             ticket,
@@ -102,8 +94,14 @@ impl<T> OutboundConnections<T> {
         ticket
     }
 
-    /// The same for a connection inside the process, which has its id already. The machine itself reports its events.
+    /// Opens a connection inside the process, which has its id already. The machine itself reports its events.
     pub fn open_internal(&mut self, data: T, conn: ConnId) -> ConnectTicket {
+        let ticket = self.add(data);
+        self.on_connect_started(ticket, Ok(conn));
+        ticket
+    }
+
+    fn add(&mut self, data: T) -> ConnectTicket {
         self.tickets_issued += 1;
         let ticket = ConnectTicket(self.tickets_issued);
         let connection = Connection {
@@ -113,7 +111,6 @@ impl<T> OutboundConnections<T> {
             unsent: 0,
         };
         self.connections.insert(ticket, connection);
-        self.on_connect_started(ticket, Ok(conn));
         ticket
     }
 

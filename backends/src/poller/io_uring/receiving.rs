@@ -144,7 +144,7 @@ impl<C: Choice> Uring<C> {
         }
         conn.is_at_end = true;
         if !conn.has_kept() && !self.is_releasing {
-            self.report_end_of_input(id);
+            self.sockets.report_end_of_input(id);
         }
     }
 
@@ -183,7 +183,9 @@ impl<C: Choice> Uring<C> {
             return;
         }
         match self.sockets.table.get(id) {
-            Some(conn) if conn.is_at_end => self.report_end_of_input(id),
+            Some(conn) if conn.is_at_end => {
+                self.sockets.report_end_of_input(id);
+            }
             Some(_) => self.receive(id),
             None => {}
         }
