@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    Contents, Start, contents, copy_with, ensure_same, seed, start_in, stop,
+    Contents, Start, contents, copy_with, ensure_same, field, seed, start_in, start_in_dir, stop,
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::is_long;
@@ -284,7 +284,37 @@ fn a_damaged_sealed_log_is_refused(setup: &Setup) -> Result<()> {
     damaged_log(&strict, "INCR", ChecksumCoverage::ButItsEnd, 80)
 }
 
+/// With such an offset, the replication stream would overflow.
+fn an_impossible_replication_offset_in_a_snapshot_is_ignored(setup: &Setup) -> Result<()> {
+    let id = "a".repeat(40);
+    for (stored, expected) in [("1000", "1000"), ("18446744073709551615", "0")] {
+        let mut snapshot = b"REDIS0009".to_vec();
+        for (name, value) in [
+            ("repl-id", &*id),
+            ("repl-stream-db", "0"),
+            ("repl-offset", stored),
+        ] {
+            snapshot.push(0xfa);
+            for text in [name, value] {
+                snapshot.push(u8::try_from(text.len())?);
+                snapshot.extend_from_slice(text.as_bytes());
+            }
+        }
+        // The end, without a checksum.
+        snapshot.extend_from_slice(b"\xff\0\0\0\0\0\0\0\0");
+        let dir = TempDir::new()?;
+        fs::write(dir.path().join("dump.rdb"), snapshot)?;
+        let server = start_in_dir(&setup.launch(), dir)?;
+        let mut client = server.client()?;
+        let offset = field(&mut client, "master_repl_offset")?;
+        ensure!(offset == expected, "{offset} after loading {stored}");
+        client.expect("SET a 1", "+OK\r\n")?;
+    }
+    Ok(())
+}
+
 one_poller!(
+    an_impossible_replication_offset_in_a_snapshot_is_ignored,
     a_damaged_snapshot_is_refused,
     a_damaged_snapshot_of_all_types_is_refused,
     a_damaged_snapshot_without_a_checksum_causes_no_crash,

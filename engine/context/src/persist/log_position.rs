@@ -1,7 +1,7 @@
 //! The position in the replication stream at which a closed log ends, so that a restart needs no full resync.
 //!
-//! Shape: one line in a file beside the log, from a shutdown to the next start. It also has the name of the log's last file
-//! and the length of all files. So it does not count if another server or an operator has changed the log meanwhile.
+//! Shape: one line in a file beside the log, from a shutdown to the next start. The line also has the name of the log's last file
+//! and the length of all files. So the line does not count if another server or an operator has changed the log meanwhile.
 
 use super::Persist;
 use crate::replication::{Ancestors, ReplicationId, StreamPosition};
@@ -11,6 +11,9 @@ use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
 use std::path::PathBuf;
 
+/// A replication offset in a file counts only if it is below this limit. No stream gets so far, so a higher offset is
+/// damage. The stream would soon pass the signed 64 bits that offsets have in the protocol.
+pub const STORED_OFFSET_LIMIT: u64 = 1 << 62;
 /// More than the longest line, which has all ancestors and a file name of 255 bytes.
 const LINE_BYTES_MAX: usize = 1024;
 
@@ -49,7 +52,7 @@ impl Persist {
         } = position;
         let mut disk = self.disk.borrow_mut();
         let file = disk.open(&path, Open::Create)?;
-        // A part of the line does not count.
+        // After a short write, the next start ignores the incomplete line.
         let written = disk.write(
             file,
             format!("{id} {offset} {} {ancestors}{end}", db.0).as_bytes(),
@@ -79,7 +82,7 @@ impl Persist {
                 .next()?
                 .parse()
                 .ok()
-                .filter(|offset| *offset < 1 << 62)?,
+                .filter(|offset| *offset < STORED_OFFSET_LIMIT)?,
             db: DbIndex(
                 words
                     .next()?

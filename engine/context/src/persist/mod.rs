@@ -16,6 +16,7 @@ mod slices;
 mod write_dataset;
 
 pub use key_commands::{StringBatch, write_key_part};
+pub use log_position::STORED_OFFSET_LIMIT;
 pub use save::{FinishedSave, SaveContext};
 pub use schedule::DueSave;
 

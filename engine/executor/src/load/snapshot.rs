@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
+use dovetail_context::persist::STORED_OFFSET_LIMIT;
 use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
 use dovetail_dataset::keyspace::Expired;
@@ -189,7 +190,7 @@ fn read_aux_field(world: &mut World, place: &mut SnapshotPosition, name: &[u8], 
     match name {
         b"repl-id" => place.id = ReplicationId::parse(value),
         b"repl-ancestors" => place.ancestors = Ancestors::read(value),
-        b"repl-offset" => place.offset = number(),
+        b"repl-offset" => place.offset = number().filter(|at| *at < STORED_OFFSET_LIMIT),
         b"repl-stream-db" => {
             let db = number().and_then(|db| u32::try_from(db).ok());
             place.db = db.filter(|db| (*db as usize) < world.keyspace.count());
