@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// Groups with a higher limit have none: version 1 shows a huge number then.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
-/// What the control groups of this process allow. `None`: as much as the machine has.
+/// The limits of the control groups of this process. `None`: as much as the machine has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
     /// Bytes of memory. When the processes of the group need more, the kernel kills one of them.

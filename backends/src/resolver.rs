@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How long an answer stays valid after it was read.
 const READ_ANSWER_TTL: Micros = Micros::from_secs(1);
-/// How long an answer is kept if nobody reads it.
+/// How long an unread answer is kept.
 const UNREAD_ANSWER_TTL: Micros = Micros::from_secs(60);
 /// Lookups that run at the same time; other names wait until the caller asks again.
 const LOOKUPS_MAX: usize = 16;

@@ -47,9 +47,9 @@ pub struct PollerEntry {
     pub run: Run,
     /// Like `run`, with encryption.
     pub run_with_tls: Run,
-    /// The same with threads that receive and send.
+    /// Like `run`, with threads that receive and send.
     pub run_with_threads: Run,
-    /// The same with both: each thread encrypts for its connections.
+    /// Like `run`, with threads and encryption: each thread encrypts for its connections.
     pub run_with_threads_and_tls: Run,
 }
 

@@ -57,7 +57,7 @@ pub trait ReadySource: Sized {
         was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError>;
-    /// Watches the descriptor of a waker. Returns whether it is reported once for each wake, also if nobody reads it.
+    /// Watches the descriptor of a waker. Returns whether each wake is reported once, even if the descriptor is not read.
     ///
     /// # Errors
     /// When the source cannot hold the descriptor.

@@ -39,7 +39,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use worker::{AT_ONCE, FAILED, HANGS};
 
-/// What the mailboxes are made of. `tests/model` has its own.
+/// The locks and atomics of the mailboxes. `tests/model` replaces them.
 mod sync {
     pub(super) use std::sync::atomic::{AtomicBool, Ordering};
     pub(super) use std::sync::{Mutex, MutexGuard};
@@ -88,9 +88,9 @@ pub struct Threads<P> {
     balance: Balance,
     /// How long the event loop has been in `own`, while it served all connections itself.
     waited: Micros,
-    /// What all connections have received since the start, with the values that are still on their way.
+    /// The bytes that all connections have received since the start, including values that are still on their way.
     received_bytes: u64,
-    /// What `own` does, and what all threads do.
+    /// The load of `own`. `loads` has those of all threads.
     own_load: ThreadLoad,
     own_meter: Meter,
     loads: Vec<ThreadLoad>,

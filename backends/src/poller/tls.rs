@@ -3,7 +3,7 @@
 //! Shape: the poller below moves encrypted bytes, the machine sees plain ones. Connections without TLS pass
 //! through. `TlsState` has everything that does not depend on the poller below, and moves with the sockets.
 //! The machine learns of a client when its handshake is complete. Unlike other pollers, this one has timeouts and
-//! limits: until then, nobody else could have them.
+//! limits: the machine cannot apply its own to a client that it does not know yet.
 //! Invariants: bytes of one connection leave in the order in which rustls has made them. Replies are encrypted only
 //! when the kernel has taken the ones before, so a slow reader costs as much memory as without TLS.
 

@@ -51,7 +51,7 @@ impl Waker {
         self.is_woken() && self.woken.swap(false, Ordering::SeqCst)
     }
 
-    /// The same, and the descriptor is not readable any more. Not needed if each write to it is reported once.
+    /// Like [`Self::take`], and also empties the descriptor. Not needed if each write to the descriptor is reported once.
     ///
     /// The order matters: first read the counter, then clear the flag. A wake between the two steps writes
     /// nothing, but the caller sees that thread's work anyway. In the other order, such a wake would set the

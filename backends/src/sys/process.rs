@@ -202,7 +202,7 @@ pub enum Forked {
 /// Forks this process. The child has only the calling thread.
 ///
 /// The child must not use anything that another thread of the parent may have been changing or have locked.
-/// It ends with [`exit_now`].
+/// The child ends with [`exit_now`].
 ///
 /// # Errors
 /// When processes or memory have run out.

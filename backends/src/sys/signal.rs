@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 static TERMINATES: AtomicU32 = AtomicU32::new(0);
 static INTERRUPTS: AtomicU32 = AtomicU32::new(0);
 static HANGUPS: AtomicU32 = AtomicU32::new(0);
-/// What a signal wakes, from [`install`] on.
+/// The waker that a signal calls, from [`install`] on.
 static WAKER: OnceLock<Arc<Waker>> = OnceLock::new();
 
 /// How many times each signal has arrived.

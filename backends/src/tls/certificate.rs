@@ -62,7 +62,7 @@ struct Fields<'a> {
     valid_until: u64,
     subject: AnyRef<'a>,
     public_key: &'a [u8],
-    /// What follows the public key: the extensions, and identifiers that nobody uses.
+    /// The fields after the public key: the extensions, and obsolete identifiers.
     rest: &'a [u8],
 }
 

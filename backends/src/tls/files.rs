@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// What changes when a file is replaced or written: device and inode, size, and the time of the last change.
+/// The metadata that change when a file is replaced or written: device and inode, size, and the time of the last change.
 type Version = (u64, u64, u64, i64, i64);
 
 /// All files that were read, each with its version before that.

@@ -40,7 +40,7 @@ pub enum LoopEnd<Sockets> {
     },
 }
 
-/// What follows after a turn.
+/// How the loop goes on after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnOutcome {
     /// Another turn.

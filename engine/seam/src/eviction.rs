@@ -17,7 +17,7 @@ pub enum Touch {
     Clock,
     /// A hit sets the clock, and the mark to the fraction of the second, in units of 1/65,536 s.
     FineClock,
-    /// The same for a write. A read changes nothing.
+    /// Like [`Self::FineClock`], but only for writes. A read changes nothing.
     FineClockOfWrites,
     /// A hit sets the clock, and is counted in the low bits of the mark.
     Count {

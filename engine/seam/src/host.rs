@@ -42,7 +42,7 @@ pub struct ProcessStats {
     pub cpu_main_thread: [f64; 2],
 }
 
-/// What stays the same while the process runs, for INFO and the first lines of the log.
+/// Facts that do not change while the process runs, for INFO and the first lines of the log.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessInfo {
     /// Process id.

@@ -59,7 +59,7 @@ pub struct Outbox {
     pub wants_threads: bool,
     /// The counters of the loop at the last wait.
     pub counters: LoopCounters,
-    /// What each thread does that receives and sends; empty if only the event loop may.
+    /// The load of each thread that receives and sends. Empty with `io-threads 1`.
     pub thread_loads: Vec<ThreadLoad>,
 }
 

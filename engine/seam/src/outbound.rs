@@ -71,7 +71,7 @@ impl<T> Default for OutboundConnections<T> {
     }
 }
 
-/// What the machine asks for.
+/// The requests of the machine.
 impl<T> OutboundConnections<T> {
     /// No connections. Their tickets begin at `first`, so that two machines on one event loop have different ones.
     #[must_use]
@@ -114,13 +114,13 @@ impl<T> OutboundConnections<T> {
         ticket
     }
 
-    /// What the machine has stored with a connection.
+    /// The machine's data of a connection.
     #[must_use]
     pub fn get(&self, ticket: ConnectTicket) -> Option<&T> {
         Some(&self.connections.get(&ticket)?.data)
     }
 
-    /// What the machine has stored with a connection, to change it.
+    /// The machine's data of a connection, to change them.
     pub fn get_mut(&mut self, ticket: ConnectTicket) -> Option<&mut T> {
         Some(&mut self.connections.get_mut(&ticket)?.data)
     }
@@ -309,7 +309,7 @@ impl<T> OutboundConnections<T> {
     }
 }
 
-/// What the poller reports. The results are `None` for a connection that is not one of these.
+/// The events of the poller. The results are `None` for a connection that is not one of these.
 impl<T> OutboundConnections<T> {
     /// The connection that the poller calls `conn`.
     #[must_use]

@@ -100,7 +100,7 @@ pub struct Settings {
     pub base_sync_bytes: Option<u64>,
 }
 
-/// What a stored file may contain.
+/// The role of a stored file, which decides its possible contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileRole {
     /// A snapshot.
@@ -119,7 +119,7 @@ pub struct StoredFile {
     pub path: PathBuf,
     /// The name of the file, for error messages.
     pub name: String,
-    /// What the file may contain.
+    /// Snapshot, base or increment.
     pub role: FileRole,
     /// The length of the file in bytes.
     pub len: u64,
@@ -155,7 +155,7 @@ pub enum LogStart {
     Live,
 }
 
-/// What a file with the whole dataset is for.
+/// The purpose of a file with the whole dataset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaveKind {
     /// A snapshot.

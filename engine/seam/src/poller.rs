@@ -213,7 +213,7 @@ pub struct SocketOptions {
     /// The local address of outgoing connections. The system chooses it if this is `None`, if the machine
     /// does not have the address, or if the peer has an address of the other family.
     pub source: Option<IpAddr>,
-    /// How many threads may receive and send, including that of the event loop. With 1, nobody helps it.
+    /// How many threads may receive and send, including that of the event loop. With 1, the event loop works alone.
     pub io_threads: u32,
     /// The other threads serve all connections all the time, and not only under load. For tests.
     pub io_threads_always: bool,
@@ -233,7 +233,7 @@ impl Default for SocketOptions {
     }
 }
 
-/// What a poller has done since it was opened. Counters that it does not use stay 0.
+/// The calls of a poller since it was opened. Counters that the poller does not use stay 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallCounts {
     /// System calls that wait, accept, receive, send or register interest.
@@ -265,7 +265,7 @@ impl CallCounts {
     }
 }
 
-/// What a thread that receives and sends is doing.
+/// The load of a thread that receives and sends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadLoad {
     /// The connections that it serves.
@@ -376,7 +376,7 @@ pub trait Poller: Sized {
     fn waker(&self) -> std::sync::Arc<dyn Wake>;
     /// The system calls of this poller so far.
     fn calls(&self) -> CallCounts;
-    /// What each thread does, that of the event loop first. Empty without [`Self::HAS_THREADS`].
+    /// The load of each thread, that of the event loop first. Empty without [`Self::HAS_THREADS`].
     fn thread_loads(&self) -> &[ThreadLoad] {
         &[]
     }

@@ -54,7 +54,7 @@ pub trait ReplicationLink: fmt::Debug {
     /// through the parts of the engine must always give the same answer.
     fn is_active(&self) -> bool;
     /// Sends changes. The engine calls it after it has executed them, and before their clients get replies.
-    /// It must not wait for the network.
+    /// This call must not wait for the network.
     fn send(&mut self, changes: ChangeBatch<'_>);
     /// Tells the link what it may ask this server for. Called when the dataset is loaded, and after each change of the role.
     fn set_role(&mut self, _role: LinkRole) {}
@@ -80,11 +80,12 @@ pub trait ReplicationLink: fmt::Debug {
 /// The role of this server, as far as it concerns a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkRole {
-    /// It gives no changes: it is a replica, or loads its data.
+    /// The server gives no changes, because it is a replica or is loading its data.
     Replica,
-    /// It gives its changes.
+    /// The server gives its changes to the link.
     Primary,
-    /// It is a primary that may have lost data since it has written to the link. The link compares them with its own first.
+    /// The server is a primary that may have lost data since its last write to the link. The link first compares the
+    /// server's data with its own.
     ReturnedPrimary,
 }
 
@@ -103,7 +104,7 @@ pub trait LinkConnection: fmt::Debug {
     fn unsent(&self) -> usize;
 }
 
-/// What happens on a connection with a link.
+/// An event of a connection with a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     /// The link has sent at least one byte.
@@ -117,11 +118,11 @@ pub enum LinkEvent {
 /// The state of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkStatus {
-    /// What the link does, in one word.
+    /// The state of the link, in one word.
     pub state: &'static str,
     /// The number of the last message that the link has written or read.
     pub sequence: u64,
-    /// What hinders the link, and what helps. Empty if nothing does.
+    /// The problem of the link, and its remedy. Empty if there is no problem.
     pub problem: String,
 }
 

@@ -156,9 +156,9 @@ impl Pieces {
 /// A string that may be compressed. It is in one piece with its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LongText {
-    /// The position of its length, counted from the beginning of the first piece.
+    /// The position of the string's encoded length, counted from the beginning of the first piece.
     pub at: u64,
-    /// Its length.
+    /// The length of the string.
     pub len: usize,
 }
 
@@ -195,11 +195,11 @@ pub trait BackgroundSave: fmt::Debug {
     /// Whether the last data were written, so that the next can follow. The event loop is woken when that changes.
     ///
     /// # Errors
-    /// Why it could not be written. The file is removed then.
+    /// Why the data could not be written. The file is removed then.
     fn is_ready(&mut self) -> DiskResult<bool>;
     /// Packs and writes `raw`. Call it only when [`Self::is_ready`].
     fn write(&mut self, raw: RawData, part: Part);
-    /// Bytes of memory of the data that it has.
+    /// Bytes of memory of the data that are being written.
     fn memory(&self) -> usize;
     /// Ends the writing, and waits until the disk no longer uses the file. The caller removes it.
     fn cancel(&mut self);

@@ -9,7 +9,7 @@ use super::writer::Increment;
 use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_seam::persistence::PersistResult;
 
-/// What a job on the folder has done.
+/// The result of a job on the folder.
 #[derive(Debug)]
 pub(super) enum FolderChange {
     Rotated(Rotated),

@@ -1,6 +1,6 @@
 //! Decides whether threads serve the connections, or the event loop alone.
 //!
-//! Threads help if the event loop is busy all the time and other processors are free. Nobody can tell the second in
+//! Threads help if the event loop is busy all the time and other processors are free. The second is not known in
 //! advance: clients may run on the same machine, and containers share it. So threads are tried for a moment, and stay
 //! only if more is received with them. Now and then, the event loop is tried alone again.
 
@@ -28,7 +28,7 @@ pub(super) enum Server {
     Threads,
 }
 
-/// What the thread of the event loop has done since it was started.
+/// The work of the event loop's thread since its start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     /// Bytes received from all connections.
@@ -62,7 +62,7 @@ enum Stage {
 pub(super) struct Balance {
     best: Server,
     stage: Stage,
-    /// What the event loop has received alone in a window, when it was busy.
+    /// The bytes that the busy event loop has received in a window without threads.
     alone: u64,
     began: Micros,
     at_beginning: Load,

@@ -122,7 +122,7 @@ impl ConnIds {
         !served.is_held
     }
 
-    /// The same event for the machine. Kept input needs none: it stays with its connection.
+    /// The event with the machine's id of its connection. Kept input needs no event, because that input stays with its connection.
     pub(super) fn with_machine_id(&self, event: PendingEvent) -> Option<PendingEvent> {
         let mut event = event;
         match &mut event {

@@ -123,7 +123,7 @@ impl IoThread {
         self.thread.is_none()
     }
 
-    /// What the thread does, for INFO.
+    /// The load of the thread, for INFO.
     pub(super) fn load(&mut self, now: Micros) -> ThreadLoad {
         let clock = self.thread.as_ref().and_then(ThreadClock::of);
         let busy = clock.and_then(ThreadClock::read);

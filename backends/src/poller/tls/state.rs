@@ -21,7 +21,7 @@ const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The reply to a client that does not use TLS.
 const NOT_TLS_REPLY: &[u8] = b"-ERR This port accepts only encrypted connections (TLS)\r\n";
 
-/// What follows from an event of the poller below.
+/// The consequence of an event of the poller below.
 pub(super) enum Step {
     /// This event.
     Event(Event<'static>),

@@ -380,7 +380,7 @@ impl Ring {
         )
     }
 
-    /// Completes whenever something is written to `fd`, also if nobody reads it.
+    /// Completes whenever something is written to `fd`, even if `fd` is never read.
     ///
     /// # Errors
     /// See [`Self::accept`].

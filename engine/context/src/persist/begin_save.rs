@@ -81,7 +81,7 @@ impl Persist {
         started.map(drop)
     }
 
-    /// Returns who writes the file, for the log.
+    /// Returns the name of the writer, for the log.
     fn try_start(
         &mut self,
         purpose: SaveKind,
@@ -115,7 +115,7 @@ impl Persist {
     }
 
     /// Starts to make a snapshot for replicas, or the parts of it that they want: see [`Self::take_replica_snapshot`].
-    /// What `format` cannot store is left out. Returns who makes it, for the log.
+    /// Data that `format` cannot store are left out. Returns the name of the writer, for the log.
     ///
     /// # Errors
     /// Why that is not possible.
@@ -133,7 +133,7 @@ impl Persist {
         self.begin_background(None, context, &options)
     }
 
-    /// Begins to write a file, or a snapshot for replicas, as `snapshot-by` says. Returns who does it, for the log.
+    /// Begins to write a file, or a snapshot for replicas, as `snapshot-by` says. Returns the name of the writer, for the log.
     fn begin_background(
         &mut self,
         save: Option<&Save>,
@@ -180,11 +180,11 @@ impl Persist {
         Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context))
     }
 
-    /// Records the new save. Returns who makes it, for the log.
+    /// Records the new save. Returns the name of its writer, for the log.
     fn track(&mut self, by: SavedBy, save: Option<&Save>, context: &SaveContext<'_>) -> String {
         debug_assert!(
             self.running.is_none(),
-            "nobody would take over the file of the first save"
+            "the file of the first save would never be taken over"
         );
         let name = match &by {
             SavedBy::Child(pid) => format!("by pid {pid}"),

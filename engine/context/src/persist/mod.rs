@@ -45,7 +45,7 @@ const SNAPSHOTS_ONLY: &str = "rdb";
 const LOG: &str = "aof";
 const LOG_ON_SNAPSHOT: &str = "hybrid";
 
-/// What commands persistence refuses at the moment.
+/// The commands that persistence refuses at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PersistRestriction {
     /// No command is refused.
@@ -92,7 +92,7 @@ impl SaveHistory {
     }
 }
 
-/// Who writes a save in the background.
+/// The writer of a save in the background.
 #[derive(Debug)]
 enum SavedBy {
     /// The child process with this id.
@@ -120,7 +120,7 @@ pub struct RunningSave {
 }
 
 impl RunningSave {
-    /// What the save is for. A snapshot for replicas counts as a snapshot.
+    /// The purpose of the save. A snapshot for replicas counts as a snapshot.
     #[must_use]
     pub fn purpose(&self) -> SaveKind {
         let save = self.save.as_ref();

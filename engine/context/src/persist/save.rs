@@ -314,8 +314,8 @@ impl Persist {
         record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);
     }
 
-    /// This process is a copy of the server now, in which a script is debugged. The files and the child are the server's:
-    /// the copy saves nothing, and ends no save.
+    /// Notes that this process is a forked child in which a script is debugged. The files and the running save are the
+    /// server's: the child saves nothing, and ends no save.
     pub fn become_copy(&mut self, keyspace: &mut Keyspace) {
         self.is_copy = true;
         keyspace.end_capture();
@@ -323,7 +323,7 @@ impl Persist {
         std::mem::forget(self.running.take());
     }
 
-    /// Whether this process is a copy of the server, whose changes are lost.
+    /// Whether this process is such a child, whose changes are lost.
     #[must_use]
     pub const fn is_copy(&self) -> bool {
         self.is_copy
