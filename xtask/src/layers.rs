@@ -48,7 +48,6 @@ pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
 
 /// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
 pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
-    ("server/sentinel", "Sentinel", 24),
 ];
 
 /// The packages that still have a larger circle, and its files. A number may only shrink, and no row may be added.

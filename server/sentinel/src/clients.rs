@@ -6,7 +6,6 @@ use dovetail_acl::User;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::{Args, Limits, Parser, Protocol, Reply, ReplyBuf, Stop};
-use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::{Close, SocketInfo};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,11 +83,11 @@ impl Clients {
 
     /// The client has closed its sending side: closes the connection once all replies are sent.
     pub(crate) fn close_after_replies(&mut self, conn: ConnId) {
-        self.close(conn, Close::Graceful);
+        self.close_client(conn, Close::Graceful);
     }
 
     /// Closes a client.
-    pub(crate) fn close(&mut self, conn: ConnId, how: Close) {
+    pub(crate) fn close_client(&mut self, conn: ConnId, how: Close) {
         if let Some(client) = self.by_id.get_mut(&conn) {
             client.is_closing = true;
             self.actions.push(Action::Close(conn, how));
@@ -96,7 +95,7 @@ impl Clients {
     }
 
     /// Removes a client whose connection has ended.
-    pub(crate) fn remove(&mut self, conn: ConnId) {
+    pub(crate) fn forget_client(&mut self, conn: ConnId) {
         self.by_id.remove(&conn);
     }
 
@@ -105,7 +104,7 @@ impl Clients {
         if let Some(client) = self.by_id.get_mut(&conn) {
             client.unsent = unsent;
             if unsent > OUTPUT_BYTES_MAX && !client.is_closing {
-                self.close(conn, Close::Now);
+                self.close_client(conn, Close::Now);
             }
         }
     }
@@ -167,7 +166,7 @@ fn message(reply: &mut Reply<'_>, words: &[&[u8]]) {
 impl Sentinel {
     /// A client has connected.
     pub(crate) fn on_accepted(&mut self, conn: ConnId, socket_info: SocketInfo) {
-        let now = self.time();
+        let now = self.now.monotonic;
         let user = Rc::clone(self.acl.default_user());
         let needs_login = user.needs_login();
         let clients = &mut self.clients;
@@ -208,13 +207,13 @@ impl Sentinel {
             let buf = &mut client.output;
             Reply { buf, protocol }.error(why);
             self.clients.to_send.push(conn);
-            self.clients.close(conn, Close::Graceful);
+            self.clients.close_client(conn, Close::Graceful);
         }
     }
 
     /// A client has sent bytes: runs every complete request.
     pub(crate) fn on_client_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
-        let now = self.time();
+        let now = self.now.monotonic;
         let Some(client) = self.clients.by_id.get_mut(&conn) else {
             return;
         };
@@ -277,15 +276,6 @@ impl Sentinel {
             client.output = buf;
             self.clients.to_send.push(conn);
         }
-    }
-
-    /// A client has sent SHUTDOWN.
-    pub(crate) fn on_shutdown_command(&mut self) {
-        self.host.log(
-            log_event::STOP_REQUESTED.at(LogLevel::Notice),
-            "A client has sent SHUTDOWN",
-        );
-        self.shut_down();
     }
 }
 

@@ -2,13 +2,12 @@
 //!
 //! Shape: replies arrive in the order of the commands, so a queue tells which reply belongs to which command.
 
-use crate::node::{ConnectionKind, NodeId};
-use crate::primary::PrimaryId;
-use dovetail_base::Micros;
-use dovetail_resp::{BadReply, Value, ValueReader};
+use crate::ids::{NodeId, PrimaryId};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::{BadReply, ReplyBuf, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
-use dovetail_seam::poller::{Close, Endpoint};
+use dovetail_seam::poller::{Close, Endpoint, SystemError};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
@@ -17,18 +16,26 @@ const PENDING_MAX: usize = 100;
 /// The longest reply that is accepted: INFO of a primary with very many replicas.
 const REPLY_BYTES_MAX: usize = 1024 * 1024;
 
+/// The purpose of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionKind {
+    /// For commands and their replies.
+    Commands,
+    /// For the hellos of other sentinels, which arrive as pub/sub messages.
+    PubSub,
+}
+
 /// A command that was sent and has no reply yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PendingRequest {
     /// The reply does not matter.
     ReplyIgnored,
-    /// AUTH: an error is logged.
     Auth,
     Ping,
     Info,
     /// SENTINEL IS-MASTER-DOWN-BY-ADDR about this primary.
     DownReport(PrimaryId),
-    /// The transaction that makes a node a primary or a replica: an error is logged.
+    /// The transaction that makes a node a primary or a replica.
     RoleChange,
     /// FAILOVER FENCE with this epoch.
     Fence(u64),
@@ -36,11 +43,21 @@ pub(crate) enum PendingRequest {
     Handover(u64),
 }
 
+impl PendingRequest {
+    /// Whether an error reply belongs into the log.
+    pub(crate) const fn logs_errors(self) -> bool {
+        matches!(
+            self,
+            Self::Auth | Self::RoleChange | Self::Fence(_) | Self::Handover(_)
+        )
+    }
+}
+
 /// What the sentinel knows about one connection.
 #[derive(Debug)]
 pub(crate) struct NodeConnection {
-    pub(crate) node_id: NodeId,
-    pub(crate) kind: ConnectionKind,
+    node_id: NodeId,
+    kind: ConnectionKind,
     pub(crate) started_at: Micros,
     /// When the last bytes arrived.
     pub(crate) received_at: Micros,
@@ -61,7 +78,7 @@ pub(crate) enum ConnectionEvent {
 /// The connections to all nodes.
 #[derive(Debug)]
 pub(crate) struct NodeConnections {
-    pub(crate) outbound: OutboundConnections<NodeConnection>,
+    outbound: OutboundConnections<NodeConnection>,
     /// Requests to the event loop.
     actions: Vec<Action>,
     /// Whether the connections are encrypted.
@@ -101,7 +118,7 @@ impl NodeConnections {
     }
 
     /// A connection, if it still exists.
-    pub(crate) fn get(&self, ticket: Option<ConnectTicket>) -> Option<&NodeConnection> {
+    pub(crate) fn connection(&self, ticket: Option<ConnectTicket>) -> Option<&NodeConnection> {
         self.outbound.get(ticket?)
     }
 
@@ -112,7 +129,7 @@ impl NodeConnections {
 
     /// The number of commands that have no reply yet.
     pub(crate) fn pending_requests(&self, ticket: Option<ConnectTicket>) -> usize {
-        self.get(ticket)
+        self.connection(ticket)
             .map_or(0, |connection| connection.pending.len())
     }
 
@@ -121,7 +138,8 @@ impl NodeConnections {
         &mut self,
         ticket: Option<ConnectTicket>,
         request: PendingRequest,
-        words: &[&[u8]],
+        command: &str,
+        rest: &[&[u8]],
     ) -> bool {
         if self.pending_requests(ticket) >= PENDING_MAX {
             return false;
@@ -129,7 +147,7 @@ impl NodeConnections {
         let Some(output) = ticket.and_then(|ticket| self.outbound.output(ticket)) else {
             return false;
         };
-        write(output.tail(), words);
+        write(output.tail(), command, rest);
         if let Some(connection) = ticket.and_then(|ticket| self.outbound.get_mut(ticket))
             && connection.kind == ConnectionKind::Commands
         {
@@ -147,8 +165,55 @@ impl NodeConnections {
     }
 
     /// Closes a connection at once.
-    pub(crate) fn close(&mut self, ticket: Option<ConnectTicket>) -> Option<NodeConnection> {
-        self.outbound.close(ticket?, Close::Now, &mut self.actions)
+    pub(crate) fn close_now(&mut self, ticket: Option<ConnectTicket>) {
+        if let Some(ticket) = ticket {
+            self.outbound.close(ticket, Close::Now, &mut self.actions);
+        }
+    }
+
+    /// The ticket of a connection of the poller; `None` if the connection is not one of these.
+    pub(crate) fn ticket_of(&self, conn: ConnId) -> Option<ConnectTicket> {
+        self.outbound.ticket_of(conn)
+    }
+
+    /// The poller has begun to connect, or has failed to.
+    pub(crate) fn on_connect_started(
+        &mut self,
+        ticket: ConnectTicket,
+        result: Result<ConnId, SystemError>,
+    ) {
+        self.outbound.on_connect_started(ticket, result);
+    }
+
+    /// Removes the connections that the poller could not begin.
+    pub(crate) fn forget_failed(&mut self) {
+        while self.outbound.next_failed().is_some() {}
+    }
+
+    /// A connection is open. Returns its node and its purpose, if it is still wanted.
+    pub(crate) fn note_open(
+        &mut self,
+        conn: ConnId,
+        now: Micros,
+    ) -> Option<(NodeId, ConnectionKind)> {
+        let (_, connection) = self.outbound.on_open(conn)?;
+        connection.received_at = now;
+        Some((connection.node_id, connection.kind))
+    }
+
+    /// The other side has closed a connection, or the connection could not be opened.
+    pub(crate) fn on_closed(&mut self, conn: ConnId) {
+        self.outbound.on_closed(conn);
+    }
+
+    /// Hands the commands of this turn to the poller.
+    pub(crate) fn send_output(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+        self.outbound.send_output(send);
+    }
+
+    /// Asserts that tickets and connections of the poller agree.
+    pub(crate) fn check(&self) {
+        self.outbound.check();
     }
 
     /// Moves all requests to the event loop into `actions`.
@@ -190,9 +255,9 @@ impl NodeConnections {
 }
 
 /// Appends a command in RESP.
-fn write(out: &mut Vec<u8>, words: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-    for word in words {
+fn write(out: &mut Vec<u8>, command: &str, rest: &[&[u8]]) {
+    out.extend_from_slice(format!("*{}\r\n", 1 + rest.len()).as_bytes());
+    for word in [command.as_bytes()].iter().chain(rest) {
         out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");

@@ -1,23 +1,23 @@
 //! Sentinel: watches primaries and their replicas, agrees with other sentinels on which primary is down, and
 //! promotes a replica in its place.
 //!
+//! Calls lead down this table only.
+//!
 //! | module | what it does |
 //! | --- | --- |
-//! | `sentinel` | the state, and the `Machine` that the event loop drives |
-//! | `host` | what the process provides: log, signals, configuration file, scripts |
-//! | `config` | the `sentinel` lines of the configuration file, read and written |
-//! | `address`, `server_info`, `timers` | addresses, parsed INFO replies, periods |
-//! | `node`, `primary` | the state of every watched server and sentinel |
-//! | `connections` | the connections to them, with their input and output |
-//! | `maintain` | sends PING, INFO and hellos when they are due, and passes on all replies |
-//! | `hello` | how sentinels discover each other |
-//! | `down`, `vote` | which nodes are down, and the election of a leader |
-//! | `failover`, `fence`, `selection`, `handover`, `switch_primary` | the failover, stage by stage |
-//! | `apply_info` | what an INFO reply changes |
-//! | `tilt` | TILT mode, in which no failover begins |
-//! | `events`, `scripts` | log lines, messages and scripts for every event |
+//! | `sentinel` | the `Machine` that the event loop drives |
 //! | `clients`, `commands` | connected clients and their commands |
-//! | `check` | what must always be true; only tests call it |
+//! | `watcher` | all watches and the other sentinels; decides when the configuration file is saved |
+//! | `watch` | one primary: the order in which the next three parts act, and the repair of misconfigured replicas |
+//! | `failover` | the failover, stage by stage, with the fence and the handover |
+//! | `election` | what the sentinels agree on: that the primary is down, and who leads |
+//! | `group` | the primary and its replicas: which are down, and which replica is the best |
+//! | `peers`, `node` | the other sentinels; the contact with one server or sentinel |
+//! | `world` | what all parts share: time, epoch, events, and the next three rows |
+//! | `connections`, `scripts`, `tilt` | connections to nodes; running scripts; TILT mode, in which no failover begins |
+//! | `config` | the `sentinel` lines of the configuration file, read and written |
+//! | `host` | what the process provides: log, signals, configuration file, scripts |
+//! | `address`, `hello`, `ids`, `server_info`, `timers` | addresses, hellos, ids, parsed INFO replies, periods |
 //!
 //! Like the engine, it makes no system calls, takes the time as an argument, and draws all random numbers
 //! from a seed.
@@ -25,30 +25,26 @@
 #![forbid(unsafe_code)]
 
 mod address;
-mod apply_info;
-mod check;
 mod clients;
 mod commands;
 mod config;
 mod connections;
-mod down;
-mod events;
+mod election;
 mod failover;
-mod fence;
-mod handover;
+mod group;
 mod hello;
 mod host;
-mod maintain;
+mod ids;
 mod node;
-mod primary;
+mod peers;
 mod scripts;
-mod selection;
 mod sentinel;
 mod server_info;
-mod switch_primary;
 mod tilt;
 mod timers;
-mod vote;
+mod watch;
+mod watcher;
+mod world;
 
 pub use commands::catalog;
 pub use config::{Config, LineError};

@@ -1,53 +1,52 @@
-//! The state that every watched process has, whether primary, replica or sentinel: its address,
-//! connections, latest replies and latest INFO.
+//! One watched process, whether primary, replica or sentinel. A node keeps its connections open, sends PING and INFO
+//! when they are due, and remembers the replies.
+//!
+//! Methods that send take the `settings` of the node's primary, which may rename commands. Another sentinel has none.
 
 use crate::address::Address;
-use crate::primary::{PrimaryId, ReplicaId};
+use crate::config::Settings;
+use crate::connections::{ConnectionKind, PendingRequest};
+use crate::hello::{Announcement, HELLO_CHANNEL, Hello};
+use crate::ids::NodeId;
 use crate::server_info::{Role, ServerInfo};
+use crate::world::World;
 use dovetail_base::Micros;
+use dovetail_resp::Value;
+use dovetail_seam::host::Lookup;
+use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::ConnectTicket;
 
-/// Names another sentinel. Ids are never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PeerId(pub(crate) u64);
-
-/// Names a watched process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NodeId {
-    Primary(PrimaryId),
-    Replica(PrimaryId, ReplicaId),
-    Peer(PeerId),
+/// How often a node must be heard of.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Periods {
+    /// The silence after which the node counts as down.
+    pub(crate) down_after: Micros,
+    /// The time between two INFO; `None` for a sentinel.
+    pub(crate) info: Option<Micros>,
 }
 
-/// The purpose of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ConnectionKind {
-    /// For commands and their replies.
-    Commands,
-    /// For the hellos of other sentinels, which arrive as pub/sub messages.
-    PubSub,
-}
-
-/// The state of a watched process.
+/// The state of a watched process. Its owner lends it to other parts for reading only.
 #[derive(Debug)]
 pub(crate) struct Node {
+    id: NodeId,
     pub(crate) address: Address,
-    pub(crate) command_connection: Option<ConnectTicket>,
-    pub(crate) pubsub_connection: Option<ConnectTicket>,
+    /// The latest connections. A ticket stays here when its connection has ended.
+    command_connection: Option<ConnectTicket>,
+    pubsub_connection: Option<ConnectTicket>,
     /// When the last connection attempt began.
-    pub(crate) connect_attempted_at: Option<Micros>,
+    connect_attempted_at: Option<Micros>,
+    pinged_at: Micros,
     /// When the oldest PING without a valid reply was sent, or when the sentinel began to wait for the
     /// first connection.
     pub(crate) unanswered_since: Option<Micros>,
-    pub(crate) pinged_at: Micros,
     /// When the last valid reply to PING arrived.
     pub(crate) last_valid_reply_at: Micros,
     /// When the last reply to PING arrived, valid or not.
     pub(crate) last_reply_at: Micros,
-    /// When this sentinel last published a hello there.
+    /// When this sentinel last published a hello on the server.
     pub(crate) hello_sent_at: Option<Micros>,
-    /// When INFO was sent, while its reply is missing.
-    pub(crate) info_requested_at: Option<Micros>,
+    /// Whether INFO was sent and has no reply yet.
+    awaits_info: bool,
     /// The last INFO reply, parsed, and when it arrived.
     pub(crate) server_info: ServerInfo,
     pub(crate) info_received_at: Option<Micros>,
@@ -56,32 +55,40 @@ pub(crate) struct Node {
     /// The role that the server last reported, and since when it has that role.
     pub(crate) role: Role,
     pub(crate) role_since: Micros,
-    /// Since when neither its primary nor its fence epoch has changed.
+    /// Since when neither the server's primary nor its fence epoch has changed.
     pub(crate) unchanged_since: Micros,
-    /// Since when this sentinel sees it as subjectively down (`+sdown`).
+    /// Since when this sentinel sees the server as subjectively down (`+sdown`).
     pub(crate) sdown_since: Option<Micros>,
     /// SCRIPT KILL was sent, because a script keeps the node busy.
     pub(crate) is_script_kill_sent: bool,
-    /// Its last reply to PING asks for a password.
+    /// The last reply to PING asks for a password.
     pub(crate) is_login_refused: bool,
-    /// It has reported the role of a primary at least once.
+    /// The server has reported the role of a primary at least once.
     pub(crate) was_primary: bool,
+}
+
+/// What an INFO reply says that the one before did not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InfoChanges {
+    pub(crate) has_rebooted: bool,
+    pub(crate) has_new_role: bool,
 }
 
 impl Node {
     /// A node of which only the address and the expected role are known.
-    pub(crate) fn new(address: Address, role: Role, now: Micros) -> Self {
+    pub(crate) fn new(id: NodeId, address: Address, role: Role, now: Micros) -> Self {
         Self {
+            id,
             address,
             command_connection: None,
             pubsub_connection: None,
             connect_attempted_at: None,
-            unanswered_since: Some(now),
             pinged_at: now,
+            unanswered_since: Some(now),
             last_valid_reply_at: now,
             last_reply_at: now,
             hello_sent_at: None,
-            info_requested_at: None,
+            awaits_info: false,
             server_info: ServerInfo::default(),
             info_received_at: None,
             info_text: Vec::new(),
@@ -95,20 +102,314 @@ impl Node {
         }
     }
 
-    /// For how long the server has not answered a PING.
-    pub(crate) fn unanswered_for(&self, now: Micros, is_connected: bool) -> Micros {
+    /// Whether the command connection is open.
+    pub(crate) fn is_connected(&self, world: &World) -> bool {
+        world.connections.is_open(self.command_connection)
+    }
+
+    /// Whether this sentinel does not see the server as down.
+    pub(crate) const fn is_up(&self) -> bool {
+        self.sdown_since.is_none()
+    }
+
+    /// The number of commands that have no reply yet.
+    pub(crate) fn pending_commands(&self, world: &World) -> usize {
+        world.connections.pending_requests(self.command_connection)
+    }
+
+    /// For how long the node has not answered a PING.
+    pub(crate) fn unanswered_for(&self, world: &World) -> Micros {
         match self.unanswered_since {
-            Some(since) => now.minus(since),
-            None if is_connected => Micros(0),
-            None => now.minus(self.last_valid_reply_at),
+            Some(since) => world.since(since),
+            None if self.is_connected(world) => Micros(0),
+            None => world.since(self.last_valid_reply_at),
         }
     }
 
-    /// The ticket of the connection of this kind.
-    pub(crate) fn connection_mut(&mut self, kind: ConnectionKind) -> &mut Option<ConnectTicket> {
-        match kind {
-            ConnectionKind::Commands => &mut self.command_connection,
-            ConnectionKind::PubSub => &mut self.pubsub_connection,
+    /// Whether the last INFO names `address` as the primary of this server.
+    pub(crate) fn follows(&self, address: &Address, world: &World) -> bool {
+        let followed = self.server_info.primary_address.as_ref();
+        followed.is_some_and(|followed| world.is_same(followed, address))
+    }
+
+    /// Whether the last INFO is older than `age`, and no new one was requested.
+    pub(crate) fn needs_info(&self, age: Micros, world: &World) -> bool {
+        !self.awaits_info && self.info_received_at.is_none_or(|at| world.since(at) > age)
+    }
+
+    /// Replaces silent connections, opens missing ones, and sends what is due. Returns an event for each connection
+    /// that was silent.
+    pub(crate) fn keep_contact(
+        &mut self,
+        periods: Periods,
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) -> Vec<LogEvent> {
+        let events = self.close_silent_connections(periods.down_after, world);
+        self.connect(periods.down_after.min(world.timers.ping_period), world);
+        self.send_due_requests(periods, settings, world);
+        events
+    }
+
+    fn close_silent_connections(&self, down_after: Micros, world: &mut World) -> Vec<LogEvent> {
+        let old = |ticket| {
+            let connection = world.connections.connection(ticket);
+            connection.filter(|it| world.since(it.started_at) > world.timers.reconnect_min_age)
+        };
+        // Also while a connection is being opened: the system would try for minutes, with longer and longer pauses.
+        let is_reply_late = self.unanswered_for(world).0 > down_after.0 / 2;
+        let is_command_silent = is_reply_late && old(self.command_connection).is_some();
+        // Every server receives hellos from this sentinel itself, so messages must keep arriving.
+        let silence_max = world.timers.publish_period.0.saturating_mul(3);
+        let is_pubsub_silent = old(self.pubsub_connection)
+            .is_some_and(|it| world.since(it.received_at).0 > silence_max);
+        let mut events = Vec::new();
+        if is_command_silent {
+            world.connections.close_now(self.command_connection);
+            events.push(log_event::MINUS_CMD_LINK_RECONNECTION);
+        }
+        if is_pubsub_silent {
+            world.connections.close_now(self.pubsub_connection);
+            events.push(log_event::MINUS_PUBSUB_LINK_RECONNECTION);
+        }
+        events
+    }
+
+    /// Opens the missing connections, once in `period` at most.
+    fn connect(&mut self, period: Micros, world: &mut World) {
+        let lacks = |ticket| world.connections.connection(ticket).is_none();
+        let lacks_commands = lacks(self.command_connection);
+        let lacks_pubsub = lacks(self.pubsub_connection) && !matches!(self.id, NodeId::Peer(_));
+        let attempted_at = self.connect_attempted_at;
+        let is_early = attempted_at.is_some_and(|at| world.since(at) < period);
+        if !(lacks_commands || lacks_pubsub) || is_early {
+            return;
+        }
+        let found = world.resolve_host(&self.address);
+        if found == Lookup::Pending {
+            return;
+        }
+        let now = world.time();
+        self.connect_attempted_at = Some(now);
+        // The hostname does not resolve: the node keeps counting as silent.
+        let Lookup::Known(endpoint) = found else {
+            return;
+        };
+        let own_ip = world.host.own_address(&endpoint);
+        let mut open = |kind| {
+            let to = (self.address.host.as_str(), endpoint.clone());
+            Some(world.connections.open((self.id, kind), to, own_ip, now))
+        };
+        if lacks_commands {
+            self.command_connection = open(ConnectionKind::Commands);
+            self.awaits_info = false;
+        }
+        if lacks_pubsub {
+            self.pubsub_connection = open(ConnectionKind::PubSub);
         }
     }
+
+    /// A connection is open: authenticates, sets the client name, and sends the first commands.
+    pub(crate) fn greet(
+        &mut self,
+        kind: ConnectionKind,
+        periods: Periods,
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) {
+        let (ticket, kind_name) = match kind {
+            ConnectionKind::Commands => (self.command_connection, "cmd"),
+            ConnectionKind::PubSub => (self.pubsub_connection, "pubsub"),
+        };
+        let options = &world.options;
+        let (user, password): (&[u8], &[u8]) = match settings {
+            Some(settings) => (&settings.user, &settings.password),
+            None if options.peer_password.is_empty() => (b"", &world.network.password),
+            None => (&options.peer_user, &options.peer_password),
+        };
+        let mut send = |request, command, rest: &[&[u8]]| {
+            let name = name_of(command, settings);
+            world.connections.send(ticket, request, name, rest)
+        };
+        match (user, password) {
+            (_, []) => false,
+            ([], _) => send(PendingRequest::Auth, "AUTH", &[password]),
+            _ => send(PendingRequest::Auth, "AUTH", &[user, password]),
+        };
+        let id = world.id.get(..8).unwrap_or(&world.id);
+        let name = format!("sentinel-{id}-{kind_name}");
+        let ignored = PendingRequest::ReplyIgnored;
+        send(ignored, "CLIENT", &[b"SETNAME", name.as_bytes()]);
+        if kind == ConnectionKind::PubSub {
+            send(ignored, "SUBSCRIBE", &[HELLO_CHANNEL]);
+        } else {
+            self.ping(settings, world);
+            self.send_due_requests(periods, settings, world);
+        }
+    }
+
+    /// Closes the command connection. The next one goes to `address`, without a pause.
+    pub(crate) fn move_to(&mut self, address: Address, world: &mut World) {
+        (self.address, self.connect_attempted_at) = (address, None);
+        self.hang_up(world);
+    }
+
+    /// Closes the command connection, so that a new one replaces it.
+    pub(crate) fn hang_up(&self, world: &mut World) {
+        world.connections.close_now(self.command_connection);
+    }
+
+    /// Closes both connections of a node that is no longer watched.
+    pub(crate) fn disconnect(&self, world: &mut World) {
+        for ticket in [self.command_connection, self.pubsub_connection] {
+            world.connections.close_after_sending(ticket);
+        }
+    }
+
+    /// Sends a command; `false` if the node is not connected or too many replies are missing.
+    pub(crate) fn send_command(
+        &self,
+        request: PendingRequest,
+        command: &str,
+        rest: &[&[u8]],
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) -> bool {
+        let (ticket, name) = (self.command_connection, name_of(command, settings));
+        world.connections.send(ticket, request, name, rest)
+    }
+
+    /// Publishes a hello about a primary; `false` if that is not possible now.
+    pub(crate) fn publish_hello(
+        &self,
+        about: &Announcement<'_>,
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) -> bool {
+        let connection = world.connections.connection(self.command_connection);
+        let own_ip = connection.and_then(|connection| connection.own_ip);
+        let own_ip = own_ip.map(|ip| ip.to_string());
+        let Some(host) = world.options.announce_ip.clone().or(own_ip) else {
+            return false;
+        };
+        let port = world.options.announce_port.unwrap_or(world.network.port);
+        let hello = Hello {
+            run_id: &world.id,
+            address: Address { host, port },
+            epoch: world.epoch(),
+            primary: about.clone(),
+        };
+        let text = hello.to_string();
+        let words = [HELLO_CHANNEL, text.as_bytes()];
+        let request = PendingRequest::ReplyIgnored;
+        self.send_command(request, "PUBLISH", &words, settings, world)
+    }
+
+    /// Sends INFO and PING if they are due.
+    fn send_due_requests(
+        &mut self,
+        periods: Periods,
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) {
+        if periods.info.is_some_and(|age| self.needs_info(age, world)) {
+            self.send_info(settings, world);
+        }
+        let period = periods.down_after.min(world.timers.ping_period);
+        if world.since(self.last_reply_at) > period && world.since(self.pinged_at).0 > period.0 / 2
+        {
+            self.ping(settings, world);
+        }
+    }
+
+    fn ping(&mut self, settings: Option<&Settings>, world: &mut World) {
+        if self.send_command(PendingRequest::Ping, "PING", &[], settings, world) {
+            self.pinged_at = world.time();
+            self.unanswered_since.get_or_insert(world.time());
+        }
+    }
+
+    /// Sends INFO.
+    pub(crate) fn send_info(&mut self, settings: Option<&Settings>, world: &mut World) {
+        self.awaits_info |= self.send_command(PendingRequest::Info, "INFO", &[], settings, world);
+    }
+
+    /// Notes the reply to PING. Returns whether it is PONG.
+    pub(crate) fn on_pong(
+        &mut self,
+        value: &Value,
+        settings: Option<&Settings>,
+        world: &mut World,
+    ) -> bool {
+        let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
+        let is_pong = matches!(value, Value::Status(word) if word == b"PONG");
+        self.last_reply_at = world.time();
+        self.is_login_refused = is_error(b"NOAUTH");
+        if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {
+            (self.last_valid_reply_at, self.unanswered_since) = (world.time(), None);
+        }
+        if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
+            self.is_script_kill_sent = true;
+            let request = PendingRequest::ReplyIgnored;
+            self.send_command(request, "SCRIPT", &[b"KILL"], settings, world);
+        }
+        is_pong
+    }
+
+    /// Stores the reply to INFO; `None` if the server has refused the command.
+    pub(crate) fn store_info(&mut self, value: Value, now: Micros) -> Option<InfoChanges> {
+        self.awaits_info = false;
+        let Value::Bulk(text) = value else {
+            return None;
+        };
+        let new = ServerInfo::read(&String::from_utf8_lossy(&text));
+        let (old, role) = (&self.server_info, new.role.unwrap_or(self.role));
+        let changes = InfoChanges {
+            has_rebooted: !old.run_id.is_empty() && old.run_id != new.run_id,
+            has_new_role: role != self.role,
+        };
+        if changes.has_new_role {
+            (self.role, self.role_since) = (role, now);
+        }
+        if (&new.primary_address, new.fenced_epoch) != (&old.primary_address, old.fenced_epoch) {
+            self.unchanged_since = now;
+        }
+        self.was_primary |= new.role == Some(Role::Primary);
+        (self.server_info, self.info_text, self.info_received_at) = (new, text, Some(now));
+        Some(changes)
+    }
+
+    /// Logs a reply if it is an error, or the reply to EXEC that begins with one.
+    pub(crate) fn log_refusal(&self, value: &Value, world: &mut World) {
+        let first = match value {
+            Value::Array(replies) => replies.first(),
+            value => Some(value),
+        };
+        if let Some(Value::Error(why)) = first {
+            let (address, why) = (&self.address, String::from_utf8_lossy(why));
+            let line = format!("The instance at {address} has refused a command: {why}");
+            world.host.log(log_event::INSTANCE_REFUSES, &line);
+        }
+    }
+}
+
+/// The name of a command at a node, which may have renamed it.
+fn name_of<'a>(command: &'a str, settings: Option<&'a Settings>) -> &'a str {
+    settings.map_or(command, |settings| settings.name_of(command))
+}
+
+/// Updates since when a node is subjectively down. Returns the event if that has changed.
+pub(crate) fn note_sdown(
+    since: &mut Option<Micros>,
+    is_down: bool,
+    now: Micros,
+) -> Option<LogEvent> {
+    if is_down == since.is_some() {
+        return None;
+    }
+    *since = is_down.then_some(now);
+    Some(match is_down {
+        true => log_event::PLUS_SDOWN,
+        false => log_event::MINUS_SDOWN,
+    })
 }

@@ -4,9 +4,9 @@
 //! All periods use the monotonic clock. The wall clock is compared as well, because the monotonic one
 //! stands still while the machine is suspended.
 
-use crate::sentinel::Sentinel;
+use crate::timers::Timers;
 use dovetail_base::{Micros, Now};
-use dovetail_seam::log_event;
+use dovetail_seam::log_event::{self, LogEvent};
 
 /// Whether TILT is on, and the clocks of the last turn.
 #[derive(Debug, Default)]
@@ -25,27 +25,30 @@ impl Tilt {
     pub(crate) fn duration(&self, now: Micros) -> Option<Micros> {
         self.since.map(|since| now.minus(since))
     }
+
+    /// Compares the clocks with those of the last call. Returns the event and its text if TILT begins or ends.
+    pub(crate) fn compare_clocks(
+        &mut self,
+        now: Now,
+        timers: &Timers,
+    ) -> Option<(LogEvent, &'static str)> {
+        let before = self.last_time.replace(now).unwrap_or(now);
+        if has_clock_jumped(before, now, timers.tilt_trigger) {
+            self.since = Some(now.monotonic);
+            Some((log_event::PLUS_TILT, "#tilt mode entered"))
+        } else if self.duration(now.monotonic) > Some(timers.tilt_period) {
+            self.since = None;
+            Some((log_event::MINUS_TILT, "#tilt mode exited"))
+        } else {
+            None
+        }
+    }
 }
 
 /// Whether either clock has moved by more than `trigger`; the wall clock also backwards.
 fn has_clock_jumped(before: Now, now: Now, trigger: Micros) -> bool {
     let by_wall = now.unix_us.abs_diff(before.unix_us);
     now.monotonic.minus(before.monotonic).max(Micros(by_wall)) > trigger
-}
-
-impl Sentinel {
-    /// Compares the clocks with those of the last turn, and enters or leaves TILT.
-    pub(crate) fn check_clock(&mut self) {
-        let now = self.now;
-        let before = self.tilt.last_time.replace(now).unwrap_or(now);
-        if has_clock_jumped(before, now, self.timers.tilt_trigger) {
-            self.tilt.since = Some(now.monotonic);
-            self.emit_event(log_event::PLUS_TILT, None, "#tilt mode entered");
-        } else if self.tilt.duration(now.monotonic) > Some(self.timers.tilt_period) {
-            self.tilt.since = None;
-            self.emit_event(log_event::MINUS_TILT, None, "#tilt mode exited");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! SENTINEL subcommands that change something.
 
-use super::{Call, CommandResult, ErrorReply, text};
-use crate::config::{PrimaryConfig, Settings, begin, read_name};
+use super::{Call, CommandResult, ErrorReply, named, text};
+use crate::address::Address;
+use crate::config::{OPTIONS, PrimaryConfig, Settings, begin, read_name};
 use crate::failover::Cause;
-use crate::node::NodeId;
-use crate::sentinel::Sentinel;
+use crate::watcher::Watcher;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_config::{Choice as _, LogLevel as LogLevelChoice};
@@ -24,299 +24,262 @@ fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {
     levels.find(|level| level.word().as_bytes().eq_ignore_ascii_case(word))
 }
 
-impl Sentinel {
-    /// Writes the configuration file, then replies OK: a confirmed change survives a crash.
-    fn confirm_saved(&mut self, call: &mut Call<'_>) -> CommandResult {
-        if !self.save() {
-            return Err(ErrorReply::new("Failed to save config file"));
-        }
-        call.reply.ok();
-        Ok(())
+/// Writes the configuration file, then replies OK: a confirmed change survives a crash.
+pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    if !watcher.save_state() {
+        return Err(ErrorReply::new("Failed to save config file"));
     }
+    call.reply.ok();
+    Ok(())
+}
 
-    /// SENTINEL MONITOR name ip port quorum
-    pub(super) fn monitor(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let word = |at| call.args.get(at);
-        let settings = match text(word(5)).parse::<i64>() {
-            Ok(_) => begin(word(5), &self.timers).map_err(ErrorReply::new)?,
-            Err(_) => return Err(ErrorReply::new("Invalid quorum")),
-        };
-        let address = crate::address::Address::read(word(3), word(4));
-        let address = address.map_err(|why| ErrorReply::new(why.text()))?;
-        if address.is_name() && !self.options.resolve_hostnames {
-            return Err(ErrorReply::new("Invalid IP address or hostname specified"));
-        }
-        let name = read_name(word(2)).map_err(ErrorReply::new)?;
-        if self.find(name.as_bytes()).is_some() {
-            return Err(ErrorReply::new("Duplicate master name."));
-        }
-        let primary = PrimaryConfig {
-            // SENTINEL REMOVE forgets the votes about a primary. If it comes back, this sentinel must not vote
-            // again in an epoch in which it may have voted before.
-            leader_epoch: self.epoch,
-            ..PrimaryConfig::new(name, address, settings)
-        };
-        let id = self.watch(&primary);
-        self.announce_monitored(id);
-        self.confirm_saved(call)
+/// SENTINEL MONITOR name ip port quorum
+pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let word = |at| call.args.get(at);
+    let settings = match text(word(5)).parse::<i64>() {
+        Ok(_) => begin(word(5), &watcher.world.timers).map_err(ErrorReply::new)?,
+        Err(_) => return Err(ErrorReply::new("Invalid quorum")),
+    };
+    let address = Address::read(word(3), word(4));
+    let address = address.map_err(|why| ErrorReply::new(why.text()))?;
+    if !watcher.world.may_watch(&address) {
+        return Err(ErrorReply::new("Invalid IP address or hostname specified"));
     }
-
-    /// SENTINEL REMOVE name
-    pub(super) fn remove(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let id = self.named(call, 2)?;
-        self.emit_primary_event(log_event::MINUS_MONITOR, id);
-        self.unwatch(id);
-        self.confirm_saved(call)
+    let name = read_name(word(2)).map_err(ErrorReply::new)?;
+    if watcher.by_name(name.as_bytes()).is_some() {
+        return Err(ErrorReply::new("Duplicate master name."));
     }
+    let primary = PrimaryConfig {
+        // SENTINEL REMOVE forgets the votes about a primary. If it comes back, this sentinel must not vote
+        // again in an epoch in which it may have voted before.
+        leader_epoch: watcher.world.epoch(),
+        ..PrimaryConfig::new(name, address, settings)
+    };
+    watcher.add_watch(&primary);
+    confirm_saved(watcher, call)
+}
 
-    /// SENTINEL RESET pattern
-    pub(super) fn reset_matching(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let pattern = call.args.get(2);
-        let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
-        let all = self
-            .primaries
-            .iter()
-            .filter(|(_, primary)| matches(&primary.name));
-        let ids: Vec<_> = all.map(|(id, _)| *id).collect();
-        for id in &ids {
-            self.reset_primary(*id);
-        }
-        call.reply.count(ids.len());
-        Ok(())
+/// SENTINEL REMOVE name
+pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    watcher.remove_watch(named(watcher, call)?.group().id());
+    confirm_saved(watcher, call)
+}
+
+/// SENTINEL RESET pattern
+pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let pattern = call.args.get(2);
+    let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
+    let groups = watcher.watches().map(|watch| watch.group());
+    let matching = groups.filter(|group| matches(group.name()));
+    let ids: Vec<_> = matching.map(|group| group.id()).collect();
+    for id in &ids {
+        watcher.reset_watch(*id);
     }
+    call.reply.count(ids.len());
+    Ok(())
+}
 
-    /// SENTINEL FAILOVER name [COORDINATED]
-    pub(super) fn failover(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let cause = match (call.args.try_get(3), call.args.len()) {
-            (None, _) => Cause::Request,
-            (Some(word), 4) if word.eq_ignore_ascii_case(b"coordinated") => {
-                Cause::CoordinatedRequest
-            }
-            _ => return Err(ErrorReply::new("Unknown failover option specified")),
-        };
-        let id = self.named(call, 2)?;
-        let Some(primary) = self.primaries.get(&id) else {
-            return Ok(());
-        };
-        if primary.failover.is_some() {
-            return Err(ErrorReply("INPROG Failover already in progress".to_owned()));
-        }
-        let takes_part = self.can_hand_over(primary) || primary.uses_fencing();
-        if cause == Cause::CoordinatedRequest && !takes_part {
-            return Err(ErrorReply::new(
-                "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
-                 anyway.",
-            ));
-        }
-        // The last INFO may be old. The selection asks again, and then takes only replicas that are connected.
-        if self.best_replica(id, false).is_none() {
-            return Err(ErrorReply(
-                "NOGOODSLAVE No suitable replica to promote".to_owned(),
-            ));
-        }
-        let line = format!(
-            "Executing user requested FAILOVER of '{}'",
-            text(call.args.get(2))
-        );
-        self.host
-            .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
-        if !self.begin_failover(id, cause) {
-            return Err(ErrorReply::new(
-                "the new epoch cannot be written to the configuration file",
-            ));
-        }
-        self.to_review.insert(id);
-        call.reply.ok();
-        Ok(())
+/// SENTINEL FAILOVER name [COORDINATED]
+pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let cause = match (call.args.try_get(3), call.args.len()) {
+        (None, _) => Cause::Request,
+        (Some(word), 4) if word.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
+        _ => return Err(ErrorReply::new("Unknown failover option specified")),
+    };
+    let watch = named(watcher, call)?;
+    let (group, id) = (watch.group(), watch.group().id());
+    if watch.running_failover().is_some() {
+        return Err(ErrorReply("INPROG Failover already in progress".to_owned()));
     }
+    let takes_part = group.can_hand_over(&watcher.world) || group.uses_fencing();
+    if cause == Cause::CoordinatedRequest && !takes_part {
+        return Err(ErrorReply::new(
+            "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
+             anyway.",
+        ));
+    }
+    // The last INFO may be old. The selection asks again, and then takes only replicas that are connected.
+    if group.best_replica(false, &watcher.world).is_none() {
+        return Err(ErrorReply(
+            "NOGOODSLAVE No suitable replica to promote".to_owned(),
+        ));
+    }
+    let line = format!("Executing user requested FAILOVER of '{}'", group.name());
+    watcher
+        .world
+        .host
+        .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
+    if !watcher.request_failover(id, cause) {
+        return Err(ErrorReply::new(
+            "the new epoch cannot be written to the configuration file",
+        ));
+    }
+    call.reply.ok();
+    Ok(())
+}
 
-    /// SENTINEL SET name option value [option value ...]: all or nothing.
-    pub(super) fn set(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let id = self.named(call, 2)?;
-        let Some(primary) = self.primaries.get(&id) else {
-            return Ok(());
+/// SENTINEL SET name option value [option value ...]: all or nothing.
+pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let group = named(watcher, call)?.group();
+    let (id, mut settings) = (group.id(), group.settings().clone());
+    let (mut at, mut told) = (3, Vec::new());
+    while let Some(option) = call.args.try_get(at) {
+        let row = Settings::row(option);
+        let words = |count| {
+            (at + 1..=at + count)
+                .map(|at| call.args.try_get(at))
+                .collect()
         };
-        let mut settings = primary.settings.clone();
-        let (mut at, mut told) = (3, Vec::new());
-        while let Some(option) = call.args.try_get(at) {
-            let row = Settings::row(option);
-            let words = |count| {
-                (at + 1..=at + count)
-                    .map(|at| call.args.try_get(at))
-                    .collect()
+        let words: Option<Vec<&[u8]>> = row.and_then(|row| words(row.words));
+        let (Some(row), Some(words)) = (row, words) else {
+            return Err(ErrorReply::new(format!(
+                "Unknown option or number of arguments for SENTINEL SET '{}'",
+                text(option)
+            )));
+        };
+        if row.is_script && !watcher.world.options.allow_scripts_reconfig {
+            return Err(ErrorReply::new(SCRIPTS_DENIED));
+        }
+        let names_script = row.is_script && !words[0].is_empty();
+        let is_bad = names_script && !watcher.world.host.is_script(&text(words[0]));
+        if is_bad || settings.set(row, &words).is_err() {
+            let (word, option) = (text(words[0]), text(option));
+            let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
+            return Err(ErrorReply::new(line));
+        }
+        let is_secret = row.name == "auth-pass";
+        let shown = if is_secret {
+            "******".to_owned()
+        } else {
+            text(&words.join(&b' '))
+        };
+        told.push(format!(" {} {shown}", text(option)));
+        at += 1 + row.words;
+    }
+    watcher.change_settings(id, settings, &told);
+    confirm_saved(watcher, call)
+}
+
+/// SENTINEL CONFIG GET pattern [pattern ...] | SET option value [option value ...]
+pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let what = call.args.get(2).to_ascii_lowercase();
+    match (&what[..], call.args.len()) {
+        (b"get", 4..) => {
+            let patterns: Vec<&[u8]> = call.args.iter_from(3).collect();
+            let is_wanted = |name: &&str| {
+                let matches =
+                    |it: &&[u8]| glob::matches(it, name.as_bytes(), CaseFold::Insensitive);
+                patterns.iter().any(matches)
             };
-            let words: Option<Vec<&[u8]>> = row.and_then(|row| words(row.words));
-            let (Some(row), Some(words)) = (row, words) else {
-                return Err(ErrorReply::new(format!(
-                    "Unknown option or number of arguments for SENTINEL SET '{}'",
-                    text(option)
-                )));
-            };
-            if row.is_script && !self.options.allow_scripts_reconfig {
-                return Err(ErrorReply::new(SCRIPTS_DENIED));
+            let names = OPTIONS.into_iter().chain([LOGLEVEL]);
+            let names: Vec<&str> = names.filter(is_wanted).collect();
+            call.reply.map(names.len());
+            for name in names {
+                call.reply.bulk(name.as_bytes());
+                match name {
+                    LOGLEVEL => call
+                        .reply
+                        .bulk(watcher.world.host.log_level().word().as_bytes()),
+                    _ => call.reply.bulk(&watcher.world.options.value_of(name)),
+                }
             }
-            let names_script = row.is_script && !words[0].is_empty();
-            let is_bad = names_script && !self.host.is_script(&text(words[0]));
-            if is_bad || settings.set(row, &words).is_err() {
-                let (word, option) = (text(words[0]), text(option));
-                let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
+            Ok(())
+        }
+        (b"set", len) if len >= 5 && len % 2 == 1 => set_options(watcher, call),
+        _ => Err(ErrorReply::new(CONFIG_USAGE)),
+    }
+}
+
+fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let mut options = watcher.world.options.clone();
+    let mut log_level = watcher.world.host.log_level();
+    let words: Vec<&[u8]> = call.args.iter_from(3).collect();
+    let refuse = |what: &str, word: &[u8]| {
+        let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(word));
+        Err(ErrorReply::new(line))
+    };
+    for (at, pair) in words.chunks(2).enumerate() {
+        let mut earlier = words.chunks(2).take(at);
+        if earlier.any(|other| other[0].eq_ignore_ascii_case(pair[0])) {
+            return refuse("Duplicate", pair[0]);
+        }
+    }
+    for pair in words.chunks(2) {
+        let name = text(pair[0]).to_ascii_lowercase();
+        let is_valid = match name.as_str() {
+            LOGLEVEL => parse_level(pair[1])
+                .map(|level| log_level = level)
+                .is_some(),
+            known if OPTIONS.contains(&known) => options.set(known, pair[1]).is_ok(),
+            _ => return refuse("Invalid", pair[0]),
+        };
+        if !is_valid {
+            let (value, name) = (text(pair[1]), text(pair[0]));
+            return Err(ErrorReply::new(format!(
+                "Invalid value '{value}' to SENTINEL CONFIG SET '{name}'"
+            )));
+        }
+    }
+    watcher.world.host.set_log_level(log_level);
+    watcher.change_options(options);
+    confirm_saved(watcher, call)
+}
+
+/// SENTINEL DEBUG [name milliseconds ...]
+pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let words: Vec<&[u8]> = call.args.iter_from(2).collect();
+    if words.is_empty() {
+        let rows = watcher.world.timers.rows();
+        call.reply.map(rows.len());
+        for (name, span) in rows {
+            call.reply.bulk(name.as_bytes());
+            call.reply.bulk(span.as_millis().to_string().as_bytes());
+        }
+        return Ok(());
+    }
+    let mut timers = watcher.world.timers;
+    for pair in words.chunks(2) {
+        let name = text(pair[0]);
+        let rows = timers.rows().into_iter();
+        let row = rows
+            .into_iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(&name));
+        let (Some((_, span)), Some(value)) = (row, pair.get(1)) else {
+            return Err(ErrorReply::new(format!(
+                "Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
+            )));
+        };
+        let value = text(value);
+        match value.parse::<u32>() {
+            Ok(millis) if millis > 0 => *span = Micros::from_millis(u64::from(millis)),
+            _ => {
+                let line = format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'");
                 return Err(ErrorReply::new(line));
             }
-            let is_secret = row.name == "auth-pass";
-            let shown = if is_secret {
-                "******".to_owned()
-            } else {
-                text(&words.join(&b' '))
-            };
-            told.push(format!(" {} {shown}", text(option)));
-            at += 1 + row.words;
         }
-        if let Some(primary) = self.primaries.get_mut(&id) {
-            primary.settings = settings;
-        }
-        for more in told {
-            self.emit_node_event(log_event::PLUS_SET, id, NodeId::Primary(id), &more);
-        }
-        self.confirm_saved(call)
     }
+    watcher.world.timers = timers;
+    call.reply.ok();
+    Ok(())
+}
 
-    /// SENTINEL CONFIG GET pattern [pattern ...] | SET option value [option value ...]
-    pub(super) fn config(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let what = call.args.get(2).to_ascii_lowercase();
-        match (&what[..], call.args.len()) {
-            (b"get", 4..) => {
-                let patterns: Vec<&[u8]> = call.args.iter_from(3).collect();
-                let is_wanted = |name: &&str| {
-                    let matches =
-                        |it: &&[u8]| glob::matches(it, name.as_bytes(), CaseFold::Insensitive);
-                    patterns.iter().any(matches)
-                };
-                let names = crate::config::OPTIONS.into_iter().chain([LOGLEVEL]);
-                let names: Vec<&str> = names.filter(is_wanted).collect();
-                call.reply.map(names.len());
-                for name in names {
-                    call.reply.bulk(name.as_bytes());
-                    match name {
-                        LOGLEVEL => call.reply.bulk(self.host.log_level().word().as_bytes()),
-                        _ => call.reply.bulk(&self.options.get(name)),
-                    }
-                }
-                Ok(())
+/// SENTINEL SIMULATE-FAILURE [CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]
+pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+    let mut simulated = watcher.world.simulated;
+    for word in call.args.iter_from(2) {
+        match word.to_ascii_lowercase().as_slice() {
+            b"crash-after-election" => simulated.crash_after_election = true,
+            b"crash-after-promotion" => simulated.crash_after_promotion = true,
+            b"help" => {
+                call.reply.array(2);
+                call.reply.bulk(b"crash-after-election");
+                call.reply.bulk(b"crash-after-promotion");
+                return Ok(());
             }
-            (b"set", len) if len >= 5 && len % 2 == 1 => self.set_options(call),
-            _ => Err(ErrorReply::new(CONFIG_USAGE)),
+            _ => return Err(ErrorReply::new("Unknown failure simulation specified")),
         }
     }
-
-    fn set_options(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let mut options = self.options.clone();
-        let mut log_level = self.host.log_level();
-        let words: Vec<&[u8]> = call.args.iter_from(3).collect();
-        let refuse = |what: &str, word: &[u8]| {
-            let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(word));
-            Err(ErrorReply::new(line))
-        };
-        for (at, pair) in words.chunks(2).enumerate() {
-            let mut earlier = words.chunks(2).take(at);
-            if earlier.any(|other| other[0].eq_ignore_ascii_case(pair[0])) {
-                return refuse("Duplicate", pair[0]);
-            }
-        }
-        for pair in words.chunks(2) {
-            let name = text(pair[0]).to_ascii_lowercase();
-            let is_valid = match name.as_str() {
-                LOGLEVEL => parse_level(pair[1])
-                    .map(|level| log_level = level)
-                    .is_some(),
-                known if crate::config::OPTIONS.contains(&known) => {
-                    options.set(known, pair[1]).is_ok()
-                }
-                _ => return refuse("Invalid", pair[0]),
-            };
-            if !is_valid {
-                let (value, name) = (text(pair[1]), text(pair[0]));
-                return Err(ErrorReply::new(format!(
-                    "Invalid value '{value}' to SENTINEL CONFIG SET '{name}'"
-                )));
-            }
-        }
-        self.host.set_log_level(log_level);
-        let login = |it: &crate::config::Options| (it.peer_user.clone(), it.peer_password.clone());
-        let has_new_login = login(&options) != login(&self.options);
-        self.options = options;
-        if has_new_login {
-            let connections = self
-                .peers
-                .values()
-                .filter_map(|peer| peer.node.command_connection);
-            for ticket in connections.collect::<Vec<_>>() {
-                self.close_connection(ticket);
-            }
-        }
-        self.confirm_saved(call)
-    }
-
-    /// SENTINEL FLUSHCONFIG
-    pub(super) fn flushconfig(&mut self, call: &mut Call<'_>) -> CommandResult {
-        self.confirm_saved(call)
-    }
-
-    /// SENTINEL DEBUG [name milliseconds ...]
-    pub(super) fn debug(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let words: Vec<&[u8]> = call.args.iter_from(2).collect();
-        if words.is_empty() {
-            let rows = self.timers.rows();
-            call.reply.map(rows.len());
-            for (name, span) in rows {
-                call.reply.bulk(name.as_bytes());
-                call.reply.bulk(span.as_millis().to_string().as_bytes());
-            }
-            return Ok(());
-        }
-        let mut timers = self.timers;
-        for pair in words.chunks(2) {
-            let name = text(pair[0]);
-            let rows = timers.rows().into_iter();
-            let row = rows
-                .into_iter()
-                .find(|(known, _)| known.eq_ignore_ascii_case(&name));
-            let (Some((_, span)), Some(value)) = (row, pair.get(1)) else {
-                return Err(ErrorReply::new(format!(
-                    "Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
-                )));
-            };
-            let value = text(value);
-            match value.parse::<u32>() {
-                Ok(millis) if millis > 0 => *span = Micros::from_millis(u64::from(millis)),
-                _ => {
-                    let line = format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'");
-                    return Err(ErrorReply::new(line));
-                }
-            }
-        }
-        self.timers = timers;
-        call.reply.ok();
-        Ok(())
-    }
-
-    /// SENTINEL SIMULATE-FAILURE [CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]
-    pub(super) fn simulate_failure(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let mut simulated = self.simulated;
-        for word in call.args.iter_from(2) {
-            match word.to_ascii_lowercase().as_slice() {
-                b"crash-after-election" => simulated.crash_after_election = true,
-                b"crash-after-promotion" => simulated.crash_after_promotion = true,
-                b"help" => {
-                    call.reply.array(2);
-                    call.reply.bulk(b"crash-after-election");
-                    call.reply.bulk(b"crash-after-promotion");
-                    return Ok(());
-                }
-                _ => return Err(ErrorReply::new("Unknown failure simulation specified")),
-            }
-        }
-        self.simulated = simulated;
-        call.reply.ok();
-        Ok(())
-    }
+    watcher.world.simulated = simulated;
+    call.reply.ok();
+    Ok(())
 }

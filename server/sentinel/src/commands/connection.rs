@@ -61,7 +61,7 @@ impl Sentinel {
         (client.user, client.is_authenticated) = (user, true);
         if !may_go_on {
             // The other user, whom the client was before, was allowed to listen.
-            self.clients.close(call.conn, Close::Graceful);
+            self.clients.close_client(call.conn, Close::Graceful);
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl Sentinel {
     }
 
     pub(super) fn client_lines(&self, is_shown: impl Fn(ConnId, &Client) -> bool) -> String {
-        let now = self.time();
+        let now = self.now.monotonic;
         let shown = self
             .clients
             .by_id
@@ -262,7 +262,7 @@ impl Sentinel {
         let meant: Vec<ConnId> = meant.map(|(id, _)| *id).collect();
         for conn in &meant {
             let is_caller = *conn == call.conn;
-            self.clients.close(
+            self.clients.close_client(
                 *conn,
                 if is_caller {
                     Close::Graceful

@@ -12,8 +12,9 @@ mod users;
 
 pub use rights::catalog;
 
-use crate::primary::PrimaryId;
 use crate::sentinel::Sentinel;
+use crate::watch::Watch;
+use crate::watcher::Watcher;
 use dovetail_base::ConnId;
 use dovetail_resp::{Args, HTTP_WARNING, Protocol, Reply, is_http};
 use dovetail_seam::log_event;
@@ -58,8 +59,11 @@ impl Sentinel {
     /// Runs a request and writes its reply.
     pub(crate) fn execute(&mut self, mut call: Call<'_>) {
         if is_http(call.args.get(0)) {
-            self.host.log(log_event::HTTP_REFUSED, HTTP_WARNING);
-            return self.clients.close(call.conn, Close::Now);
+            self.watcher
+                .world
+                .host
+                .log(log_event::HTTP_REFUSED, HTTP_WARNING);
+            return self.clients.close_client(call.conn, Close::Now);
         }
         if let Err(ErrorReply(line)) = self.try_execute(&mut call) {
             call.reply.error(line.as_bytes());
@@ -92,12 +96,12 @@ impl Sentinel {
     fn no_subcommand(&mut self, call: &mut Call<'_>) -> CommandResult {
         Err(ErrorReply::arity(&text(call.args.get(0)).to_lowercase()))
     }
+}
 
-    /// The primary whose name is argument `at`.
-    fn named(&self, call: &Call<'_>, at: usize) -> Result<PrimaryId, ErrorReply> {
-        let found = self.find(call.args.get(at));
-        found.ok_or_else(|| ErrorReply::new("No such master with that name"))
-    }
+/// The watch of the primary that a subcommand of SENTINEL names first.
+fn named<'w>(watcher: &'w Watcher, call: &Call<'_>) -> Result<&'w Watch, ErrorReply> {
+    let found = watcher.by_name(call.args.get(2));
+    found.ok_or_else(|| ErrorReply::new("No such master with that name"))
 }
 
 /// Finds the command or subcommand of a request, and the name of it that rules use.

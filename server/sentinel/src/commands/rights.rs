@@ -142,7 +142,7 @@ impl Sentinel {
             }
         }
         for conn in lost {
-            self.clients.close(conn, Close::Graceful);
+            self.clients.close_client(conn, Close::Graceful);
         }
     }
 }

@@ -1,8 +1,15 @@
 //! The tables of all commands and subcommands.
 
-use super::{Call, CommandResult};
+use super::{Call, CommandResult, alter, info, query, server};
 use crate::sentinel::Sentinel;
 use dovetail_acl::Categories;
+
+/// The handler of a command that needs the watcher only.
+macro_rules! watching {
+    ($run:path) => {
+        |sentinel, call| $run(&mut sentinel.watcher, call)
+    };
+}
 
 /// A row of the table: one command or subcommand.
 #[derive(Debug)]
@@ -43,7 +50,7 @@ impl Command {
         self
     }
 
-    const fn or(mut self, aliases: &'static [&'static str]) -> Self {
+    const fn also_called(mut self, aliases: &'static [&'static str]) -> Self {
         self.aliases = aliases;
         self
     }
@@ -118,7 +125,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     row(
         "command",
         -1,
-        Sentinel::command_info,
+        watching!(server::command_info),
         "Describes the commands",
     )
     .of(SLOW.union(CONNECTION))
@@ -127,7 +134,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     row(
         "info",
         -1,
-        Sentinel::info,
+        info::info,
         "Returns information about the sentinel",
     )
     .of(SLOW.union(DANGEROUS)),
@@ -148,7 +155,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     row(
         "publish",
         3,
-        Sentinel::publish,
+        watching!(server::publish),
         "Receives the hello of another sentinel",
     )
     .of(FAST.union(PUBSUB)),
@@ -159,7 +166,13 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Unsubscribes from patterns",
     )
     .of(SLOW.union(PUBSUB)),
-    row("role", 1, Sentinel::role, "Lists the watched primaries").of(FAST.union(ADMIN)),
+    row(
+        "role",
+        1,
+        watching!(server::role),
+        "Lists the watched primaries",
+    )
+    .of(FAST.union(ADMIN)),
     row(
         "sentinel",
         -2,
@@ -168,7 +181,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .of(SLOW.union(ADMIN))
     .with(OF_SENTINEL),
-    row("shutdown", -1, Sentinel::shutdown, "Stops the sentinel").of(SLOW.union(ADMIN)),
+    row(
+        "shutdown",
+        -1,
+        watching!(server::shutdown),
+        "Stops the sentinel",
+    )
+    .of(SLOW.union(ADMIN)),
     row(
         "subscribe",
         -2,
@@ -217,7 +236,7 @@ const OF_ACL: &[Command] = &[
         Sentinel::acl_getuser,
         "<username>\nReturn the rules of a user.",
     ),
-    row("help", 2, Sentinel::help, HELP),
+    row("help", 2, watching!(server::help), HELP),
     admin(
         "list",
         2,
@@ -265,7 +284,7 @@ const OF_ACL: &[Command] = &[
 /// The subcommands of CLIENT.
 const OF_CLIENT: &[Command] = &[
     own("getname", 2, Sentinel::client_getname, "\nReturn the name of this connection."),
-    own("help", 2, Sentinel::help, HELP),
+    own("help", 2, watching!(server::help), HELP),
     own("id", 2, Sentinel::client_id, "\nReturn the number of this connection."),
     own("info", 2, Sentinel::client_info, "\nReturn information about this connection."),
     admin("kill", -3, Sentinel::client_kill, "<ip:port>|<filter> <value> [<filter> <value> ...]\nClose connections by ADDR, LADDR, ID, TYPE or USER; SKIPME no includes this one.").of(OTHERS),
@@ -281,26 +300,26 @@ const OF_COMMAND: &[Command] = &[
     own(
         "count",
         2,
-        Sentinel::command_count,
+        watching!(server::command_count),
         "\nReturn the number of commands.",
     ),
     own(
         "docs",
         -2,
-        Sentinel::command_docs,
+        watching!(server::command_docs),
         "[<command-name> ...]\nReturn the documentation of commands.",
     ),
-    own("help", 2, Sentinel::help, HELP),
+    own("help", 2, watching!(server::help), HELP),
     own(
         "info",
         -2,
-        Sentinel::command_info,
+        watching!(server::command_info),
         "[<command-name> ...]\nReturn details about commands.",
     ),
     own(
         "list",
         2,
-        Sentinel::command_list,
+        watching!(server::command_list),
         "\nReturn the names of all commands.",
     ),
 ];
@@ -310,7 +329,7 @@ const OF_SENTINEL: &[Command] = &[
     admin(
         "ckquorum",
         3,
-        Sentinel::ckquorum,
+        watching!(query::ckquorum),
         "<master-name>\n\
          Check if the current Sentinel configuration is able to reach the quorum\n\
          needed to failover a master and the majority needed to authorize the\n\
@@ -319,14 +338,14 @@ const OF_SENTINEL: &[Command] = &[
     admin(
         "config",
         -3,
-        Sentinel::config,
+        watching!(alter::config),
         "SET <param> <value> [<param> <value> ...] | GET <param> [<param> ...]\n\
          Set or get global Sentinel configuration parameters.",
     ),
     admin(
         "debug",
         -2,
-        Sentinel::debug,
+        watching!(alter::debug),
         "[<param> <value> ...]\n\
          Show a list of configurable time parameters and their values (milliseconds).\n\
          Or update current configurable parameters values (one or more).",
@@ -334,15 +353,15 @@ const OF_SENTINEL: &[Command] = &[
     admin(
         "get-master-addr-by-name",
         3,
-        Sentinel::get_address,
+        watching!(query::get_address),
         "<master-name>\n\
          Return the ip and port number of the master with that name.",
     )
-    .or(&["get-primary-addr-by-name"]),
+    .also_called(&["get-primary-addr-by-name"]),
     admin(
         "failover",
         -3,
-        Sentinel::failover,
+        watching!(alter::failover),
         "<master-name> [COORDINATED]\n\
          Manually failover a master node without asking for agreement from other\n\
          Sentinels. With COORDINATED only if the master can hand over itself.",
@@ -350,97 +369,97 @@ const OF_SENTINEL: &[Command] = &[
     admin(
         "flushconfig",
         2,
-        Sentinel::flushconfig,
+        watching!(alter::confirm_saved),
         "\nForce Sentinel to rewrite its configuration on disk, including the current\n\
          Sentinel state.",
     ),
     admin(
         "info-cache",
         -3,
-        Sentinel::info_cache,
+        watching!(query::info_cache),
         "<master-name>\n\
          Return last cached INFO output from masters and all its replicas.",
     ),
     admin(
         "is-master-down-by-addr",
         6,
-        Sentinel::is_down,
+        watching!(query::is_down),
         "<ip> <port> <current-epoch> <runid>\n\
          Check if the master specified by ip:port is down from current Sentinel's\n\
          point of view.",
     )
-    .or(&["is-primary-down-by-addr"]),
+    .also_called(&["is-primary-down-by-addr"]),
     admin(
         "master",
         3,
-        Sentinel::master,
+        watching!(query::master),
         "<master-name>\nShow the state and info of the specified master.",
     )
-    .or(&["primary"]),
+    .also_called(&["primary"]),
     admin(
         "masters",
         2,
-        Sentinel::masters,
+        watching!(query::masters),
         "\nShow a list of monitored masters and their state.",
     )
-    .or(&["primaries"]),
+    .also_called(&["primaries"]),
     admin(
         "monitor",
         6,
-        Sentinel::monitor,
+        watching!(alter::monitor),
         "<name> <ip> <port> <quorum>\n\
          Start monitoring a new master with the specified name, ip, port and quorum.",
     ),
     admin(
         "myid",
         2,
-        Sentinel::my_id,
+        watching!(query::my_id),
         "\nReturn the ID of the Sentinel instance.",
     ),
     admin(
         "pending-scripts",
         2,
-        Sentinel::pending_scripts,
+        watching!(query::pending_scripts),
         "\nGet pending scripts information.",
     ),
     admin(
         "remove",
         3,
-        Sentinel::remove,
+        watching!(alter::remove_primary),
         "<master-name>\nRemove master from Sentinel's monitor list.",
     ),
     admin(
         "replicas",
         3,
-        Sentinel::replicas,
+        watching!(query::replicas),
         "<master-name>\nShow a list of replicas for this master and their state.",
     )
-    .or(&["slaves"]),
+    .also_called(&["slaves"]),
     admin(
         "reset",
         3,
-        Sentinel::reset_matching,
+        watching!(alter::reset_matching),
         "<pattern>\nReset masters for specific master name matching this pattern.",
     ),
     admin(
         "sentinels",
         3,
-        Sentinel::sentinels,
+        watching!(query::sentinels),
         "<master-name>\nShow a list of Sentinel instances for this master and their state.",
     ),
     admin(
         "set",
         -5,
-        Sentinel::set,
+        watching!(alter::set),
         "<master-name> <option> <value> [<option> <value> ...]\n\
          Set configuration parameters for certain masters.",
     ),
     admin(
         "simulate-failure",
         -3,
-        Sentinel::simulate_failure,
+        watching!(alter::simulate_failure),
         "[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]\n\
          Simulate a Sentinel crash.",
     ),
-    row("help", 2, Sentinel::help, HELP),
+    row("help", 2, watching!(server::help), HELP),
 ];

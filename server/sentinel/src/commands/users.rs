@@ -79,7 +79,9 @@ impl Sentinel {
 
     /// ACL GENPASS [bits]
     pub(super) fn acl_genpass(&mut self, call: &mut Call<'_>) -> CommandResult {
-        let password = replies::password(number(call)?, |secret| self.host.draw_secret(secret));
+        let password = replies::password(number(call)?, |secret| {
+            self.watcher.world.host.draw_secret(secret)
+        });
         let password = password.map_err(|HostError(why)| ErrorReply::new(why))?;
         let wrong_bits = || ErrorReply(replies::WRONG_PASSWORD_BITS.to_owned());
         call.reply.bulk(password.ok_or_else(wrong_bits)?.as_bytes());
@@ -118,7 +120,7 @@ impl Sentinel {
     pub(super) fn acl_load(&mut self, call: &mut Call<'_>) -> CommandResult {
         self.check_acl_file()?;
         let loaded = self.acl.load_file(&self.security, |path| {
-            let text = self.host.read_acl_file(path);
+            let text = self.watcher.world.host.read_acl_file(path);
             text.map_err(|HostError(why)| why)
         });
         loaded.map_err(ErrorReply::new)?;
@@ -131,7 +133,11 @@ impl Sentinel {
     pub(super) fn acl_save(&mut self, call: &mut Call<'_>) -> CommandResult {
         self.check_acl_file()?;
         let (path, text) = (&self.security.aclfile, self.acl.file_text());
-        let written = self.host.write_acl_file(path.as_bytes(), &text);
+        let written = self
+            .watcher
+            .world
+            .host
+            .write_acl_file(path.as_bytes(), &text);
         written.map_err(|HostError(why)| {
             ErrorReply::new(format!(
                 "There was an error trying to save the ACLs to '{path}': {why}"
@@ -176,7 +182,8 @@ impl Sentinel {
     fn on_changed_users(&mut self) {
         self.update_users();
         if self.security.aclfile.is_empty() {
-            (self.has_new_users, self.is_unsaved) = (true, true);
+            let lines = self.acl.config_lines(&self.security);
+            self.watcher.world.file.note_users(lines);
         }
     }
 

@@ -1,13 +1,15 @@
 //! The lines of the configuration file that begin with `sentinel`: the user's settings, and the state that
 //! must survive a restart.
 
+mod file;
 mod read;
 mod settings;
 mod write;
 
+pub(crate) use file::ConfigFile;
 pub use read::LineError;
 pub(crate) use settings::{QUORUM, Settings, number};
-pub(crate) use write::{OPTIONS, State, edit};
+pub(crate) use write::{OPTIONS, State};
 
 use crate::address::Address;
 use crate::config::settings::ErrorText;

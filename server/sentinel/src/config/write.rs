@@ -107,10 +107,10 @@ impl Options {
             "resolve-hostnames" => self.resolve_hostnames,
             "announce-hostnames" => self.announce_hostnames,
             "announce-port" => self.announce_port.is_some(),
-            _ => !self.get(name).is_empty(),
+            _ => !self.value_of(name).is_empty(),
         };
         for name in OPTIONS.into_iter().filter(|name| is_set(name)) {
-            add(&[name.as_bytes(), &quote_if_needed(&self.get(name))]);
+            add(&[name.as_bytes(), &quote_if_needed(&self.value_of(name))]);
         }
         if self.allow_scripts_reconfig {
             add(&[b"deny-scripts-reconfig", b"no"]);
@@ -118,7 +118,7 @@ impl Options {
     }
 
     /// The value of one of [`OPTIONS`].
-    pub(crate) fn get(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn value_of(&self, name: &str) -> Vec<u8> {
         let yes_or_no = |is_yes| if is_yes { "yes" } else { "no" }.into();
         match name {
             "resolve-hostnames" => yes_or_no(self.resolve_hostnames),

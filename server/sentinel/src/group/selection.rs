@@ -1,16 +1,44 @@
 //! Selects the replica that a failover promotes.
 
-use crate::primary::{Primary, Replica, ReplicaId};
+use super::{Group, Replica};
+use crate::ids::ReplicaId;
 use crate::timers::Timers;
+use crate::world::World;
 use dovetail_base::Micros;
 use std::cmp::Reverse;
 
-impl Primary {
+/// A server that has not answered for this many ping periods takes no part in a failover.
+const SILENT_PINGS: u64 = 5;
+
+impl Group {
+    /// Whether the primary can hand over, because it is up. Primaries whose replicas are fenced do not need to.
+    pub(crate) fn can_hand_over(&self, world: &World) -> bool {
+        let silence_max = world.timers.ping_period.0.saturating_mul(SILENT_PINGS);
+        self.primary.is_up()
+            && world.since(self.primary.last_valid_reply_at).0 <= silence_max
+            && self.primary.is_connected(world)
+            && !self.uses_fencing()
+    }
+
+    /// The best replica to promote now. If a client requests the failover while the primary works, replicas without
+    /// a connection to the primary lack its latest writes.
+    pub(crate) fn best_replica(&self, is_requested: bool, world: &World) -> Option<ReplicaId> {
+        let selector = ReplicaSelector {
+            now: world.time(),
+            timers: &world.timers,
+            is_primary_serving: is_requested && self.can_hand_over(world),
+        };
+        selector.select(self, |replica| {
+            let follows = self.is_with_primary(replica, world);
+            replica.node.is_connected(world) && self.has_copy_on(replica, follows)
+        })
+    }
+
     /// Whether a replica has a copy of the primary's data; `follows` says whether it follows this primary. One that
     /// has not finished its first copy is empty, or has the data of another server. If it were promoted, the primary
     /// would become its replica, and give up its own data.
-    pub(crate) fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
-        let (info, own_info) = (&replica.node.server_info, &self.node.server_info);
+    fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
+        let (info, own_info) = (&replica.node.server_info, &self.primary.server_info);
         // A replica takes over the replication id of its primary when the first copy is complete.
         let is_shared = |id: &String| {
             let is_id = id.bytes().any(|digit| digit != b'0');
@@ -28,29 +56,29 @@ impl Primary {
     }
 }
 
-/// What the selection needs besides the primary itself.
+/// What the selection needs besides the group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplicaSelector<'a> {
-    pub(crate) now: Micros,
-    pub(crate) timers: &'a Timers,
+struct ReplicaSelector<'a> {
+    now: Micros,
+    timers: &'a Timers,
     /// Whether the primary still serves clients. Only a replica that is connected to it has the latest writes.
-    pub(crate) is_primary_serving: bool,
+    is_primary_serving: bool,
 }
 
 impl ReplicaSelector<'_> {
     /// For how long the primary has been down; `None` if it is up.
-    fn down_for(self, primary: &Primary) -> Option<Micros> {
-        let sdown_since = primary.node.sdown_since?;
+    fn down_for(self, group: &Group) -> Option<Micros> {
+        let sdown_since = group.primary.sdown_since?;
         // A sentinel in TILT sees no node as down. The last reply shows since when the primary is gone: without
         // it, no replica would look as if it had been connected until then.
-        let last_reply = primary.node.last_valid_reply_at;
+        let last_reply = group.primary.last_valid_reply_at;
         let seen = self.now.minus(sdown_since.min(last_reply));
-        if primary.node.info_received_at.is_some() {
+        if group.primary.info_received_at.is_some() {
             return Some(seen);
         }
         // The primary has not answered since this sentinel started, so it may have been down before. The replica
         // with the most data shows for how long: it has followed the primary until then.
-        let reports = primary.replicas.values().map(|it| &it.node.server_info);
+        let reports = group.replicas.values().map(|it| &it.node.server_info);
         let last = reports.max_by_key(|it| (it.offset, it.primary_link_down_for));
         let apart = last.and_then(|it| it.primary_link_down_for);
         Some(seen.max(apart.unwrap_or_default()))
@@ -58,19 +86,20 @@ impl ReplicaSelector<'_> {
 
     /// Whether a replica may be promoted: it answers PING, its INFO is recent, its priority is not 0, and it
     /// was connected to the primary until that went down.
-    fn is_eligible(self, primary: &Primary, replica: &Replica) -> bool {
+    fn is_eligible(self, group: &Group, replica: &Replica) -> bool {
         let node = &replica.node;
         let times = |span: Micros, by: u64| Micros(span.0.saturating_mul(by));
-        let down_for = self.down_for(primary);
+        let down_for = self.down_for(group);
         let info_age_max = match down_for {
             Some(_) => Micros::from_secs(5),
             None => times(self.timers.info_period, 3),
         };
         let apart_max = down_for
             .unwrap_or_default()
-            .plus(times(primary.settings.down_after, 10));
+            .plus(times(group.settings.down_after, 10));
         let is_well = node.sdown_since.is_none()
-            && self.now.minus(node.last_valid_reply_at) <= times(self.timers.ping_period, 5);
+            && self.now.minus(node.last_valid_reply_at)
+                <= times(self.timers.ping_period, SILENT_PINGS);
         let is_known = node
             .info_received_at
             .is_some_and(|at| self.now.minus(at) <= info_age_max);
@@ -86,14 +115,10 @@ impl ReplicaSelector<'_> {
 
     /// The best eligible replica among those that are `usable`: lowest priority number, then highest offset, then
     /// first run id.
-    pub(crate) fn select(
-        self,
-        primary: &Primary,
-        is_usable: impl Fn(&Replica) -> bool,
-    ) -> Option<ReplicaId> {
-        let all = primary.replicas.iter();
+    fn select(self, group: &Group, is_usable: impl Fn(&Replica) -> bool) -> Option<ReplicaId> {
+        let all = group.replicas.iter();
         let eligible =
-            all.filter(|(_, replica)| is_usable(replica) && self.is_eligible(primary, replica));
+            all.filter(|(_, replica)| is_usable(replica) && self.is_eligible(group, replica));
         let best = eligible.min_by_key(|(_, replica)| {
             let server_info = &replica.node.server_info;
             let name = server_info.run_id.to_ascii_lowercase();
@@ -113,34 +138,30 @@ mod tests {
     use super::*;
     use crate::address::Address;
     use crate::config::{PrimaryConfig, Settings};
-    use crate::node::Node;
-    use crate::server_info::{Role, ServerInfo};
+    use crate::ids::{PrimaryId, ServerId};
+    use crate::server_info::ServerInfo;
 
     const NOW: Micros = Micros::from_secs(1_000);
 
     /// A primary that has been down for a second, and replicas with these reports.
-    fn primary(reports: &[ServerInfo]) -> Primary {
+    fn group(reports: &[ServerInfo]) -> Group {
         let address = |port| Address {
             host: "10.0.0.1".to_owned(),
             port,
         };
         let settings = Settings::new(2, &Timers::default());
-        let mut primary = Primary::new(
-            &PrimaryConfig::new("db".to_owned(), address(1), settings),
-            NOW,
-        );
-        primary.node.sdown_since = Some(Micros::from_secs(999));
-        primary.node.info_received_at = Some(Micros::from_secs(990));
+        let config = PrimaryConfig::new("db".to_owned(), address(1), settings);
+        let mut group = Group::new(PrimaryId(1), &config, NOW);
+        group.primary.sdown_since = Some(Micros::from_secs(999));
+        group.primary.info_received_at = Some(Micros::from_secs(990));
         for (number, server_info) in (2..).zip(reports) {
-            let mut node = Node::new(address(number), Role::Replica, NOW);
+            let id = ReplicaId(u64::from(number));
+            group.add_replica(id, address(number), NOW);
+            let (node, _) = group.node_mut(ServerId::Replica(id));
             node.server_info = server_info.clone();
             node.info_received_at = Some(NOW);
-            let replica = Replica::new(node);
-            primary
-                .replicas
-                .insert(ReplicaId(u64::from(number)), replica);
         }
-        primary
+        group
     }
 
     fn server_info(priority: u32, offset: u64, run_id: &str) -> ServerInfo {
@@ -152,61 +173,52 @@ mod tests {
         }
     }
 
-    fn select(primary: &Primary, is_primary_serving: bool) -> Option<u64> {
+    fn select(group: &Group, is_primary_serving: bool) -> Option<u64> {
         let timers = Timers::default();
         let selector = ReplicaSelector {
             now: NOW,
             timers: &timers,
             is_primary_serving,
         };
-        selector.select(primary, |_| true).map(|id| id.0)
+        selector.select(group, |_| true).map(|id| id.0)
     }
 
-    fn chosen(primary: &Primary) -> Option<u64> {
-        select(primary, false)
+    fn chosen(group: &Group) -> Option<u64> {
+        select(group, false)
     }
 
     #[test]
     fn replicas_are_ranked_by_priority_then_offset_then_run_id() {
         assert_eq!(
-            chosen(&primary(&[
-                server_info(50, 9, "a"),
-                server_info(10, 1, "b")
-            ])),
+            chosen(&group(&[server_info(50, 9, "a"), server_info(10, 1, "b")])),
             Some(3)
         );
         assert_eq!(
-            chosen(&primary(&[
-                server_info(10, 1, "a"),
-                server_info(10, 2, "b")
-            ])),
+            chosen(&group(&[server_info(10, 1, "a"), server_info(10, 2, "b")])),
             Some(3)
         );
         assert_eq!(
-            chosen(&primary(&[
-                server_info(10, 1, "b"),
-                server_info(10, 1, "A")
-            ])),
+            chosen(&group(&[server_info(10, 1, "b"), server_info(10, 1, "A")])),
             Some(3)
         );
         assert_eq!(
-            chosen(&primary(&[server_info(10, 1, ""), server_info(10, 1, "z")])),
+            chosen(&group(&[server_info(10, 1, ""), server_info(10, 1, "z")])),
             Some(3)
         );
     }
 
     #[test]
     fn replicas_with_priority_0_or_stale_data_are_not_selected() {
-        assert_eq!(chosen(&primary(&[server_info(0, 9, "a")])), None);
+        assert_eq!(chosen(&group(&[server_info(0, 9, "a")])), None);
         let mut apart = server_info(1, 9, "a");
         apart.primary_link_down_for = Some(Micros::from_secs(301));
-        assert_eq!(chosen(&primary(&[apart.clone()])), Some(2));
+        assert_eq!(chosen(&group(&[apart.clone()])), Some(2));
         apart.primary_link_down_for = Some(Micros::from_secs(302));
-        assert_eq!(chosen(&primary(&[apart.clone()])), None);
-        let mut long_gone = primary(&[apart]);
-        long_gone.node.last_valid_reply_at = Micros::from_secs(998);
+        assert_eq!(chosen(&group(&[apart.clone()])), None);
+        let mut long_gone = group(&[apart]);
+        long_gone.primary.last_valid_reply_at = Micros::from_secs(998);
         assert_eq!(chosen(&long_gone), Some(2), "it went down during TILT");
-        let mut stale = primary(&[server_info(1, 9, "a")]);
+        let mut stale = group(&[server_info(1, 9, "a")]);
         for replica in stale.replicas.values_mut() {
             replica.node.info_received_at = Some(Micros::from_secs(994));
         }
@@ -219,9 +231,9 @@ mod tests {
         apart.primary_link_down_for = Some(Micros::from_secs(1));
         let mut connected = server_info(100, 9, "b");
         connected.is_primary_link_up = true;
-        let primary = primary(&[apart, connected]);
+        let group = group(&[apart, connected]);
         assert_eq!(
-            [true, false].map(|it| select(&primary, it)),
+            [true, false].map(|it| select(&group, it)),
             [Some(3), Some(2)]
         );
     }
@@ -230,46 +242,46 @@ mod tests {
     fn the_replication_id_shows_whether_a_replica_has_a_copy() {
         let none = "0".repeat(40);
         let ids = |ids: [&str; 2]| ids.map(str::to_owned);
-        let mut primary = primary(&[server_info(100, 9, "run")]);
-        let mut replica = primary.replicas.pop_first().expect("it has one").1;
+        let mut group = group(&[server_info(100, 9, "run")]);
+        let mut replica = group.replicas.pop_first().expect("it has one").1;
         let info = |replica: &mut Replica, names, has_data| {
             replica.node.server_info.replication_ids = ids(names);
             replica.node.server_info.has_data = has_data;
         };
         // A sentinel that has never seen the primary must trust a replica that has any data.
         info(&mut replica, ["own", &none], true);
-        assert!(primary.has_copy_on(&replica, true));
+        assert!(group.has_copy_on(&replica, true));
         info(&mut replica, ["own", &none], false);
-        assert!(!primary.has_copy_on(&replica, true), "it is empty");
+        assert!(!group.has_copy_on(&replica, true), "it is empty");
 
-        primary.node.server_info.replication_ids = ids(["now", &none]);
+        group.primary.server_info.replication_ids = ids(["now", &none]);
         info(&mut replica, ["own", &none], true);
         assert!(
-            !primary.has_copy_on(&replica, true),
+            !group.has_copy_on(&replica, true),
             "the data of another server"
         );
         info(&mut replica, ["now", &none], false);
         assert!(
-            primary.has_copy_on(&replica, true),
+            group.has_copy_on(&replica, true),
             "a copy of an empty primary"
         );
 
         // The sentinel has seen it in sync. Then the primary has restarted, and has a new id.
         info(&mut replica, ["before", &none], true);
         replica.synced_run_id = Some("run".to_owned());
-        assert!(primary.has_copy_on(&replica, true));
+        assert!(group.has_copy_on(&replica, true));
         replica.node.server_info.is_primary_link_up = true;
         assert!(
-            !primary.has_copy_on(&replica, false),
+            !group.has_copy_on(&replica, false),
             "it has copied from another server since"
         );
 
         // The replica itself has restarted, with or without the data on its disk.
         replica.node.server_info.is_primary_link_up = false;
         replica.synced_run_id = Some("earlier run".to_owned());
-        assert!(primary.has_copy_on(&replica, true));
+        assert!(group.has_copy_on(&replica, true));
         info(&mut replica, ["own", &none], false);
-        assert!(!primary.has_copy_on(&replica, true), "it has lost its data");
+        assert!(!group.has_copy_on(&replica, true), "it has lost its data");
     }
 
     #[test]
@@ -282,9 +294,9 @@ mod tests {
         // It restarted after the primary had failed, so it has never been connected.
         let mut restarted = server_info(100, 5, "c");
         restarted.primary_link_down_for = Some(Micros::from_secs(1));
-        let mut primary = primary(&[early, last, restarted]);
-        assert_eq!(chosen(&primary), Some(4));
-        primary.node.info_received_at = None;
-        assert_eq!(chosen(&primary), Some(3));
+        let mut group = group(&[early, last, restarted]);
+        assert_eq!(chosen(&group), Some(4));
+        group.primary.info_received_at = None;
+        assert_eq!(chosen(&group), Some(3));
     }
 }

@@ -1,0 +1,141 @@
+//! Asks the other sentinels whether they see the primary as down. When enough agree, it is objectively down (`+odown`).
+
+use super::{Election, Vote};
+use crate::connections::PendingRequest;
+use crate::group::Group;
+use crate::ids::{PeerId, ServerId};
+use crate::node::note_sdown;
+use crate::peers::Peers;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
+use dovetail_seam::log_event;
+
+/// A down report of another sentinel is valid for this many ask periods.
+const DOWN_REPORT_PERIODS: u64 = 5;
+
+/// Which sentinels get a periodic request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    /// Those whose period is over.
+    Due,
+    /// All of them.
+    Now,
+}
+
+impl Election {
+    /// Since when the primary is objectively down.
+    pub(crate) const fn odown_since(&self) -> Option<Micros> {
+        self.odown_since
+    }
+
+    /// Forgets what the sentinels have said about a primary that is replaced.
+    pub(crate) fn forget_reports(&mut self) {
+        self.odown_since = None;
+        for view in self.views.values_mut() {
+            (view.agreed_at, view.vote) = (None, None);
+        }
+    }
+
+    /// Updates which of the other sentinels are down.
+    pub(crate) fn check_voters_down(&mut self, group: &Group, peers: &Peers, world: &mut World) {
+        for (id, view) in &mut self.views {
+            let peer = &peers.by_id()[id];
+            let is_down = peer.node.unanswered_for(world) > group.settings().down_after;
+            if let Some(event) = note_sdown(&mut view.sdown_since, is_down, world.time()) {
+                group.emit_about_peer(event, peer, world);
+            }
+        }
+    }
+
+    /// Updates whether enough sentinels see the primary as down. This sentinel must be one of them.
+    pub(crate) fn check_objectively_down(&mut self, group: &Group, world: &mut World) {
+        let age_max = world
+            .timers
+            .ask_period
+            .0
+            .saturating_mul(DOWN_REPORT_PERIODS);
+        let reports = self.views.values().filter_map(|view| view.agreed_at);
+        let agreeing = 1 + reports.filter(|at| world.since(*at).0 <= age_max).count();
+        let quorum = group.settings().quorum;
+        let is_down = !group.primary().is_up() && agreeing >= quorum as usize;
+        if is_down == self.odown_since.is_some() {
+            return;
+        }
+        self.odown_since = is_down.then_some(world.time());
+        if is_down {
+            let more = format!(" #quorum {agreeing}/{quorum}");
+            group.emit_with(log_event::PLUS_ODOWN, ServerId::Primary, &more, world);
+        } else {
+            group.emit(log_event::MINUS_ODOWN, ServerId::Primary, world);
+        }
+    }
+
+    /// Asks the other sentinels whether they see the primary as down. If this sentinel `is_candidate`, the same command
+    /// asks for their vote.
+    pub(crate) fn ask_voters(
+        &mut self,
+        is_candidate: bool,
+        urgency: Urgency,
+        group: &Group,
+        peers: &Peers,
+        world: &mut World,
+    ) {
+        if group.primary().is_up() && urgency == Urgency::Due {
+            return;
+        }
+        let candidate = if is_candidate { &world.id } else { "*" }.to_owned();
+        let address = world.announced(&group.primary().address);
+        let (port, epoch) = (address.port.to_string(), world.epoch().to_string());
+        let name = "IS-MASTER-DOWN-BY-ADDR";
+        let words = [name, &address.host, &port, &epoch, &candidate].map(str::as_bytes);
+        let (request, period) = (
+            PendingRequest::DownReport(group.id()),
+            world.timers.ask_period,
+        );
+        for (id, view) in &mut self.views {
+            let is_due = view.asked_at.is_none_or(|at| world.since(at) >= period);
+            let node = &peers.by_id()[id].node;
+            if (is_due || urgency == Urgency::Now)
+                && node.send_command(request, "SENTINEL", &words, None, world)
+            {
+                view.asked_at = Some(world.time());
+            }
+        }
+    }
+
+    /// Another sentinel reports whether it sees the primary as down, and its vote. Returns whether the reply counts.
+    pub(crate) fn on_down_report(
+        &mut self,
+        from: PeerId,
+        value: &Value,
+        peers: &Peers,
+        world: &mut World,
+    ) -> bool {
+        let (Some(view), Value::Array(words)) = (self.views.get_mut(&from), value) else {
+            return false;
+        };
+        let [
+            Value::Integer(is_down),
+            Value::Bulk(leader),
+            Value::Integer(epoch),
+        ] = &words[..]
+        else {
+            return false;
+        };
+        view.agreed_at = (*is_down == 1).then_some(world.time());
+        if leader != b"*"
+            && let Ok(epoch) = u64::try_from(*epoch)
+        {
+            let leader = String::from_utf8_lossy(leader);
+            let candidate = Some(leader.to_string());
+            let vote = Some(Vote { candidate, epoch });
+            if view.vote != vote {
+                view.vote = vote;
+                let line = format!("{} voted for {leader} {epoch}", peers.by_id()[&from].run_id);
+                world.host.log(log_event::SENTINEL_VOTE, &line);
+            }
+        }
+        true
+    }
+}

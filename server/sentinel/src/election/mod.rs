@@ -1,0 +1,221 @@
+//! What the sentinels of one primary agree on: whether it is down, and who leads its failover. In each epoch every
+//! sentinel has one vote; a candidate with a majority is the leader.
+
+mod down;
+
+pub(crate) use down::Urgency;
+
+use crate::group::Group;
+use crate::hello::Announcement;
+use crate::ids::PeerId;
+use crate::peers::Peers;
+use crate::world::World;
+use dovetail_base::Micros;
+use std::collections::BTreeMap;
+
+/// What another sentinel reports about the primary.
+#[derive(Debug, Default)]
+pub(crate) struct PeerView {
+    /// When the last hello of that sentinel about this primary arrived.
+    pub(crate) hello_received_at: Micros,
+    /// Since when the other sentinel is down, measured by this primary's `down-after-milliseconds`.
+    pub(crate) sdown_since: Option<Micros>,
+    /// When that sentinel has last answered that the primary is down; `None` if its last answer is no.
+    pub(crate) agreed_at: Option<Micros>,
+    /// The last vote of that sentinel.
+    pub(crate) vote: Option<Vote>,
+    /// When this sentinel last sent the other one a hello about this primary.
+    hello_sent_at: Option<Micros>,
+    /// When this sentinel last asked the other one whether the primary is down.
+    asked_at: Option<Micros>,
+}
+
+/// The vote of a sentinel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Vote {
+    /// The run id of the candidate. After a restart this sentinel knows only the epoch of its own vote.
+    pub(crate) candidate: Option<String>,
+    pub(crate) epoch: u64,
+}
+
+/// The state of an election.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ElectionState {
+    /// The sentinel with this run id has a majority.
+    Won(String),
+    /// A candidate can still get a majority.
+    Undecided,
+    /// The votes are split: no candidate can get a majority any more.
+    Split,
+}
+
+/// The sentinels that watch one primary, with their reports and votes.
+#[derive(Debug)]
+pub(crate) struct Election {
+    views: BTreeMap<PeerId, PeerView>,
+    own_vote: Vote,
+    /// Since when the primary is objectively down (`+odown`): enough sentinels see it as down.
+    odown_since: Option<Micros>,
+}
+
+impl Election {
+    /// No other sentinels yet. This sentinel has last voted in `leader_epoch`.
+    pub(crate) const fn new(leader_epoch: u64) -> Self {
+        Self {
+            views: BTreeMap::new(),
+            own_vote: Vote {
+                candidate: None,
+                epoch: leader_epoch,
+            },
+            odown_since: None,
+        }
+    }
+
+    /// The other sentinels.
+    pub(crate) const fn views(&self) -> &BTreeMap<PeerId, PeerView> {
+        &self.views
+    }
+
+    /// Notes that another sentinel watches the primary, as its hello or the configuration file says.
+    pub(crate) fn note_voter(&mut self, peer: PeerId, now: Micros) {
+        self.views.entry(peer).or_default().hello_received_at = now;
+    }
+
+    pub(crate) fn remove_voter(&mut self, peer: PeerId) {
+        self.views.remove(&peer);
+    }
+
+    /// Forgets the other sentinels, and the candidate of the own vote.
+    pub(crate) fn forget_voters(&mut self) {
+        self.views.clear();
+        self.own_vote.candidate = None;
+    }
+
+    /// Forgets the votes of the other sentinels, for a new election.
+    pub(crate) fn forget_votes(&mut self) {
+        for view in self.views.values_mut() {
+            view.vote = None;
+        }
+    }
+
+    /// Sends a hello directly to the other sentinels.
+    pub(crate) fn send_hellos(
+        &mut self,
+        about: &Announcement<'_>,
+        urgency: Urgency,
+        peers: &Peers,
+        world: &mut World,
+    ) {
+        for (id, view) in &mut self.views {
+            let period = world.timers.publish_period;
+            let is_recent = |at: &Micros| urgency == Urgency::Due && world.since(*at) <= period;
+            view.hello_sent_at = view.hello_sent_at.filter(is_recent);
+            let node = &peers.by_id()[id].node;
+            if view.hello_sent_at.is_none() && node.publish_hello(about, None, world) {
+                view.hello_sent_at = Some(world.time());
+            }
+        }
+    }
+
+    /// The last vote of this sentinel.
+    pub(crate) const fn own_vote(&self) -> &Vote {
+        &self.own_vote
+    }
+
+    /// Votes for `candidate` in `epoch`, and returns the vote before. `None` if this sentinel has voted in that epoch
+    /// already, or knows a newer one.
+    pub(crate) fn cast(&mut self, candidate: &str, epoch: u64, world: &World) -> Option<Vote> {
+        let candidate = Some(candidate.to_owned());
+        let may_vote = self.own_vote.epoch < epoch && world.epoch() <= epoch;
+        may_vote.then(|| std::mem::replace(&mut self.own_vote, Vote { candidate, epoch }))
+    }
+
+    /// Withdraws a vote of which no other sentinel has learned. `before` is the result of [`Self::cast`].
+    pub(crate) fn withdraw(&mut self, before: Vote) {
+        self.own_vote = before;
+    }
+
+    /// The state of the election of `epoch`.
+    pub(crate) fn tally(
+        &self,
+        epoch: u64,
+        group: &Group,
+        peers: &Peers,
+        world: &World,
+    ) -> ElectionState {
+        let votes = self.views.values().filter_map(|view| view.vote.as_ref());
+        let votes = votes.chain([&self.own_vote]).filter(|it| it.epoch == epoch);
+        // Sentinels without a connection will not vote.
+        let views = self.views.iter();
+        let to_come =
+            views.filter(|(id, view)| view.vote.is_none() && peers.can_reach(**id, world));
+        let cast = votes.filter_map(|vote| vote.candidate.as_deref());
+        count_votes(cast, to_come.count(), self.votes_needed(group))
+    }
+
+    /// The number of sentinels that watch the primary, including this one.
+    pub(crate) fn voters(&self) -> usize {
+        self.views.len() + 1
+    }
+
+    /// The smallest majority of all known sentinels.
+    pub(crate) fn majority(&self) -> usize {
+        self.voters() / 2 + 1
+    }
+
+    /// The votes that a leader needs: a majority, and at least the quorum.
+    pub(crate) fn votes_needed(&self, group: &Group) -> usize {
+        self.majority().max(group.settings().quorum as usize)
+    }
+
+    /// The other sentinels that do not answer.
+    pub(crate) fn absent_voters(&self, peers: &Peers, world: &World) -> Vec<PeerId> {
+        let all = self.views.iter();
+        let absent =
+            all.filter(|(id, it)| it.sdown_since.is_some() || !peers.can_reach(**id, world));
+        absent.map(|(id, _)| *id).collect()
+    }
+
+    /// Whether enough sentinels answer to elect a leader.
+    pub(crate) fn is_possible(&self, group: &Group, peers: &Peers, world: &World) -> bool {
+        self.voters() - self.absent_voters(peers, world).len() >= self.votes_needed(group)
+    }
+}
+
+/// The state of an election: `cast` are the votes so far, `to_come` more are expected.
+fn count_votes<'a>(
+    cast: impl Iterator<Item = &'a str>,
+    to_come: usize,
+    needed: usize,
+) -> ElectionState {
+    let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
+    for candidate in cast {
+        *votes.entry(candidate).or_default() += 1;
+    }
+    match votes.iter().max_by_key(|(_, votes)| **votes) {
+        Some((leader, votes)) if *votes >= needed => ElectionState::Won((*leader).to_owned()),
+        best if best.map_or(0, |(_, votes)| *votes) + to_come >= needed => ElectionState::Undecided,
+        _ => ElectionState::Split,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn election_state(votes: &[&str], to_come: usize, needed: usize) -> ElectionState {
+        count_votes(votes.iter().copied(), to_come, needed)
+    }
+
+    #[test]
+    fn only_a_majority_wins_the_election() {
+        assert_eq!(
+            election_state(&["a", "b", "a"], 0, 2),
+            ElectionState::Won("a".to_owned())
+        );
+        assert_eq!(election_state(&["a", "b"], 1, 2), ElectionState::Undecided);
+        assert_eq!(election_state(&["a", "b", "c"], 0, 2), ElectionState::Split);
+        assert_eq!(election_state(&["a"], 0, 2), ElectionState::Split);
+        assert_eq!(election_state(&[], 2, 2), ElectionState::Undecided);
+    }
+}

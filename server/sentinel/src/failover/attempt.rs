@@ -1,0 +1,433 @@
+//! One attempt of a failover, from the election of a leader to the new address of the primary.
+//!
+//! Shape: a sequence of stages. Each stage waits for one thing and has a timeout. After a crash every
+//! stage can be repeated safely, because the epoch distinguishes the attempts.
+
+use super::fence::Fencing;
+use super::handover::{Handover, Setback};
+use super::reconfigure::{Reconf, Reconfiguration};
+use crate::election::{Election, ElectionState};
+use crate::group::Group;
+use crate::ids::{ReplicaId, ServerId};
+use crate::peers::Peers;
+use crate::server_info::Role;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
+use dovetail_seam::log_event::{self, LogEvent};
+
+/// How long the selection waits for replicas whose INFO is older than the failover.
+const INFO_WAIT_MAX: Micros = Micros::from_secs(1);
+/// For how long the sentinel waits for a primary that could hand over, but does not answer now, and goes on asking one that
+/// refuses.
+const PATIENCE: Micros = Micros::from_secs(10);
+/// The pause after the primary has refused to hand over.
+const REFUSAL_PAUSE: Micros = Micros::from_millis(200);
+
+/// The stages of a failover, named after what they wait for.
+#[derive(Debug)]
+enum Stage {
+    /// Votes of the other sentinels.
+    Election,
+    /// Promises of enough replicas, if writes wait for replicas.
+    Fence(Fencing),
+    /// Recent INFO of the replicas, to select one.
+    SelectReplica,
+    /// The primary to hand over to the selected replica.
+    Handover(ReplicaId, Handover),
+    /// A connection to the selected replica, to promote it.
+    SendPromotion(ReplicaId),
+    /// INFO of the selected replica that reports the role of a primary.
+    AwaitPromotion(ReplicaId),
+    /// The other servers to follow the promoted replica.
+    ReconfigureReplicas(ReplicaId, Reconfiguration),
+}
+
+/// What has started a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Enough sentinels see the primary as down.
+    PrimaryDown,
+    /// A client has sent SENTINEL FAILOVER.
+    Request,
+    /// A client has sent SENTINEL FAILOVER with COORDINATED: the primary must hand over itself.
+    CoordinatedRequest,
+}
+
+/// How an attempt goes on after a step.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// The attempt must wait.
+    Wait,
+    /// The attempt can take the next step at once.
+    Next,
+    /// The failover is complete, and this server is the primary.
+    Done(ServerId),
+}
+
+/// The end of an attempt that has failed, with its event.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Abort(pub(super) LogEvent, pub(super) Retry);
+
+/// When an automatic failover may follow an attempt that has failed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Retry {
+    /// After two failover timeouts.
+    Late,
+    /// After a short random delay: the votes were split, so no other sentinel leads.
+    Soon,
+    /// As soon as the primary is down: a client has requested the attempt.
+    AtOnce,
+}
+
+/// A replica has become the primary. That must be in the configuration file before it is announced.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub(crate) struct Promotion {
+    /// Whether the old primary has handed over.
+    is_handover: bool,
+}
+
+/// The state of a failover attempt.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    epoch: u64,
+    cause: Cause,
+    started_at: Micros,
+    stage: Stage,
+    stage_since: Micros,
+    /// When the primary has last refused to hand over, for a reason that may pass.
+    refused_at: Option<Micros>,
+}
+
+/// What other parts may know.
+impl Attempt {
+    pub(crate) const fn cause(&self) -> Cause {
+        self.cause
+    }
+
+    /// The replica that was selected for promotion, if there is one yet.
+    pub(crate) const fn chosen(&self) -> Option<ReplicaId> {
+        match self.stage {
+            Stage::Election | Stage::Fence(_) | Stage::SelectReplica => None,
+            Stage::Handover(id, _)
+            | Stage::SendPromotion(id)
+            | Stage::AwaitPromotion(id)
+            | Stage::ReconfigureReplicas(id, _) => Some(id),
+        }
+    }
+
+    /// The replica that has become the primary, if there is one yet.
+    pub(crate) const fn promoted(&self) -> Option<ReplicaId> {
+        match self.stage {
+            Stage::ReconfigureReplicas(id, _) => Some(id),
+            _ => None,
+        }
+    }
+
+    /// How far a replica has moved over to the new primary; `None` if it was not told yet.
+    pub(crate) fn reconf(&self, replica: ReplicaId) -> Option<Reconf> {
+        match &self.stage {
+            Stage::ReconfigureReplicas(_, reconfiguration) => reconfiguration.progress_of(replica),
+            _ => None,
+        }
+    }
+
+    /// The name that Redis has for the stage.
+    pub(crate) const fn stage_name(&self) -> &'static str {
+        match self.stage {
+            Stage::Election => "wait_start",
+            Stage::Fence(_) | Stage::SelectReplica => "select_slave",
+            Stage::SendPromotion(_) => "send_slaveof_noone",
+            Stage::Handover(..) | Stage::AwaitPromotion(_) => "wait_promotion",
+            Stage::ReconfigureReplicas(..) => "reconf_slaves",
+        }
+    }
+}
+
+/// The stages, in their order.
+impl Attempt {
+    pub(super) const fn new(epoch: u64, cause: Cause, now: Micros) -> Self {
+        Self {
+            epoch,
+            cause,
+            started_at: now,
+            stage: Stage::Election,
+            stage_since: now,
+            refused_at: None,
+        }
+    }
+
+    fn enter(&mut self, stage: Stage, world: &World) {
+        (self.stage, self.stage_since) = (stage, world.time());
+    }
+
+    /// Whether a client has requested the failover: it needs no votes.
+    fn is_requested(&self) -> bool {
+        self.cause != Cause::PrimaryDown
+    }
+
+    /// Takes one step.
+    pub(super) fn step(
+        &mut self,
+        group: &mut Group,
+        election: &Election,
+        peers: &Peers,
+        world: &mut World,
+    ) -> Result<Step, Abort> {
+        let waited = world.since(self.stage_since);
+        let has_timed_out = waited > group.settings().failover_timeout;
+        match &mut self.stage {
+            Stage::Election => self.check_election(group, election, peers, world),
+            Stage::Fence(fencing) => {
+                if let Some(best) = fencing.collect_promises(waited, group, world) {
+                    self.promote(best, group, world);
+                    return Ok(Step::Next);
+                }
+                // If another sentinel leads in a newer epoch, the replicas are fenced for that one: leave them.
+                if world.epoch() == self.epoch {
+                    if !has_timed_out {
+                        return Ok(Step::Wait);
+                    }
+                    fencing.release_replicas(group, world);
+                }
+                Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Late))
+            }
+            Stage::SelectReplica => self.select_replica(group, world),
+            Stage::Handover(to, handover) => match handover.poll_roles(*to, waited, group, world) {
+                Some(setback) => self.on_setback(setback, group, world).map(|()| Step::Next),
+                None => Ok(Step::Wait),
+            },
+            &mut Stage::SendPromotion(id) => {
+                let server = ServerId::Replica(id);
+                if group.send_replicaof(server, None, self.epoch, world) {
+                    self.enter(Stage::AwaitPromotion(id), world);
+                    group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, world);
+                    return Ok(Step::Wait);
+                }
+                self.check_timeout(group, world).map(|()| Step::Wait)
+            }
+            Stage::AwaitPromotion(_) => self.check_timeout(group, world).map(|()| Step::Wait),
+            Stage::ReconfigureReplicas(id, reconfiguration) => {
+                Ok(match reconfiguration.proceed(has_timed_out, group, world) {
+                    true => Step::Done(ServerId::Replica(*id)),
+                    false => Step::Wait,
+                })
+            }
+        }
+    }
+
+    fn check_election(
+        &mut self,
+        group: &mut Group,
+        election: &Election,
+        peers: &Peers,
+        world: &mut World,
+    ) -> Result<Step, Abort> {
+        let state = election.tally(self.epoch, group, peers, world);
+        if self.is_requested() || matches!(&state, ElectionState::Won(id) if *id == world.id) {
+            group.emit(log_event::PLUS_ELECTED_LEADER, ServerId::Primary, world);
+            if world.simulated.crash_after_election {
+                world.host.crash();
+            }
+            let fencing = Fencing::ask(self.epoch, group, world);
+            self.enter(fencing.map_or(Stage::SelectReplica, Stage::Fence), world);
+            group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, world);
+            return Ok(Step::Next);
+        }
+        let timeout = group.settings().failover_timeout;
+        let has_time = world.since(self.started_at) <= timeout.min(world.timers.election_timeout);
+        let retry = match state {
+            _ if world.epoch() > self.epoch => Retry::Late,
+            ElectionState::Undecided if has_time => return Ok(Step::Wait),
+            ElectionState::Split if election.is_possible(group, peers, world) => Retry::Soon,
+            _ => Retry::Late,
+        };
+        Err(Abort(log_event::MINUS_ABORT_NOT_ELECTED, retry))
+    }
+
+    fn select_replica(&mut self, group: &mut Group, world: &mut World) -> Result<Step, Abort> {
+        if self.awaits_new_info(group, world) || self.awaits_primary(group, world) {
+            return Ok(Step::Wait);
+        }
+        let Some(best) = group.best_replica(self.is_requested(), world) else {
+            // A replica without a connection to the primary is perhaps the reason for the refusal.
+            if self.refused_at.is_some() && self.has_patience(world) {
+                self.select_again(group, world);
+                return Ok(Step::Wait);
+            }
+            let retry = match self.is_requested() {
+                true => Retry::AtOnce,
+                false => Retry::Late,
+            };
+            return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
+        };
+        self.promote(best, group, world);
+        if self.is_requested() {
+            match Handover::request(best, self.epoch, group, world) {
+                Some(handover) => self.enter(Stage::Handover(best, handover), world),
+                None => self.on_setback(Setback::Impossible, group, world)?,
+            }
+        }
+        Ok(Step::Next)
+    }
+
+    /// Whether to wait longer for a connected server whose INFO is older than the failover, or than the last refusal.
+    fn awaits_new_info(&self, group: &Group, world: &World) -> bool {
+        let needed_since = self.refused_at.unwrap_or(self.started_at);
+        let mut reachable = group
+            .nodes()
+            .filter(|it| it.is_up() && it.is_connected(world));
+        world.since(self.stage_since) <= INFO_WAIT_MAX
+            && reachable.any(|node| node.info_received_at.is_none_or(|at| at < needed_since))
+    }
+
+    /// Whether to wait longer until the primary can hand over. If the replica were promoted without it, the latest writes would
+    /// be lost. After another failover the connection to the primary is new; and a busy machine may be slow.
+    fn awaits_primary(&self, group: &Group, world: &World) -> bool {
+        let may_recover = self.is_requested()
+            && group.primary().is_up()
+            && !group.uses_fencing()
+            && self.has_patience(world);
+        let pauses = |refused_at| world.since(refused_at) < REFUSAL_PAUSE;
+        may_recover && (!group.can_hand_over(world) || self.refused_at.is_some_and(pauses))
+    }
+
+    /// Whether the primary has more time to take part.
+    fn has_patience(&self, world: &World) -> bool {
+        world.since(self.started_at) <= PATIENCE
+    }
+
+    /// Selects a replica after a pause, with new INFO.
+    fn select_again(&mut self, group: &mut Group, world: &mut World) {
+        self.refused_at = Some(world.time());
+        group.request_all_infos(world);
+        self.enter(Stage::SelectReplica, world);
+    }
+
+    /// Continues with the promotion of this replica.
+    fn promote(&mut self, id: ReplicaId, group: &Group, world: &mut World) {
+        let server = ServerId::Replica(id);
+        group.emit(log_event::PLUS_SELECTED_SLAVE, server, world);
+        self.enter(Stage::SendPromotion(id), world);
+        group.emit(log_event::PLUS_STATE_SEND_SLAVEOF_NOONE, server, world);
+    }
+
+    /// The primary has not handed over. Asks it again for some time; then promotes the replica anyway, unless the client
+    /// has excluded that.
+    fn on_setback(
+        &mut self,
+        setback: Setback,
+        group: &mut Group,
+        world: &mut World,
+    ) -> Result<(), Abort> {
+        match (setback, self.chosen()) {
+            (Setback::NoResult, _) => {
+                return Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::AtOnce));
+            }
+            (Setback::Refused, _) if self.has_patience(world) => self.select_again(group, world),
+            (_, Some(id)) if self.cause != Cause::CoordinatedRequest => {
+                self.enter(Stage::SendPromotion(id), world);
+            }
+            _ => return Err(Abort(log_event::MINUS_ABORT_NO_HANDOVER, Retry::AtOnce)),
+        }
+        Ok(())
+    }
+
+    /// Ends the attempt if the promotion takes too long. With fencing, all stages together have one timeout: until it is
+    /// over no other sentinel releases a fenced replica, and after it the leader must not act any more.
+    fn check_timeout(&self, group: &Group, world: &World) -> Result<(), Abort> {
+        let since = match group.uses_fencing() {
+            true => self.started_at,
+            false => self.stage_since,
+        };
+        match world.since(since) > group.settings().failover_timeout {
+            true => Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Late)),
+            false => Ok(()),
+        }
+    }
+
+    /// The configuration file names the promoted replica: tells the servers and the scripts.
+    pub(super) fn confirm_promotion(
+        &mut self,
+        promotion: Promotion,
+        group: &mut Group,
+        world: &mut World,
+    ) {
+        let Stage::ReconfigureReplicas(id, reconfiguration) = &mut self.stage else {
+            return;
+        };
+        let server = ServerId::Replica(*id);
+        group.emit(log_event::PLUS_PROMOTED_SLAVE, server, world);
+        if world.simulated.crash_after_promotion {
+            world.host.crash();
+        }
+        group.emit(
+            log_event::PLUS_STATE_RECONF_SLAVES,
+            ServerId::Primary,
+            world,
+        );
+        if promotion.is_handover {
+            // The replica is a primary already, but its configuration file and its clients do not know that.
+            group.send_replicaof(server, None, self.epoch, world);
+        }
+        group.queue_reconfig_script("leader", &group.node(server).address, world);
+        reconfiguration.tell_old_primary(group, world);
+    }
+}
+
+/// Replies of the servers.
+impl Attempt {
+    /// A server has replied to INFO. Returns the promotion if the reply completes it.
+    pub(super) fn follow_info(
+        &mut self,
+        server: ServerId,
+        group: &mut Group,
+        world: &mut World,
+    ) -> Result<Option<Promotion>, Abort> {
+        match (&mut self.stage, server) {
+            (Stage::Handover(_, handover), ServerId::Primary) if handover.is_given_up(group) => {
+                self.on_setback(Setback::Refused, group, world)?;
+            }
+            (Stage::Handover(chosen, _) | Stage::AwaitPromotion(chosen), ServerId::Replica(id))
+                if *chosen == id && group.node(server).role == Role::Primary =>
+            {
+                self.check_timeout(group, world)?;
+                group.set_config_epoch(self.epoch);
+                let is_handover = matches!(self.stage, Stage::Handover(..));
+                let reconfiguration = Reconfiguration::new(server, self.epoch);
+                self.enter(Stage::ReconfigureReplicas(id, reconfiguration), world);
+                return Ok(Some(Promotion { is_handover }));
+            }
+            (Stage::ReconfigureReplicas(_, reconfiguration), ServerId::Replica(id)) => {
+                reconfiguration.note_progress(id, group, world);
+            }
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// A replica has replied to FAILOVER FENCE. Returns whether this stage waits for such replies.
+    pub(super) fn follow_fence_reply(&mut self, replica: ReplicaId, value: &Value) -> bool {
+        let Stage::Fence(fencing) = &mut self.stage else {
+            return false;
+        };
+        fencing.note_answer(replica, value);
+        true
+    }
+
+    /// The primary has replied to FAILOVER TO.
+    pub(super) fn follow_handover_reply(
+        &mut self,
+        value: &Value,
+        group: &mut Group,
+        world: &mut World,
+    ) -> Result<(), Abort> {
+        if let Stage::Handover(_, handover) = &mut self.stage
+            && let Some(setback) = handover.note_reply(value)
+        {
+            self.on_setback(setback, group, world)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Fences replicas before one is promoted, so that no acknowledged write is lost. It is used where the
+//! primary acknowledges a write only after replicas have it.
+//!
+//! The leader sends FAILOVER FENCE with its epoch to every reachable replica. The replica promises to
+//! ignore older failovers and to acknowledge nothing more to its primary, and replies with its offset.
+//! Once so many have promised that every acknowledged write must be on one of them, the one with the
+//! highest offset has all acknowledged writes. Offsets of different replication histories cannot be
+//! compared: see [`Promise`].
+
+use crate::connections::PendingRequest;
+use crate::group::{Group, Replica};
+use crate::ids::{ReplicaId, ServerId};
+use crate::server_info::{Copies, Role};
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// How long the leader waits for the remaining replicas once enough have promised. Requests without a
+/// valid promise are repeated in the same interval.
+const PROMISE_WAIT: Micros = Micros::from_secs(1);
+
+/// The replies to FAILOVER FENCE so far.
+#[derive(Debug)]
+pub(super) struct Fencing {
+    epoch: u64,
+    /// The offset of each replica that has promised; `None` for an error reply.
+    answers: BTreeMap<ReplicaId, Option<i64>>,
+    /// The number of promises that are needed.
+    needed: usize,
+    /// When the replicas were last asked.
+    asked_at: Micros,
+}
+
+/// A valid promise. Among servers of which none has all data of another, the greatest promise, in the order of
+/// the fields, has all acknowledged writes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Promise {
+    /// The number of known copies on its side. A side is a primary with the replicas that follow it. There
+    /// are two sides when an earlier leader has promoted a replica and then failed. Only the larger side
+    /// can have acknowledged writes since then.
+    side: usize,
+    is_primary: bool,
+    offset: i64,
+    name: Reverse<String>,
+    replica: ReplicaId,
+}
+
+impl Fencing {
+    /// Sends FAILOVER FENCE to the replicas; `None` if writes do not wait for replicas.
+    pub(super) fn ask(epoch: u64, group: &mut Group, world: &mut World) -> Option<Self> {
+        let needed = match group.copies()? {
+            // So many replicas overlap with every set of copies that can acknowledge a write.
+            Copies::Majority(copies) => copies.saturating_sub(1) as usize / 2 + 1,
+            Copies::All => 1,
+        };
+        let mut fencing = Self {
+            epoch,
+            answers: BTreeMap::new(),
+            needed,
+            asked_at: world.time(),
+        };
+        fencing.request_promises(group, world);
+        Some(fencing)
+    }
+
+    /// Sends FAILOVER FENCE, and INFO to verify the promise, to every replica that is not fenced for this epoch.
+    fn request_promises(&mut self, group: &mut Group, world: &mut World) {
+        self.asked_at = world.time();
+        let words = ["FAILOVER", "FENCE", &self.epoch.to_string()];
+        for server in group.servers() {
+            let fenced_epoch = group.node(server).server_info.fenced_epoch;
+            if server != ServerId::Primary && fenced_epoch != Some(self.epoch) {
+                group.send_to(server, PendingRequest::Fence(self.epoch), &words, world);
+                group.request_info(server, world);
+            }
+        }
+    }
+
+    /// A replica has replied to FAILOVER FENCE.
+    pub(super) fn note_answer(&mut self, replica: ReplicaId, value: &Value) {
+        let offset = match value {
+            Value::Integer(offset) => Some(*offset),
+            _ => None,
+        };
+        self.answers.insert(replica, offset);
+    }
+
+    /// Asks again for missing promises. Returns the replica to promote, once enough have promised and the others have
+    /// answered or timed out.
+    pub(super) fn collect_promises(
+        &mut self,
+        waited: Micros,
+        group: &mut Group,
+        world: &mut World,
+    ) -> Option<ReplicaId> {
+        if world.since(self.asked_at) > PROMISE_WAIT {
+            self.request_promises(group, world);
+        }
+        let mut up = group.replicas().iter().filter(|(_, it)| it.node.is_up());
+        let has_all = up.all(|(id, _)| self.answers.contains_key(id));
+        let promises = self.promises(group, world);
+        let is_complete = promises.len() >= self.needed && (has_all || waited > PROMISE_WAIT);
+        best_promise(group, &promises).filter(|_| is_complete)
+    }
+
+    /// The valid promises: from replicas that are still fenced and have been in sync with the primary.
+    /// Others do not count: an earlier primary that has come back, for example, may have a high offset and
+    /// still lack acknowledged writes.
+    fn promises(&self, group: &Group, world: &World) -> Vec<Promise> {
+        let stands = |(id, offset): (&ReplicaId, &Option<i64>)| {
+            let replica = group.replicas().get(id)?;
+            let is_kept = replica.node.server_info.fenced_epoch == Some(self.epoch);
+            Some((*id, replica, (*offset).filter(|_| is_kept)?))
+        };
+        let mut valid: Vec<_> = self.answers.iter().filter_map(stands).collect();
+        // A replica that follows the primary promises only if it has been in sync. Others that share its
+        // replication id have been in sync, too, even if that was before this sentinel started.
+        let followers = valid
+            .iter()
+            .filter(|(_, replica, _)| group.is_with_primary(replica, world));
+        let known: Vec<String> = followers
+            .map(|(_, replica, _)| replica.node.server_info.replication_ids[0].clone())
+            .collect();
+        valid.retain(|(_, replica, _)| {
+            let replication_ids = &replica.node.server_info.replication_ids;
+            replica.has_been_in_sync() || known.iter().any(|id| replication_ids.contains(id))
+        });
+        let sides = valid
+            .iter()
+            .map(|(_, replica, _)| side(group, replica, world));
+        let sides: Vec<Option<String>> = sides.chain([None]).collect();
+        let promise = |(id, replica, offset): (ReplicaId, &Replica, i64)| {
+            let own = side(group, replica, world);
+            Promise {
+                side: sides.iter().filter(|side| **side == own).count(),
+                is_primary: replica.node.server_info.role == Some(Role::Primary),
+                offset,
+                name: Reverse(replica.node.server_info.run_id.clone()),
+                replica: id,
+            }
+        };
+        valid.into_iter().map(promise).collect()
+    }
+
+    /// Sends fenced replicas back to their primary. A replica that another leader has promoted meanwhile
+    /// stays as it is, because the next leader needs its data.
+    pub(super) fn release_replicas(&self, group: &mut Group, world: &mut World) {
+        for (id, offset) in &self.answers {
+            if offset.is_some() && group.is_with_primary(&group.replicas()[id], world) {
+                let primary = Some(ServerId::Primary);
+                group.send_replicaof(ServerId::Replica(*id), primary, self.epoch, world);
+            }
+        }
+    }
+}
+
+/// The primary that a replica follows, or the replica itself if it was promoted; `None` for the watched primary.
+fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
+    let info = &replica.node.server_info;
+    let head = match info.role {
+        _ if group.is_with_primary(replica, world) => return None,
+        Some(Role::Primary) => Some(&replica.node.address),
+        _ => info.primary_address.as_ref(),
+    };
+    Some(head.map_or_else(String::new, |address| world.host_and_port(address)))
+}
+
+/// The promise of the server that has all acknowledged writes. A server whose data another one has, too, is
+/// never better than that, whichever side it is on: an earlier leader may have promoted the other because
+/// it has more.
+fn best_promise(group: &Group, promises: &[Promise]) -> Option<ReplicaId> {
+    let info = |it: &Promise| &group.node(ServerId::Replica(it.replica)).server_info;
+    let includes =
+        |one: &Promise, other: &Promise| info(one).includes(one.offset, info(other), other.offset);
+    let is_exceeded = |it: &Promise| {
+        let mut others = promises.iter();
+        others.any(|other| includes(other, it) && !includes(it, other))
+    };
+    let best = promises.iter().filter(|it| !is_exceeded(it)).max();
+    best.map(|best| best.replica)
+}

@@ -1,0 +1,104 @@
+//! A primary that still works hands over to the replica that a requested failover has selected.
+//!
+//! `FAILOVER TO`, which servers have since Redis 6.2, pauses the writes of all clients, waits until the replica has
+//! every one of them, and exchanges the roles. So no acknowledged write is lost.
+
+use crate::connections::PendingRequest;
+use crate::group::Group;
+use crate::ids::{ReplicaId, ServerId};
+use crate::server_info::Role;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
+
+/// For how long the primary pauses writes at most. Then it continues to serve as the primary.
+const PAUSE_MAX: Micros = Micros::from_secs(5);
+/// The sentinel waits longer than the primary, so that it does not miss a handover that succeeds at the last moment.
+const RESULT_WAIT: Micros = Micros::from_secs(10);
+/// How often the sentinel asks both servers for their roles. Clients cannot write until it knows the new primary.
+const ROLE_PERIOD: Micros = Micros::from_millis(50);
+
+/// Why the primary has not handed over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setback {
+    /// For a reason that may pass: the replica has not connected to the primary yet, or was too slow to confirm the last
+    /// writes.
+    Refused,
+    /// The primary is silent, does not know the command, or does not allow it to the user of this sentinel.
+    Impossible,
+    /// Neither server shows a result in time.
+    NoResult,
+}
+
+/// A handover that the primary was asked for.
+#[derive(Debug)]
+pub(super) struct Handover {
+    /// Whether the primary has begun.
+    is_accepted: bool,
+}
+
+impl Handover {
+    /// Asks the primary to hand over to this replica; `None` if the primary cannot be asked.
+    pub(super) fn request(
+        to: ReplicaId,
+        epoch: u64,
+        group: &Group,
+        world: &mut World,
+    ) -> Option<Self> {
+        let address = world.announced(&group.node(ServerId::Replica(to)).address);
+        // During the pause, Redis holds back the hellos of the sentinels, and everything that they send after them. So
+        // the pause must be over before they see the primary as down.
+        let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
+        let (port, millis) = (
+            address.port.to_string(),
+            pause.as_millis().max(1).to_string(),
+        );
+        let words = ["FAILOVER", "TO", &address.host, &port, "TIMEOUT", &millis];
+        let request = PendingRequest::Handover(epoch);
+        let is_sent =
+            group.can_hand_over(world) && group.send_to(ServerId::Primary, request, &words, world);
+        is_sent.then_some(Self { is_accepted: false })
+    }
+
+    /// The primary has replied to FAILOVER TO.
+    pub(super) fn note_reply(&mut self, value: &Value) -> Option<Setback> {
+        let Value::Error(why) = value else {
+            self.is_accepted = true;
+            return None;
+        };
+        match why.starts_with(b"NOPERM") || why.starts_with(b"ERR unknown command") {
+            true => Some(Setback::Impossible),
+            false => Some(Setback::Refused),
+        }
+    }
+
+    /// Whether the primary has accepted the handover and serves again. Then the replica did not confirm all writes during
+    /// the pause: replicas of Redis confirm them only once a second.
+    pub(super) fn is_given_up(&self, group: &Group) -> bool {
+        let info = &group.primary().server_info;
+        self.is_accepted && info.role == Some(Role::Primary) && !info.is_handing_over
+    }
+
+    /// Asks the replica and the primary for their roles; the replies end the handover. Gives up when the primary has had
+    /// enough time.
+    pub(super) fn poll_roles(
+        &self,
+        to: ReplicaId,
+        waited: Micros,
+        group: &mut Group,
+        world: &mut World,
+    ) -> Option<Setback> {
+        if !self.is_accepted && !group.can_hand_over(world) && waited > PAUSE_MAX {
+            return Some(Setback::Impossible);
+        }
+        if waited > RESULT_WAIT {
+            return Some(Setback::NoResult);
+        }
+        for server in [ServerId::Replica(to), ServerId::Primary] {
+            if group.node(server).needs_info(ROLE_PERIOD, world) {
+                group.request_info(server, world);
+            }
+        }
+        None
+    }
+}

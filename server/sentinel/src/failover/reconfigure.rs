@@ -1,0 +1,128 @@
+//! The last stage of a failover: makes the old primary and the other replicas follow the promoted replica.
+
+use crate::group::Group;
+use crate::ids::{ReplicaId, ServerId};
+use crate::server_info::Role;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_seam::log_event;
+use std::collections::BTreeMap;
+
+/// How far a replica has moved over to the new primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reconf {
+    /// REPLICAOF was sent at this time.
+    Sent(Micros),
+    /// The replica follows the new primary but is not in sync yet.
+    InProgress,
+    Done,
+}
+
+/// Which servers were told to follow the new primary.
+#[derive(Debug)]
+pub(super) struct Reconfiguration {
+    promoted: ServerId,
+    epoch: u64,
+    progress: BTreeMap<ReplicaId, Reconf>,
+    is_primary_told: bool,
+}
+
+impl Reconfiguration {
+    pub(super) const fn new(promoted: ServerId, epoch: u64) -> Self {
+        Self {
+            promoted,
+            epoch,
+            progress: BTreeMap::new(),
+            is_primary_told: false,
+        }
+    }
+
+    pub(super) fn progress_of(&self, replica: ReplicaId) -> Option<Reconf> {
+        self.progress.get(&replica).copied()
+    }
+
+    /// Makes the old primary follow the new one. If it is still alive, it must not accept more writes: they would be lost.
+    pub(super) fn tell_old_primary(&mut self, group: &mut Group, world: &mut World) {
+        self.is_primary_told |= self.tell(ServerId::Primary, group, world);
+    }
+
+    fn tell(&self, server: ServerId, group: &mut Group, world: &mut World) -> bool {
+        group.send_replicaof(server, Some(self.promoted), self.epoch, world)
+    }
+
+    /// Tells further replicas, so that `parallel-syncs` of them move at a time; after the timeout, all that are left.
+    /// Returns whether the failover is over.
+    pub(super) fn proceed(
+        &mut self,
+        has_timed_out: bool,
+        group: &mut Group,
+        world: &mut World,
+    ) -> bool {
+        self.skip_stuck_replicas(group, world);
+        let mut others: Vec<ReplicaId> = group.replicas().keys().copied().collect();
+        others.retain(|id| ServerId::Replica(*id) != self.promoted);
+        let is_left = |id: &ReplicaId| {
+            self.progress_of(*id) != Some(Reconf::Done)
+                && group.node(ServerId::Replica(*id)).is_up()
+        };
+        let is_primary_left = group.primary().is_up() && !self.is_primary_told;
+        // If the new primary is down, too, this sentinel must be free to vote for the next failover.
+        let is_lost = !group.node(self.promoted).is_up();
+        let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));
+        if is_primary_left {
+            self.tell_old_primary(group, world);
+        }
+        let moving = self.progress.values().filter(|it| **it != Reconf::Done);
+        let mut room = (group.settings().parallel_syncs as usize).saturating_sub(moving.count());
+        let mut event = log_event::PLUS_SLAVE_RECONF_SENT;
+        if has_timed_out {
+            let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;
+            group.emit(timeout, ServerId::Primary, world);
+            (room, event) = (usize::MAX, log_event::PLUS_SLAVE_RECONF_SENT_BE);
+        }
+        if is_over {
+            group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, world);
+        }
+        others.retain(|id| !self.progress.contains_key(id));
+        for id in others {
+            if room > 0 && self.tell(ServerId::Replica(id), group, world) {
+                room -= 1;
+                self.progress.insert(id, Reconf::Sent(world.time()));
+                group.emit(event, ServerId::Replica(id), world);
+            }
+        }
+        is_over
+    }
+
+    /// Stops waiting for replicas that do not follow the new primary in time, so that the next ones can
+    /// start.
+    fn skip_stuck_replicas(&mut self, group: &Group, world: &mut World) {
+        for (id, reconf) in &mut self.progress {
+            if matches!(*reconf, Reconf::Sent(at) if world.since(at) > world.timers.reconf_timeout)
+            {
+                *reconf = Reconf::Done;
+                let event = log_event::MINUS_SLAVE_RECONF_SENT_TIMEOUT;
+                group.emit(event, ServerId::Replica(*id), world);
+            }
+        }
+    }
+
+    /// A replica has replied to INFO: updates how far it has moved over.
+    pub(super) fn note_progress(&mut self, id: ReplicaId, group: &Group, world: &mut World) {
+        let server = ServerId::Replica(id);
+        let node = group.node(server);
+        let follows = node.server_info.role == Some(Role::Replica)
+            && node.follows(&group.node(self.promoted).address, world);
+        let Some(reconf) = self.progress.get_mut(&id).filter(|_| follows) else {
+            return;
+        };
+        if matches!(reconf, Reconf::Sent(_)) {
+            *reconf = Reconf::InProgress;
+            group.emit(log_event::PLUS_SLAVE_RECONF_INPROG, server, world);
+        }
+        if *reconf == Reconf::InProgress && node.server_info.is_primary_link_up {
+            *reconf = Reconf::Done;
+            group.emit(log_event::PLUS_SLAVE_RECONF_DONE, server, world);
+        }
+    }
+}

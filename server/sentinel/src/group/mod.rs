@@ -1,0 +1,459 @@
+//! A primary and its replicas: keeps contact with these servers, learns from their INFO, notices which of them are
+//! down, and sends them the commands of a failover.
+
+mod copies;
+mod selection;
+
+use crate::address::Address;
+use crate::config::{PrimaryConfig, Settings};
+use crate::connections::{ConnectionKind, PendingRequest};
+use crate::hello::Announcement;
+use crate::ids::{NodeId, PrimaryId, ReplicaId, ServerId};
+use crate::node::{Node, Periods, note_sdown};
+use crate::peers::Peer;
+use crate::server_info::Role;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_resp::Value;
+use dovetail_seam::log_event::{self, LogEvent};
+use std::collections::BTreeMap;
+
+/// The largest number of replicas per primary.
+const REPLICAS_MAX: usize = 1024;
+
+/// The state of a replica.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) node: Node,
+    /// The run id with which this sentinel has last seen the replica in sync with the primary; `None` if never.
+    synced_run_id: Option<String>,
+}
+
+impl Replica {
+    /// Whether this sentinel has seen the replica in sync with the primary, so that its data is not from before.
+    pub(crate) const fn has_been_in_sync(&self) -> bool {
+        self.synced_run_id.is_some()
+    }
+}
+
+/// A primary and its replicas.
+#[derive(Debug)]
+pub(crate) struct Group {
+    id: PrimaryId,
+    name: String,
+    settings: Settings,
+    primary: Node,
+    replicas: BTreeMap<ReplicaId, Replica>,
+    /// The epoch of the failover that gave the primary its address: of two addresses the newer one wins.
+    config_epoch: u64,
+    /// When the primary has restarted, if `master-reboot-down-after-period` is set.
+    rebooted_at: Option<Micros>,
+}
+
+impl Group {
+    /// A group without replicas, as the configuration file or SENTINEL MONITOR describes it.
+    pub(crate) fn new(id: PrimaryId, config: &PrimaryConfig, now: Micros) -> Self {
+        let node_id = NodeId::Server(id, ServerId::Primary);
+        Self {
+            id,
+            name: config.name.clone(),
+            settings: config.settings.clone(),
+            primary: Node::new(node_id, config.address.clone(), Role::Primary, now),
+            replicas: BTreeMap::new(),
+            config_epoch: config.config_epoch,
+            rebooted_at: None,
+        }
+    }
+
+    pub(crate) const fn id(&self) -> PrimaryId {
+        self.id
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) const fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn set_settings(&mut self, settings: Settings) {
+        self.settings = settings;
+    }
+
+    pub(crate) const fn config_epoch(&self) -> u64 {
+        self.config_epoch
+    }
+
+    pub(crate) const fn set_config_epoch(&mut self, epoch: u64) {
+        self.config_epoch = epoch;
+    }
+
+    /// Whether the primary has restarted and not answered a PING since.
+    pub(crate) const fn is_rebooting(&self) -> bool {
+        self.rebooted_at.is_some()
+    }
+
+    pub(crate) const fn primary(&self) -> &Node {
+        &self.primary
+    }
+
+    pub(crate) const fn replicas(&self) -> &BTreeMap<ReplicaId, Replica> {
+        &self.replicas
+    }
+
+    /// The primary, then the replicas.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        let replicas = self.replicas.values().map(|replica| &replica.node);
+        std::iter::once(&self.primary).chain(replicas)
+    }
+
+    /// The ids of the primary and the replicas.
+    pub(crate) fn servers(&self) -> Vec<ServerId> {
+        let replicas = self.replicas.keys().copied().map(ServerId::Replica);
+        std::iter::once(ServerId::Primary).chain(replicas).collect()
+    }
+
+    /// The state of a server.
+    ///
+    /// # Panics
+    /// When the id is from before the last [`Self::restart_at`]. That call ends the connections and the failover
+    /// which know such ids.
+    pub(crate) fn node(&self, server: ServerId) -> &Node {
+        match server {
+            ServerId::Primary => &self.primary,
+            ServerId::Replica(id) => &self.replicas[&id].node,
+        }
+    }
+
+    fn node_mut(&mut self, server: ServerId) -> (&mut Node, Option<&Settings>) {
+        let node = match server {
+            ServerId::Primary => &mut self.primary,
+            ServerId::Replica(id) => {
+                let replica = self.replicas.get_mut(&id);
+                &mut replica.expect("replicas only go with `restart_at`").node
+            }
+        };
+        (node, Some(&self.settings))
+    }
+
+    /// Adds a replica that this sentinel does not know yet.
+    pub(crate) fn add_replica(&mut self, id: ReplicaId, address: Address, now: Micros) {
+        let node_id = NodeId::Server(self.id, ServerId::Replica(id));
+        let replica = Replica {
+            node: Node::new(node_id, address, Role::Replica, now),
+            synced_run_id: None,
+        };
+        self.replicas.insert(id, replica);
+    }
+
+    /// Adds a replica, announces it, and connects to it.
+    fn discover_replica(&mut self, address: Address, world: &mut World) {
+        let id = ReplicaId(world.next_id());
+        self.add_replica(id, address, world.time());
+        self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), world);
+        world.file.note_change();
+        self.maintain(ServerId::Replica(id), false, world);
+    }
+
+    /// Closes the connections to all servers.
+    pub(crate) fn disconnect_all(&self, world: &mut World) {
+        for node in self.nodes() {
+            node.disconnect(world);
+        }
+    }
+
+    /// Forgets all servers, and watches the primary at `address`.
+    pub(crate) fn restart_at(&mut self, address: Address, world: &mut World) {
+        self.disconnect_all(world);
+        let node_id = NodeId::Server(self.id, ServerId::Primary);
+        self.primary = Node::new(node_id, address, Role::Primary, world.time());
+        self.replicas.clear();
+        self.rebooted_at = None;
+        world.file.note_change();
+    }
+
+    /// Makes `to` the address of the primary. The old primary and all replicas become replicas of the new
+    /// one, until their INFO says otherwise.
+    pub(crate) fn switch_to(&mut self, to: &Address, world: &mut World) {
+        let old = &self.primary.address;
+        let (from, new) = (world.announced(old), world.announced(to));
+        let text = format!("{} {from} {new}", self.name);
+        self.emit_text(log_event::PLUS_SWITCH_MASTER, text, world);
+        let others = self.replicas.values().map(|it| &it.node.address);
+        let others = others.chain([old]).filter(|it| !world.is_same(it, to));
+        let others: Vec<Address> = others.cloned().collect();
+        self.restart_at(to.clone(), world);
+        self.maintain(ServerId::Primary, false, world);
+        for address in others {
+            self.discover_replica(address, world);
+        }
+    }
+}
+
+/// Events.
+impl Group {
+    /// Emits an event about a server.
+    pub(crate) fn emit(&self, event: LogEvent, server: ServerId, world: &mut World) {
+        self.emit_with(event, server, "", world);
+    }
+
+    /// Emits an event about a server, as clients parse it: `master NAME IP PORT`, or
+    /// `slave IP:PORT IP PORT @ NAME IP PORT`. `more` follows, and begins with a space unless it is empty.
+    pub(crate) fn emit_with(
+        &self,
+        event: LogEvent,
+        server: ServerId,
+        more: &str,
+        world: &mut World,
+    ) {
+        let primary = self.name_and_address(world);
+        let text = match server {
+            ServerId::Primary => format!("master {primary}{more}"),
+            ServerId::Replica(_) => {
+                let address = &self.node(server).address;
+                let (name, address) = (world.host_and_port(address), world.announced(address));
+                format!("slave {name} {address} @ {primary}{more}")
+            }
+        };
+        self.emit_text(event, text, world);
+    }
+
+    /// Emits an event about another sentinel that watches this group.
+    pub(crate) fn emit_about_peer(&self, event: LogEvent, peer: &Peer, world: &mut World) {
+        let (address, primary) = (&peer.node.address, self.name_and_address(world));
+        let (run_id, address) = (&peer.run_id, world.announced(address));
+        let text = format!("sentinel {run_id} {address} @ {primary}");
+        self.emit_text(event, text, world);
+    }
+
+    /// Emits an event with this text.
+    pub(crate) fn emit_text(&self, event: LogEvent, text: String, world: &mut World) {
+        world.announce_for(&self.name, &self.settings, event, text);
+    }
+
+    fn name_and_address(&self, world: &World) -> String {
+        format!("{} {}", self.name, world.announced(&self.primary.address))
+    }
+
+    /// Queues the client-reconfig-script with the old and the new address. `part` is `leader` or `observer`.
+    pub(crate) fn queue_reconfig_script(&self, part: &str, to: &Address, world: &mut World) {
+        let Some(path) = &self.settings.reconfig_script else {
+            return;
+        };
+        let mut arguments = vec![self.name.clone(), part.to_owned(), "start".to_owned()];
+        for address in [&self.primary.address, to] {
+            let Address { host, port } = world.announced(address);
+            arguments.extend([host, port.to_string()]);
+        }
+        let now = world.time();
+        world.scripts.queue(path, arguments, now);
+    }
+}
+
+/// Commands to the servers.
+impl Group {
+    /// Replicas get INFO every second while `is_urgent`, and while they have lost their primary.
+    fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
+        let usual = world.timers.info_period;
+        let is_cut_off = self.node(server).server_info.primary_link_down_for;
+        let info = match server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
+            true => usual.min(Micros::from_secs(1)),
+            false => usual,
+        };
+        Periods {
+            down_after: self.settings.down_after,
+            info: Some(info),
+        }
+    }
+
+    /// Keeps contact with a server. `is_urgent`: the primary is down, or a failover runs.
+    pub(crate) fn maintain(&mut self, server: ServerId, is_urgent: bool, world: &mut World) {
+        let periods = self.periods(server, is_urgent, world);
+        let (node, settings) = self.node_mut(server);
+        for event in node.keep_contact(periods, settings, world) {
+            self.emit(event, server, world);
+        }
+    }
+
+    /// A connection to a server is open.
+    pub(crate) fn greet_server(
+        &mut self,
+        server: ServerId,
+        kind: ConnectionKind,
+        is_urgent: bool,
+        world: &mut World,
+    ) {
+        let periods = self.periods(server, is_urgent, world);
+        let (node, settings) = self.node_mut(server);
+        node.greet(kind, periods, settings, world);
+    }
+
+    /// What a hello says about this group if `primary` is its primary.
+    pub(crate) fn announcement(&self, primary: ServerId, world: &World) -> Announcement<'_> {
+        Announcement {
+            name: &self.name,
+            address: world.announced(&self.node(primary).address),
+            config_epoch: self.config_epoch,
+        }
+    }
+
+    /// Publishes a hello on a server if it is due. The hello names `primary` as the primary.
+    pub(crate) fn send_hello(&mut self, to: ServerId, primary: ServerId, world: &mut World) {
+        let (node, period) = (self.node(to), world.timers.publish_period);
+        if node.hello_sent_at.is_none_or(|at| world.since(at) > period) {
+            let about = self.announcement(primary, world);
+            if node.publish_hello(&about, Some(&self.settings), world) {
+                self.node_mut(to).0.hello_sent_at = Some(world.time());
+            }
+        }
+    }
+
+    /// Publishes a hello on all servers without waiting for the next period.
+    pub(crate) fn send_hellos_now(&mut self, primary: ServerId, world: &mut World) {
+        for server in self.servers() {
+            self.node_mut(server).0.hello_sent_at = None;
+            self.send_hello(server, primary, world);
+        }
+    }
+
+    pub(crate) fn request_info(&mut self, server: ServerId, world: &mut World) {
+        let (node, settings) = self.node_mut(server);
+        node.send_info(settings, world);
+    }
+
+    pub(crate) fn request_all_infos(&mut self, world: &mut World) {
+        for server in self.servers() {
+            self.request_info(server, world);
+        }
+    }
+
+    /// Sends a command, whose name is the first word; `false` if the server is not connected or too many replies are
+    /// missing.
+    pub(crate) fn send_to(
+        &self,
+        server: ServerId,
+        request: PendingRequest,
+        words: &[&str],
+        world: &mut World,
+    ) -> bool {
+        let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
+        let node = self.node(server);
+        node.send_command(request, words[0], &rest, Some(&self.settings), world)
+    }
+
+    /// Makes a server a replica of `target`, or a primary if `target` is `None`. The server also rewrites its
+    /// configuration file and closes its clients, so that they ask a sentinel for the new primary. Returns
+    /// whether the commands were sent; the INFO that follows them shows the result.
+    pub(crate) fn send_replicaof(
+        &mut self,
+        server: ServerId,
+        target: Option<ServerId>,
+        epoch: u64,
+        world: &mut World,
+    ) -> bool {
+        let (host, port) = match target {
+            Some(target) => {
+                let Address { host, port } = world.announced(&self.node(target).address);
+                (host, port.to_string())
+            }
+            None => ("NO".to_owned(), "ONE".to_owned()),
+        };
+        let mut send = |request, words: &[&str]| self.send_to(server, request, words, world);
+        if self.uses_fencing() {
+            // If the server has promised a newer epoch, the reply is an error and the transaction fails: late
+            // commands of an outdated leader have no effect.
+            let words = ["FAILOVER", "FENCE", &epoch.to_string()];
+            send(PendingRequest::RoleChange, &words);
+        }
+        let ignored = PendingRequest::ReplyIgnored;
+        let is_sent = send(ignored, &["MULTI"])
+            && send(ignored, &["SLAVEOF", &host, &port])
+            && send(ignored, &["CONFIG", "REWRITE"])
+            && send(ignored, &["CLIENT", "KILL", "TYPE", "normal"])
+            && send(ignored, &["CLIENT", "KILL", "TYPE", "pubsub"])
+            && send(PendingRequest::RoleChange, &["EXEC"]);
+        self.request_info(server, world);
+        is_sent
+    }
+}
+
+/// Replies of the servers, and their silence.
+impl Group {
+    /// A server has replied to PING.
+    pub(crate) fn apply_pong(&mut self, server: ServerId, value: &Value, world: &mut World) {
+        let (node, settings) = self.node_mut(server);
+        if node.on_pong(value, settings, world) && server == ServerId::Primary {
+            self.rebooted_at = None;
+        }
+    }
+
+    /// A server has replied to INFO: notes restarts, changed roles and new replicas. Returns `false` if the reply is an
+    /// error.
+    pub(crate) fn apply_info(&mut self, server: ServerId, value: Value, world: &mut World) -> bool {
+        let (node, _) = self.node_mut(server);
+        let Some(changes) = node.store_info(value, world.time()) else {
+            return false;
+        };
+        let (role, is_primary) = (node.role, server == ServerId::Primary);
+        if changes.has_rebooted {
+            self.emit(log_event::PLUS_REBOOT, server, world);
+            if is_primary && self.settings.reboot_down_after > Micros(0) {
+                self.rebooted_at = Some(world.time());
+            }
+        }
+        if changes.has_new_role {
+            let event = match (role == Role::Primary) == is_primary {
+                true => log_event::PLUS_ROLE_CHANGE,
+                false => log_event::MINUS_ROLE_CHANGE,
+            };
+            let more = format!(" new reported role is {}", role.word());
+            self.emit_with(event, server, &more, world);
+        }
+        match server {
+            ServerId::Primary if role == Role::Primary => self.add_reported_replicas(world),
+            ServerId::Primary => {}
+            ServerId::Replica(id) => self.note_sync(id, world),
+        }
+        true
+    }
+
+    /// Starts watching the replicas that the primary lists in its INFO.
+    fn add_reported_replicas(&mut self, world: &mut World) {
+        for address in self.primary.server_info.replicas.clone() {
+            let is_known = self.nodes().any(|it| world.is_same(&it.address, &address));
+            if !is_known && world.may_watch(&address) && self.replicas.len() < REPLICAS_MAX {
+                self.discover_replica(address, world);
+            }
+        }
+    }
+
+    fn note_sync(&mut self, id: ReplicaId, world: &World) {
+        if let Some(replica) = self.replicas.get_mut(&id)
+            && replica.node.server_info.is_primary_link_up
+            && replica.node.follows(&self.primary.address, world)
+        {
+            replica.synced_run_id = Some(replica.node.server_info.run_id.clone());
+        }
+    }
+
+    /// Updates which servers this sentinel sees as down (`+sdown`).
+    pub(crate) fn check_servers_down(&mut self, world: &mut World) {
+        let (settings, primary) = (&self.settings, &self.primary);
+        let down_after = settings.down_after;
+        let infos = Micros(world.timers.info_period.0.saturating_mul(2));
+        let is_demoted = primary.role == Role::Replica
+            && world.since(primary.role_since) > down_after.plus(infos);
+        let is_late = |at| world.since(at) > settings.reboot_down_after;
+        let is_primary_unfit = is_demoted || self.rebooted_at.is_some_and(is_late);
+        for server in self.servers() {
+            let (node, _) = self.node_mut(server);
+            let is_down = node.unanswered_for(world) > down_after
+                || (server == ServerId::Primary && is_primary_unfit);
+            if let Some(event) = note_sdown(&mut node.sdown_since, is_down, world.time()) {
+                node.is_script_kill_sent = false;
+                self.emit(event, server, world);
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Corrects servers while no failover runs: replicas that act as a primary or follow another server, and servers that
+//! are still fenced for a failover that is over.
+
+use super::Watch;
+use crate::ids::ServerId;
+use crate::node::Node;
+use crate::server_info::Role;
+use crate::world::World;
+use dovetail_seam::log_event;
+
+/// A replica is corrected only after this many hello periods, because a hello may bring a newer
+/// configuration.
+const REPAIR_HELLOS: u64 = 4;
+
+impl Watch {
+    /// Sends REPLICAOF to a server whose INFO differs from what it should do.
+    pub(super) fn repair(&mut self, server: ServerId, world: &mut World) {
+        if !self.is_primary_stable(world) {
+            return;
+        }
+        let (group, epoch) = (&self.group, world.epoch());
+        let node = group.node(server);
+        let may_repair = self.may_repair(node, world);
+        let is_fenced = node.server_info.fenced_epoch.is_some();
+        let ServerId::Replica(id) = server else {
+            if is_fenced && may_repair {
+                self.group.send_replicaof(server, None, epoch, world);
+            }
+            return;
+        };
+        let wait = world.timers.publish_period.0.saturating_mul(REPAIR_HELLOS);
+        let has_settled_role = node.is_up() && world.since(node.role_since).0 > wait;
+        let replica = &group.replicas()[&id];
+        let may_redirect = group.may_redirect(replica, world);
+        let needs_fix = match group.is_with_primary(replica, world) {
+            true => is_fenced,
+            false => may_redirect,
+        };
+        let event = match node.role {
+            Role::Primary if has_settled_role && may_redirect => log_event::PLUS_CONVERT_TO_SLAVE,
+            Role::Replica if needs_fix && may_repair => log_event::PLUS_FIX_SLAVE_CONFIG,
+            _ => return,
+        };
+        let primary = Some(ServerId::Primary);
+        if self.group.send_replicaof(server, primary, epoch, world) {
+            self.group.emit(event, server, world);
+        }
+    }
+
+    /// Whether the primary is up, has lately reported the role of a primary, and no failover is likely.
+    fn is_primary_stable(&self, world: &World) -> bool {
+        let node = self.group.primary();
+        let is_recent = |at| world.since(at).0 < world.timers.info_period.0.saturating_mul(2);
+        node.is_up()
+            && self.election.odown_since().is_none()
+            && node.info_received_at.is_some_and(is_recent)
+            && node.role == Role::Primary
+            && !self.failover.may_run_elsewhere(&self.group, world)
+    }
+
+    /// Whether this sentinel may correct a server: its state is older than any failover can last, or it is
+    /// fenced for a failover of this sentinel that is over.
+    fn may_repair(&self, node: &Node, world: &World) -> bool {
+        node.server_info.fenced_epoch == Some(self.failover.last_epoch())
+            || world.since(node.unchanged_since) > self.group.settings().failover_timeout
+    }
+}

@@ -1,0 +1,139 @@
+//! Learns from hellos which other sentinels watch which primaries, and keeps contact with these sentinels.
+
+use super::Watcher;
+use crate::hello::Hello;
+use crate::ids::{PeerId, PrimaryId, ServerId};
+use crate::node::Periods;
+use crate::watch::Watch;
+use dovetail_seam::log_event::{self, LogEvent};
+use std::collections::BTreeSet;
+
+/// The largest number of sentinels per primary. It is limited because any client that can publish can send
+/// hellos of sentinels that do not exist.
+const SENTINELS_MAX: usize = 256;
+
+impl Watcher {
+    /// Applies a hello of another sentinel. Ignores malformed ones and those about primaries that this
+    /// sentinel does not watch.
+    pub(crate) fn on_hello(&mut self, text: &[u8]) {
+        let Some(hello) = Hello::read(text).filter(|it| it.run_id != self.world.id) else {
+            return;
+        };
+        let Some(watch) = self.by_name(hello.primary.name.as_bytes()) else {
+            return;
+        };
+        let id = watch.group().id();
+        let Some(peer) = self.register_peer(id, &hello) else {
+            return;
+        };
+        let (watch, peers, world) = self.parts(id);
+        // An edited configuration file may have a newer epoch for an address than for its sentinel. The next failover
+        // needs a newer one than both.
+        world.adopt_epoch(hello.epoch.max(hello.primary.config_epoch));
+        watch.follow_hello(&hello.primary, peer, peers, world);
+    }
+
+    /// Records that the sender of a hello watches the primary. Returns `None` if the primary has too many sentinels.
+    fn register_peer(&mut self, id: PrimaryId, hello: &Hello<'_>) -> Option<PeerId> {
+        let known = self.peers.with_run_id(hello.run_id);
+        if let Some(peer) = known {
+            self.update_address(peer, hello);
+        } else if let Some(other) = self.peers.at_address(&hello.address, &self.world) {
+            // The sentinel at this address has lost its configuration file, and has a new id.
+            self.remove_peer(other);
+        }
+        let views = self.watches[&id].election().views();
+        if known.is_some_and(|peer| views.contains_key(&peer)) {
+            return known;
+        }
+        if views.len() >= SENTINELS_MAX {
+            return None;
+        }
+        let world = &mut self.world;
+        let peer = self.peers.find_or_add(hello.run_id, &hello.address, world);
+        let (watch, peers, world) = self.parts(id);
+        watch.election_mut().note_voter(peer, world.time());
+        let group = watch.group();
+        group.emit_about_peer(log_event::PLUS_SENTINEL, &peers.by_id()[&peer], world);
+        world.file.note_change();
+        self.maintain_peer(peer);
+        Some(peer)
+    }
+
+    /// Follows a known sentinel to the address in its hello.
+    fn update_address(&mut self, peer: PeerId, hello: &Hello<'_>) {
+        let (address, world) = (&hello.address, &mut self.world);
+        let node = self.peers.node_of(peer);
+        let Some(node) = node.filter(|node| !world.is_same(&node.address, address)) else {
+            return;
+        };
+        node.move_to(address.clone(), world);
+        let (host, port) = (&address.host, address.port);
+        let more = format!(" ip {host} port {port} for {}", hello.run_id);
+        for watch in self.watches.values().filter(|it| is_shared(it, peer)) {
+            let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;
+            watch
+                .group()
+                .emit_with(event, ServerId::Primary, &more, world);
+        }
+        world.file.note_change();
+    }
+
+    /// Forgets a sentinel whose address now belongs to another one.
+    fn remove_peer(&mut self, peer: PeerId) {
+        self.emit_for_peer(log_event::PLUS_SENTINEL_INVALID_ADDR, peer);
+        for watch in self.watches.values_mut() {
+            watch.election_mut().remove_voter(peer);
+        }
+        self.remove_idle_peers();
+    }
+
+    /// The sentinels that share a primary with this one.
+    pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
+        let views = self.watches.values().map(|it| it.election().views());
+        views.flat_map(|views| views.keys().copied()).collect()
+    }
+
+    /// Forgets sentinels with which this one shares no primary any more.
+    pub(super) fn remove_idle_peers(&mut self) {
+        self.peers.keep_only(&self.all_voters(), &mut self.world);
+        self.world.file.note_change();
+    }
+
+    /// The watches of the primaries that another sentinel watches, too.
+    pub(crate) fn shared_with(&self, peer: PeerId) -> impl Iterator<Item = &Watch> {
+        self.watches.values().filter(move |it| is_shared(it, peer))
+    }
+
+    /// Another sentinel counts as silent after the shortest `down-after-milliseconds` of the primaries that both watch.
+    pub(super) fn periods_of(&self, peer: PeerId) -> Periods {
+        let shared = self.shared_with(peer);
+        let shortest = shared.map(|it| it.group().settings().down_after).min();
+        Periods {
+            down_after: shortest.unwrap_or(self.world.timers.down_after),
+            info: None,
+        }
+    }
+
+    /// Keeps contact with another sentinel.
+    pub(super) fn maintain_peer(&mut self, peer: PeerId) {
+        let periods = self.periods_of(peer);
+        if let Some(node) = self.peers.node_of(peer) {
+            for event in node.keep_contact(periods, None, &mut self.world) {
+                self.emit_for_peer(event, peer);
+            }
+        }
+    }
+
+    /// Emits an event about another sentinel, once for each primary that both watch.
+    fn emit_for_peer(&mut self, event: LogEvent, id: PeerId) {
+        let peer = &self.peers.by_id()[&id];
+        for watch in self.watches.values().filter(|it| is_shared(it, id)) {
+            watch.group().emit_about_peer(event, peer, &mut self.world);
+        }
+    }
+}
+
+fn is_shared(watch: &Watch, peer: PeerId) -> bool {
+    watch.election().views().contains_key(&peer)
+}

@@ -1,0 +1,288 @@
+//! A sentinel without its clients: all watches, the other sentinels, and the configuration file that has them all.
+//!
+//! Shape: replies update the state and mark primaries in `to_review`. A timer sends what is due to every node. The end of
+//! the turn reviews the marked primaries and saves the file; only then do commands and replies leave.
+//! Invariant: a vote is on disk before another sentinel learns of it, so that a restarted sentinel cannot
+//! vote twice in one epoch.
+
+mod discovery;
+mod replies;
+
+use crate::address::Address;
+use crate::config::{Config, Options, PrimaryConfig, Settings, State};
+use crate::election::{Urgency, Vote};
+use crate::failover::{Cause, soon};
+use crate::ids::{PrimaryId, ServerId};
+use crate::peers::Peers;
+use crate::watch::Watch;
+use crate::world::World;
+use dovetail_base::Micros;
+use dovetail_seam::log_event::{self, LogLevel};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The timer ticks 10 to 19 times a second. The rate is random, so that sentinels that were started
+/// together do not all act at the same moment.
+const TICKS_PER_SECOND_MIN: u64 = 10;
+
+/// Watches all primaries of a sentinel.
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    pub(crate) world: World,
+    watches: BTreeMap<PrimaryId, Watch>,
+    peers: Peers,
+    /// Primaries with news since the last turn.
+    to_review: BTreeSet<PrimaryId>,
+    next_tick_at: Micros,
+    has_stopped: bool,
+}
+
+/// The course of the process.
+impl Watcher {
+    /// Watches the primaries of `config`, and writes the sentinel's id to the file.
+    pub(crate) fn new(config: &Config, world: World) -> Self {
+        let mut watcher = Self {
+            next_tick_at: world.time(),
+            world,
+            watches: BTreeMap::new(),
+            peers: Peers::default(),
+            to_review: BTreeSet::new(),
+            has_stopped: false,
+        };
+        for primary in &config.watched {
+            let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.world);
+            watcher.watches.insert(watch.group().id(), watch);
+        }
+        watcher.save_state();
+        watcher
+    }
+
+    /// Logs the id of the sentinel, and what it watches.
+    pub(crate) fn introduce(&mut self) {
+        let line = format!("Sentinel ID is {}", self.world.id);
+        let event = log_event::STARTING.at(LogLevel::Warning);
+        self.world.host.log(event, &line);
+        for watch in self.watches.values() {
+            announce_monitored(watch, &mut self.world);
+        }
+    }
+
+    /// When the next turn is due if nothing happens.
+    pub(crate) const fn next_tick_at(&self) -> Micros {
+        self.next_tick_at
+    }
+
+    /// Does the work that is due after all events of a turn.
+    pub(crate) fn finish_turn(&mut self) {
+        self.world.connections.forget_failed();
+        if self.world.time() >= self.next_tick_at {
+            self.tick();
+        }
+        for id in std::mem::take(&mut self.to_review) {
+            if !self.world.tilt.is_on() && self.watches.contains_key(&id) {
+                self.review(id);
+            }
+        }
+        if self.world.file.is_save_due(self.world.time()) && !self.has_stopped {
+            self.save_state();
+        }
+    }
+
+    /// The periodic work, several times a second.
+    fn tick(&mut self) {
+        let rate = TICKS_PER_SECOND_MIN + self.world.random_below(TICKS_PER_SECOND_MIN);
+        self.next_tick_at = self.world.time().plus(Micros(1_000_000 / rate));
+        if !self.world.host.notices().is_empty() {
+            self.shut_down();
+        }
+        self.world.run_scripts();
+        for peer in self.peers.by_id().keys().copied().collect::<Vec<_>>() {
+            self.maintain_peer(peer);
+        }
+        for (id, watch) in &mut self.watches {
+            watch.on_tick(&self.peers, &mut self.world);
+            self.to_review.insert(*id);
+        }
+    }
+
+    /// Checks whether a primary, its replicas and its sentinels are down; begins or advances a failover.
+    fn review(&mut self, id: PrimaryId) {
+        let (watch, peers, world) = self.parts(id);
+        let has_begun = watch.detect_failure(peers, world) && self.elect(id, Cause::PrimaryDown);
+        let (watch, peers, world) = self.parts(id);
+        if has_begun {
+            watch.ask_peers(Urgency::Now, peers, world);
+        }
+        watch.advance_failover(peers, world);
+        watch.ask_peers(Urgency::Due, peers, world);
+    }
+
+    /// A watch, and what its methods need.
+    fn parts(&mut self, id: PrimaryId) -> (&mut Watch, &Peers, &mut World) {
+        let watch = self.watches.get_mut(&id).expect("the primary is watched");
+        (watch, &self.peers, &mut self.world)
+    }
+
+    /// Begins a failover, and votes for this sentinel. Returns `false` if the vote cannot be written to disk.
+    fn elect(&mut self, id: PrimaryId, cause: Cause) -> bool {
+        let (watch, _, world) = self.parts(id);
+        watch.run_for_leader(cause, world);
+        let (own_id, epoch) = (world.id.clone(), world.epoch());
+        let vote = self.vote(id, &own_id, epoch);
+        let has_voted = vote.epoch == epoch && vote.candidate == Some(own_id);
+        if !has_voted {
+            let (watch, _, world) = self.parts(id);
+            watch.cancel_failover(world);
+        }
+        has_voted
+    }
+
+    /// Votes for `candidate` in `epoch`, unless this sentinel has voted in it already. Returns its last vote.
+    pub(crate) fn vote(&mut self, id: PrimaryId, candidate: &str, epoch: u64) -> Vote {
+        let (watch, _, world) = self.parts(id);
+        world.adopt_epoch(epoch);
+        let attempt_at = soon(world);
+        if let Some(before) = watch.election_mut().cast(candidate, epoch, world) {
+            let is_saved = self.save_state();
+            let (watch, _, world) = self.parts(id);
+            match is_saved {
+                true => watch.announce_vote(candidate, attempt_at, world),
+                // After a restart this sentinel could vote a second time in this epoch.
+                false => watch.election_mut().withdraw(before),
+            }
+        }
+        self.watches[&id].election().own_vote().clone()
+    }
+
+    /// Writes the configuration file; returns whether that succeeded. After a failure, later turns try again.
+    pub(crate) fn save_state(&mut self) -> bool {
+        let (watches, world) = (self.watches.values(), &mut self.world);
+        let state = State {
+            options: world.options.clone(),
+            id: Some(world.id.clone()),
+            epoch: world.epoch(),
+            watched: watches.map(|watch| watch.to_config(&self.peers)).collect(),
+        };
+        let now = world.time();
+        world.file.store(&state, &mut *world.host, now)
+    }
+
+    /// Saves the state and ends the process after this turn.
+    pub(crate) fn shut_down(&mut self) {
+        if std::mem::replace(&mut self.has_stopped, true) {
+            return;
+        }
+        let line = "User requested shutdown...";
+        self.world.host.log(log_event::STOP_REQUESTED, line);
+        if self.world.file.is_unsaved() {
+            self.save_state();
+        }
+        let line = "Sentinel is now ready to exit, bye bye...";
+        self.world.host.log(log_event::STOPPED, line);
+    }
+
+    pub(crate) const fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
+
+    /// Asserts what must be true between two turns. That an epoch has one leader concerns several sentinels: the
+    /// simulation checks it.
+    pub(crate) fn check_invariants(&self) {
+        self.world.connections.check();
+        for watch in self.watches.values() {
+            watch.check_epochs(self.world.epoch());
+        }
+        assert!(
+            self.peers.by_id().keys().eq(&self.all_voters()),
+            "a sentinel is kept that watches no primary of this one, or is missing"
+        );
+    }
+}
+
+/// What commands may ask and change.
+impl Watcher {
+    pub(crate) fn watches(&self) -> impl ExactSizeIterator<Item = &Watch> {
+        self.watches.values()
+    }
+
+    pub(crate) const fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// The watch of the primary called `name`.
+    pub(crate) fn by_name(&self, name: &[u8]) -> Option<&Watch> {
+        let mut all = self.watches.values();
+        all.find(|watch| watch.group().name().as_bytes() == name)
+    }
+
+    /// The watch of the primary at an address. Resolving a new hostname takes time: until then nothing is found.
+    pub(crate) fn by_address(&mut self, address: &Address) -> Option<&Watch> {
+        if !self.world.is_resolved(address) {
+            let _known_later = self.world.resolve_host(address);
+        }
+        let mut all = self.watches.values();
+        all.find(|it| self.world.is_same(&it.group().primary().address, address))
+    }
+
+    /// Starts watching a primary.
+    pub(crate) fn add_watch(&mut self, config: &PrimaryConfig) {
+        let watch = Watch::new(config, &mut self.peers, &mut self.world);
+        announce_monitored(&watch, &mut self.world);
+        self.watches.insert(watch.group().id(), watch);
+    }
+
+    /// Stops watching a primary: closes its connections and forgets its state.
+    pub(crate) fn remove_watch(&mut self, id: PrimaryId) {
+        let (watch, _, world) = self.parts(id);
+        let group = watch.group();
+        group.emit(log_event::MINUS_MONITOR, ServerId::Primary, world);
+        group.disconnect_all(world);
+        self.watches.remove(&id);
+        self.remove_idle_peers();
+    }
+
+    /// Forgets the replicas and sentinels of a primary, to discover them again.
+    pub(crate) fn reset_watch(&mut self, id: PrimaryId) {
+        let (watch, _, world) = self.parts(id);
+        watch.rediscover(world);
+        self.remove_idle_peers();
+    }
+
+    /// Replaces the settings of a primary, and emits `+set` for each of the `changes`.
+    pub(crate) fn change_settings(
+        &mut self,
+        id: PrimaryId,
+        settings: Settings,
+        changes: &[String],
+    ) {
+        let (watch, _, world) = self.parts(id);
+        watch.configure(settings);
+        let group = watch.group();
+        for change in changes {
+            group.emit_with(log_event::PLUS_SET, ServerId::Primary, change, world);
+        }
+    }
+
+    /// Replaces the options. With a new user or password, this sentinel connects to the others again.
+    pub(crate) fn change_options(&mut self, options: Options) {
+        let old = &self.world.options;
+        if (&old.peer_user, &old.peer_password) != (&options.peer_user, &options.peer_password) {
+            for peer in self.peers.by_id().values() {
+                peer.node.hang_up(&mut self.world);
+            }
+        }
+        self.world.options = options;
+    }
+
+    /// Begins the failover that a client has requested. Returns `false` if its epoch cannot be written to disk.
+    pub(crate) fn request_failover(&mut self, id: PrimaryId, cause: Cause) -> bool {
+        self.to_review.insert(id);
+        self.elect(id, cause)
+    }
+}
+
+/// Emits `+monitor` for a primary that this sentinel has started to watch.
+fn announce_monitored(watch: &Watch, world: &mut World) {
+    let group = watch.group();
+    let more = format!(" quorum {}", group.settings().quorum);
+    group.emit_with(log_event::PLUS_MONITOR, ServerId::Primary, &more, world);
+}

@@ -1,0 +1,121 @@
+//! Passes on what happens on the connections to servers and other sentinels.
+
+use super::Watcher;
+use crate::connections::{ConnectionEvent, PendingRequest};
+use crate::ids::{NodeId, PeerId};
+use crate::watch::FollowUp;
+use dovetail_base::ConnId;
+use dovetail_resp::Value;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::Event;
+
+impl Watcher {
+    /// Handles an event if it concerns a connection that this sentinel has opened. Returns any other event.
+    pub(crate) fn filter_event<'e>(&mut self, event: Event<'e>) -> Option<Event<'e>> {
+        let connections = &mut self.world.connections;
+        let ticket = match &event {
+            Event::Connected { conn, .. }
+            | Event::Received { conn, .. }
+            | Event::EndOfInput { conn }
+            | Event::Closed { conn, .. }
+            | Event::Stalled { conn, .. }
+            | Event::Drained { conn } => connections.ticket_of(*conn),
+            _ => None,
+        };
+        match (event, ticket) {
+            (Event::Connected { conn, result }, _) => match result {
+                Ok(()) => self.on_connected(conn),
+                Err(_) => connections.on_closed(conn),
+            },
+            (event, None) => return Some(event),
+            (Event::Received { bytes, .. }, Some(ticket)) => self.on_received(ticket, bytes),
+            (Event::EndOfInput { .. }, ticket) => connections.close_now(ticket),
+            (Event::Closed { conn, .. }, _) => connections.on_closed(conn),
+            // The limit of commands without a reply also limits the unsent bytes.
+            _ => {}
+        }
+        None
+    }
+
+    fn on_connected(&mut self, conn: ConnId) {
+        let now = self.world.time();
+        match self.world.connections.note_open(conn, now) {
+            Some((NodeId::Server(id, server), kind)) => {
+                let (watch, _, world) = self.parts(id);
+                watch.on_connected_to(server, kind, world);
+            }
+            Some((NodeId::Peer(peer), kind)) => {
+                let periods = self.periods_of(peer);
+                if let Some(node) = self.peers.node_of(peer) {
+                    node.greet(kind, periods, None, &mut self.world);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// A node has sent bytes: handles every complete reply and message.
+    fn on_received(&mut self, ticket: ConnectTicket, bytes: &[u8]) {
+        let now = self.world.time();
+        self.world.connections.on_bytes(ticket, bytes, now);
+        loop {
+            match self.world.connections.next_event(ticket) {
+                Ok(Some((from, ConnectionEvent::Reply(request, value)))) => {
+                    self.on_reply(from, request, value);
+                }
+                Ok(Some((_, ConnectionEvent::Message(value)))) => self.on_message(&value),
+                Ok(None) => return,
+                Err(why) => {
+                    let line = format!("Closing a connection to an instance: {why}");
+                    self.world.host.log(log_event::INSTANCE_LINK_FAILED, &line);
+                    return self.world.connections.close_now(Some(ticket));
+                }
+            }
+        }
+    }
+
+    fn on_reply(&mut self, from: NodeId, request: PendingRequest, value: Value) {
+        let (id, server) = match from {
+            NodeId::Server(id, server) => (id, server),
+            NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &value),
+        };
+        let (watch, _, world) = self.parts(id);
+        match watch.on_server_reply(server, request, value, world) {
+            FollowUp::Nothing => return,
+            FollowUp::Review => {}
+            FollowUp::Save(promotion) => {
+                self.save_state();
+                let (watch, peers, world) = self.parts(id);
+                watch.announce_promotion(promotion, peers, world);
+            }
+        }
+        self.to_review.insert(id);
+    }
+
+    fn on_peer_reply(&mut self, peer: PeerId, request: PendingRequest, value: &Value) {
+        let world = &mut self.world;
+        match (request, self.peers.node_of(peer)) {
+            (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, None, world),
+            (PendingRequest::Auth, Some(node)) => node.log_refusal(value, world),
+            (PendingRequest::DownReport(id), _) => {
+                // A client may have removed the primary since the question.
+                let election = self.watches.get_mut(&id).map(|watch| watch.election_mut());
+                if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, world)) {
+                    self.to_review.insert(id);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A pub/sub message has arrived from a watched server.
+    fn on_message(&mut self, value: &Value) {
+        if let Value::Array(words) | Value::Push(words) = value
+            && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &words[..]
+            && kind == b"message"
+        {
+            self.on_hello(text);
+        }
+    }
+}
