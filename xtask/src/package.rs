@@ -93,7 +93,7 @@ fn lint(package: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What the new Debian has besides the essential packages.
+/// The packages that the new Debian gets besides the essential ones.
 const PACKAGES: &[&str] = &[
     "adduser",
     "dbus",

@@ -81,7 +81,7 @@ const DEBIAN: &[(&str, &str)] = &[
     ("prometheus-redis-exporter", "prometheus-redis-exporter"),
 ];
 
-/// What PHP uses, with the packages from Debian, and what is true in PHP when they are installed.
+/// The libraries for PHP: an expression that is true when a library is installed, and its Debian package.
 const PHP: &[(&str, &str)] = &[
     ("extension_loaded('redis')", "php-redis"),
     (

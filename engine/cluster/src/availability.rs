@@ -89,7 +89,7 @@ pub(crate) fn suspect(world: &mut World, key: NodeKey) {
     world.log_node(BusEvent::Reachable, key, "does not answer");
     fail_if_agreed(world, key);
     if !world.table.me().slots.is_empty() {
-        // Its replicas must know soon that a majority agrees. A heartbeat tells about all suspected nodes.
+        // The replicas of the suspected node must know soon that a majority agrees. A heartbeat tells about all suspected nodes.
         let replicas = world.table.replicas_of(id).map(|(key, _)| key);
         for replica in replicas.collect::<Vec<_>>() {
             world.send_heartbeat_to(replica, Heartbeat::Pong);

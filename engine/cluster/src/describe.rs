@@ -32,7 +32,7 @@ pub(crate) fn view_of(world: &World, node: &Node) -> NodeView {
     }
 }
 
-/// What the file must contain.
+/// The present state, as `nodes.conf` stores it.
 pub(crate) fn make_record(world: &World, ownership: &Ownership) -> ClusterRecord {
     let members = world.table.iter().filter(|(_, node)| node.is_member());
     ClusterRecord {

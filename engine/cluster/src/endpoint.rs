@@ -3,7 +3,7 @@
 use crate::view::NodeView;
 use dovetail_config::EndpointType;
 
-/// What decides how a client is told of nodes.
+/// The facts that decide which addresses of nodes a client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSide {
     /// The directive `cluster-preferred-endpoint-type`.

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const DELAY_MAX: Micros = Micros::from_millis(500);
 /// The shortest time between two elections if Redis nodes vote.
 const ELECTION_MIN: Micros = Micros::from_secs(4);
-/// The same if none does.
+/// The shortest time between two elections if no Redis node votes.
 const ELECTION_MIN_QUICK: Micros = Micros::from_millis(500);
 /// How long a primary waits for the replica that it has asked to take over. Replicas of Redis and Valkey do
 /// not answer.
@@ -31,10 +31,10 @@ struct Election {
     stands_at: Micros,
     /// How many replicas had more data.
     rank: u64,
-    /// The epoch, once it has asked.
+    /// The epoch of the election, once the replica has asked for votes.
     epoch: Option<u64>,
     votes: BTreeSet<NodeKey>,
-    /// When it may try again.
+    /// When the replica may try again.
     ends_at: Micros,
 }
 
@@ -146,7 +146,7 @@ impl Failover {
     fn request_votes(&mut self, world: &mut World, is_manual: bool) {
         world.current_epoch += 1;
         let epoch = world.current_epoch;
-        // Its own vote. If it wins, its config epoch shows that it was elected.
+        // This node votes for itself. After a win, a config epoch equal to this vote shows that the node was elected.
         world.last_vote_epoch = epoch;
         // After a restart this node must not stand in the same epoch again, so the request waits for the file.
         world.is_unsaved = true;
@@ -348,7 +348,7 @@ fn may_stand(world: &World, is_manual: bool) -> bool {
     let age_max = Micros(timeout.saturating_mul(factor.saturating_add(1)));
     let is_fresh = match world.replication.last_contact {
         Some(at) => factor == 0 || world.time().minus(at) <= age_max,
-        // It has not reached its primary since its start. Without keys it could only lose those of the primary.
+        // This replica has not reached its primary since it started. Without keys, a failover would only lose the data.
         None => factor == 0 && world.replication.has_keys,
     };
     primary.has_failed() && !world.settings.never_fails_over && is_fresh

@@ -1,36 +1,36 @@
 //! The flags that nodes have in messages and in the table of nodes.
 
-/// What a node is, and what another node thinks of it.
+/// The role and the abilities of a node, and its health as the reporting node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeFlags(pub u16);
 
 impl NodeFlags {
-    /// It serves slots of its own, or could.
+    /// The node is a primary, with or without slots.
     pub const PRIMARY: Self = Self(0x0001);
-    /// It copies a primary.
+    /// The node is a replica.
     pub const REPLICA: Self = Self(0x0002);
-    /// The node that says so cannot reach it.
+    /// The reporting node cannot reach the node.
     pub const SUSPECTED: Self = Self(0x0004);
-    /// A majority of the primaries cannot reach it.
+    /// A majority of the primaries cannot reach the node.
     pub const FAILED: Self = Self(0x0008);
-    /// The node that says so is this one.
+    /// The node is the reporting node itself.
     pub const MYSELF: Self = Self(0x0010);
-    /// It has not told its name yet.
+    /// The node has not told its name yet.
     pub const HANDSHAKE: Self = Self(0x0020);
-    /// Its address is unknown.
+    /// The address of the node is unknown.
     pub const NO_ADDRESS: Self = Self(0x0040);
-    /// Replicas of other primaries may move to it when it has none.
+    /// Replicas of other primaries may move to the node when it has no replica.
     pub const TAKES_REPLICAS: Self = Self(0x0100);
-    /// It never replaces its primary by itself.
+    /// The node never replaces its primary by itself.
     pub const NO_FAILOVER: Self = Self(0x0200);
-    /// It understands extensions.
+    /// The node understands extensions.
     pub const EXTENSIONS: Self = Self(0x0400);
-    /// It takes light messages with published texts. Only Valkey and Dovetail do.
+    /// The node accepts light messages with published texts. Only Valkey and Dovetail do.
     pub const LIGHT_PUBLISH: Self = Self(0x0800);
     /// A replica that believes that its primary has failed.
     pub const PRIMARY_FAILED: Self = Self(0x2000);
 
-    /// Whether it has any flag of `other`.
+    /// Whether any flag of `other` is set.
     #[must_use]
     pub const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
@@ -59,7 +59,7 @@ impl NodeFlags {
     }
 }
 
-/// What a single message says beside its contents.
+/// The flags of a single message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFlags(pub u8);
 
@@ -71,7 +71,7 @@ impl MessageFlags {
     /// The sender understands extensions.
     pub const EXTENSIONS: Self = Self(0x04);
 
-    /// Whether it has any flag of `other`.
+    /// Whether any flag of `other` is set.
     #[must_use]
     pub const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0

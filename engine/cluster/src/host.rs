@@ -1,10 +1,10 @@
-//! What the process provides to the cluster bus: the log, and the file `nodes.conf`.
+//! The services of the process for the cluster bus: the log, and the file `nodes.conf`.
 
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::{self, LogEvent};
 use std::fmt;
 
-/// What a line of the log reports.
+/// The subject of a line of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusEvent {
     /// A node has joined the cluster, or has left it.

@@ -94,9 +94,9 @@ impl Version {
 pub struct Journal {
     /// The number of the last record.
     number: u64,
-    /// What `nodes.conf` contains.
+    /// The version in `nodes.conf`.
     present: VersionId,
-    /// What replaces it now.
+    /// The version that is being written to `nodes.conf`.
     replacing: Option<Arc<Version>>,
     /// The latest version that only the journal has.
     waiting: Option<Arc<Version>>,

@@ -53,7 +53,7 @@ struct Inbound {
 pub(crate) struct Links {
     outbound: OutboundConnections<Outbound>,
     inbound: BTreeMap<ConnId, Inbound>,
-    /// How many of them have not told their name.
+    /// The number of accepted connections whose node has not told its name.
     strangers: usize,
     /// Accepted connections with output of this turn.
     to_send: Vec<ConnId>,

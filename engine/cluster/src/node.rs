@@ -1,4 +1,4 @@
-//! What this node knows about another one, and about itself.
+//! The facts that this node has about each node of the cluster, including itself.
 
 use crate::flags::NodeFlags;
 use crate::node_id::NodeId;
@@ -19,19 +19,19 @@ pub(crate) const ME: NodeKey = NodeKey(0);
 /// How a node wants to be named to clients, and further facts that only extensions tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
-    /// Its host name.
+    /// The host name.
     pub hostname: String,
-    /// Its name for people.
+    /// A name for people to read.
     pub human_name: String,
-    /// Its IPv4 address for clients.
+    /// The IPv4 address for clients.
     pub client_ipv4: String,
-    /// Its IPv6 address for clients.
+    /// The IPv6 address for clients.
     pub client_ipv6: String,
-    /// Its port for clients; 0 if it is that of its address.
+    /// The port for clients; 0 if that is the port in the node's address.
     pub client_port: u16,
-    /// Its port for clients that use TLS.
+    /// The port for clients that use TLS.
     pub client_tls_port: u16,
-    /// Its availability zone.
+    /// The availability zone.
     pub zone: String,
 }
 
@@ -42,12 +42,12 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) address: NodeAddress,
     pub(crate) flags: NodeFlags,
-    /// The primary that it copies. It may be unknown here.
+    /// The primary of a replica. The table may not have that primary.
     pub(crate) primary: Option<NodeId>,
     /// The newest epoch that the node has shown to know. Messages with an older one are late.
     pub(crate) current_epoch: u64,
     pub(crate) config_epoch: u64,
-    /// The table of nodes changes them, together with the owners of the slots.
+    /// Only the table of nodes changes this set, together with the owners of the slots.
     pub(crate) slots: SlotSet,
     pub(crate) offset: u64,
     pub(crate) shard: Option<NodeId>,
@@ -56,24 +56,24 @@ pub(crate) struct Node {
     /// When the PING was sent that has no answer yet.
     pub(crate) ping_sent_at: Option<Micros>,
     pub(crate) pong_received_at: Option<Micros>,
-    /// When the last message of it has arrived.
+    /// When the last message of the node arrived.
     pub(crate) heard_at: Micros,
     pub(crate) failed_at: Micros,
-    /// The primaries that cannot reach it, and when they have said so.
+    /// The primaries that cannot reach the node, and when each one said so.
     pub(crate) reports: BTreeMap<NodeKey, Micros>,
-    /// The connection that this node has opened to it.
+    /// The connection that this process has opened to the node.
     pub(crate) link: Option<ConnectTicket>,
-    /// When this node has last tried to connect.
+    /// When this process last tried to connect to the node.
     pub(crate) link_since: Micros,
-    /// The connection that it has opened to this node.
+    /// The connection that the node has opened to this process.
     pub(crate) inbound: Option<ConnId>,
     /// The first message is a MEET: the other node does not know this one.
     pub(crate) needs_meet: bool,
-    /// In a handshake: the name that it must tell. Somebody else may answer at its address, even another cluster.
+    /// In a handshake: the name that the node must tell. A different node, even of another cluster, may answer at its address.
     pub(crate) expected: Option<NodeId>,
-    /// It has said that it understands extensions.
+    /// The node has said that it understands extensions.
     pub(crate) takes_extensions: bool,
-    /// When the last PING was sent that it has answered.
+    /// When the last answered PING was sent.
     pub(crate) answered_ping: Option<Micros>,
 }
 
@@ -106,7 +106,7 @@ impl Node {
         }
     }
 
-    /// What the log calls it: an operator looks for the address.
+    /// The name of the node for the log, with the address that an operator looks for.
     pub(crate) fn name_and_address(&self) -> String {
         match self.address.ip {
             Some(ip) => format!("{} ({})", self.id, SocketAddr::new(ip, self.address.port)),
@@ -122,7 +122,7 @@ impl Node {
         self.flags = self.flags.with(flags, is_set);
     }
 
-    /// Whether it has told its name, so that it belongs to the cluster.
+    /// Whether the node has told its name, and so belongs to the cluster.
     pub(crate) fn is_member(&self) -> bool {
         !self.has(NodeFlags::HANDSHAKE)
     }
@@ -139,15 +139,15 @@ impl Node {
         self.has(NodeFlags::FAILED)
     }
 
-    /// Whether this node cannot reach it, or the cluster agrees that it has failed.
+    /// Whether this process cannot reach the node, or the cluster agrees that the node has failed.
     pub(crate) fn is_down(&self) -> bool {
         self.has(NodeFlags::FAILED.union(NodeFlags::SUSPECTED))
     }
 
-    /// Makes it a primary, or a replica of `primary`. Its slots stay.
+    /// Makes the node a primary, or a replica of `primary`. The node keeps its slots.
     pub(crate) fn set_role(&mut self, primary: Option<NodeId>) {
         if primary.is_none() && self.primary.is_some() {
-            // It replaces a primary that had a replica, so it must get one, too.
+            // The node replaces a primary that had a replica, so the node must get a replica, too.
             self.set(NodeFlags::TAKES_REPLICAS, true);
         }
         self.primary = primary;

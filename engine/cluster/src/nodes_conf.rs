@@ -13,13 +13,13 @@ use std::net::IpAddr;
 /// Where a node can be reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeAddress {
-    /// Its IP address, if it is known.
+    /// The IP address, if known.
     pub ip: Option<IpAddr>,
-    /// Its port for clients: with TLS if the cluster uses TLS.
+    /// The port for clients: with TLS if the cluster uses TLS.
     pub port: u16,
-    /// Its other port for clients; 0 if there is none.
+    /// The other port for clients; 0 if there is none.
     pub secondary_port: u16,
-    /// Its port of the cluster bus.
+    /// The port of the cluster bus.
     pub bus_port: u16,
 }
 
@@ -39,25 +39,25 @@ pub struct OpenSlot {
 pub struct NodeRecord {
     /// The name of the node.
     pub id: NodeId,
-    /// Where it can be reached.
+    /// Where the node can be reached.
     pub address: NodeAddress,
-    /// The host name that it announces.
+    /// The host name that the node announces.
     pub hostname: String,
-    /// Its shard, if the node tells it.
+    /// The name of the shard, if the node has told it.
     pub shard: Option<NodeId>,
-    /// What it is, and whether it has failed.
+    /// The role of the node, and whether the node has failed.
     pub flags: NodeFlags,
-    /// The primary that it copies.
+    /// The primary, if the node is a replica.
     pub primary: Option<NodeId>,
     /// When the PING without an answer was sent, in unix milliseconds; 0 if there is none.
     pub ping_sent_ms: u64,
     /// When the last PONG has arrived, in unix milliseconds.
     pub pong_received_ms: u64,
-    /// The epoch of its slots.
+    /// The epoch of the node's slots.
     pub config_epoch: u64,
-    /// Whether there is a connection to it.
+    /// Whether there is a connection to the node.
     pub is_connected: bool,
-    /// Its slots.
+    /// The slots that the node owns.
     pub slots: SlotSet,
     /// The slots that are being moved; only in the line of this node.
     pub open_slots: Vec<OpenSlot>,
@@ -68,7 +68,7 @@ pub struct NodeRecord {
 pub struct ClusterRecord {
     /// The newest epoch that the node knew.
     pub current_epoch: u64,
-    /// The last epoch in which it has voted.
+    /// The last epoch in which the node has voted.
     pub last_vote_epoch: u64,
     /// Slots of other nodes whose keys are only copies here; see [`crate::ClusterBus::set_copied_slots`].
     pub copied_slots: SlotSet,
@@ -81,7 +81,7 @@ pub struct ClusterRecord {
 pub struct DamagedFile {
     /// The number of the line, from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The fault in that line.
     pub why: String,
 }
 

@@ -16,7 +16,7 @@ const TICK: Micros = Micros::from_millis(100);
 const TICKS_PER_RANDOM_PING: u64 = 10;
 /// How many random nodes are compared: the one with the oldest PONG gets a PING.
 const RANDOM_CANDIDATES: usize = 5;
-/// How many more nodes there must be for the ticks to share the connections among one more of them.
+/// For each this many nodes, the work for all connections is spread over one more tick.
 const NODES_PER_PART: usize = 200;
 /// How long after its last answer a node gets the next PING, in a small cluster.
 const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
@@ -68,7 +68,7 @@ impl Pings {
     }
 }
 
-/// In how many ticks all connections have their turn: one in a small cluster, and never more than a thirtieth of the node
+/// Over how many ticks the work for all connections is spread: one in a small cluster, and never more than a thirtieth of the node
 /// timeout.
 fn tick_parts(world: &World) -> u64 {
     let parts = 1 + world.table.len() / NODES_PER_PART;

@@ -318,7 +318,7 @@ impl Saves {
         }
         if is_new && let Some(less) = self.shown_view().without_lost_slots(&view) {
             if let Some(running) = &mut self.running {
-                // It still has these slots.
+                // The view of the running save still has the lost slots.
                 running.view = None;
             }
             self.show_view(Rc::new(less));

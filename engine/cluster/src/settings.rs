@@ -60,7 +60,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// What the directives of `config` say.
+    /// The settings from the directives of `config`.
     #[must_use]
     pub fn from_config(config: &Config) -> Self {
         let cluster = &config.cluster;

@@ -210,7 +210,7 @@ impl NodeTable {
         self.voters
     }
 
-    /// How many of them are a majority.
+    /// The smallest majority of the primaries with slots.
     pub(crate) fn majority(&self) -> usize {
         self.voters / 2 + 1
     }

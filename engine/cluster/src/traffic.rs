@@ -22,7 +22,7 @@ const NAMES: [&str; 11] = [
 pub(crate) struct Count {
     /// The number of messages.
     pub(crate) messages: u64,
-    /// Their bytes.
+    /// The bytes of all these messages.
     pub(crate) bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What the server needs to know about the cluster to answer a command.
+//! The view: the state of the cluster with which the server answers commands.
 //!
 //! Shape: the bus makes a new view when something in it has changed, and shares it. A reader keeps the one that it has
 //! until it takes the next one, so all slots, nodes and the state of a view belong together.
@@ -15,17 +15,17 @@ const NOBODY: u16 = u16::MAX;
 /// A node, as clients learn of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// Its name.
+    /// The name of the node.
     pub id: NodeId,
-    /// Where it can be reached.
+    /// Where the node can be reached.
     pub address: NodeAddress,
-    /// How it wants to be named to clients.
+    /// How the node wants to be named to clients.
     pub announced: Announced,
-    /// The primary that it copies.
+    /// The primary, if the node is a replica.
     pub primary: Option<NodeId>,
-    /// Whether the cluster agrees that it has failed.
+    /// Whether the cluster agrees that the node has failed.
     pub has_failed: bool,
-    /// The first port of its address is for TLS, and the secondary one for connections without it.
+    /// The first port of the address is for TLS, and the secondary port for connections without TLS.
     pub has_tls_first: bool,
 }
 

@@ -221,7 +221,7 @@ impl CellPool {
     ///
     /// # Safety
     ///
-    /// Its cells are no longer used.
+    /// The cells of the chunk are no longer used.
     unsafe fn release(&mut self, address: usize) {
         let chunk = self.chunks.remove(&address).expect("the chunk exists");
         self.open.remove(&(chunk.age, address));

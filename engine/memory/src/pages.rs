@@ -6,7 +6,7 @@ use std::ptr::NonNull;
 /// Alignment of every chunk, in bytes.
 pub(crate) const PAGE_BYTES: usize = 4096;
 
-/// What a chunk is used for. A source can treat the kinds differently, for example with huge pages.
+/// The purpose of a chunk. A source can treat the kinds differently, for example with huge pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkKind {
     /// Records. Nearly every command changes them, and while a forked child runs, the kernel copies or splits each

@@ -1,4 +1,4 @@
-//! What operators do with a cluster, by the subcommands of CLUSTER.
+//! The subcommands of CLUSTER with which operators change a cluster.
 //!
 //! Errors are the texts that clients get, without `ERR`.
 
@@ -48,7 +48,7 @@ impl ClusterBus {
     /// CLUSTER FORGET: removes a node, and keeps it away for a while. The others do the same.
     ///
     /// # Errors
-    /// When it is unknown, this node, or its primary.
+    /// When `id` is unknown, or names this node or its primary.
     pub fn forget(&mut self, id: NodeId) -> Result<(), Refused> {
         if id == self.world.table.me().id {
             return refuse("I tried hard but I can't forget myself...");
@@ -116,10 +116,10 @@ impl ClusterBus {
         }
     }
 
-    /// CLUSTER REPLICATE: copies this primary.
+    /// CLUSTER REPLICATE: makes this node a replica of the primary `id`.
     ///
     /// # Errors
-    /// When it is unknown, this node or a replica, or when this is a primary that is not empty.
+    /// When `id` is unknown or names this node or a replica, or when this node is a primary that is not empty.
     pub fn replicate(&mut self, id: NodeId, has_keys: bool) -> Result<(), Refused> {
         let key = self.known(id)?;
         let me = self.world.table.me();
@@ -175,7 +175,7 @@ impl ClusterBus {
                 return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
             }
             FailoverMode::Complete if self.world.replication.last_contact.is_none() => {
-                // Its primary would hold back writes in vain.
+                // The primary would hold back writes in vain.
                 return refuse(
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
@@ -194,7 +194,7 @@ impl ClusterBus {
     /// CLUSTER SET-CONFIG-EPOCH: gives a new node its epoch.
     ///
     /// # Errors
-    /// When it knows others already, or has an epoch.
+    /// When this node knows others already, or has an epoch.
     pub fn set_config_epoch(&mut self, epoch: u64) -> Result<(), Refused> {
         if self.world.table.len() > 1 {
             return refuse(
@@ -331,7 +331,7 @@ impl ClusterBus {
     /// Makes this primary the owner of such a slot.
     ///
     /// # Errors
-    /// When it does not arrive any more: another client has closed it, or this node is a replica now.
+    /// When the slot does not arrive any more: another client has closed it, or this node is a replica now.
     pub fn complete_import(&mut self, slot: u16) -> Result<(), Refused> {
         if self.world.table.owner(slot) != Some(ME) && !self.ownership.is_importing(slot) {
             return refuse(format!(
@@ -341,7 +341,7 @@ impl ClusterBus {
         self.set_slot(slot, SlotChange::Owner(self.world.table.me().id), true)
     }
 
-    /// What a replica notes when its primary executes CLUSTER SETSLOT: after a failover the move can go on. The
+    /// A replica notes a CLUSTER SETSLOT of its primary, so that the move can go on after a failover. The
     /// owner of the slot itself tells that it has it. This node may hear that later, so it does not compare the change
     /// with the owners that it knows.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
@@ -357,7 +357,7 @@ impl ClusterBus {
     /// CLUSTER SAVECONFIG: writes the file now, and waits for it: the reply tells whether that has succeeded.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the file cannot be written.
     pub fn save_now(&mut self) -> Result<(), Refused> {
         // The operator may have removed the file.
         match self

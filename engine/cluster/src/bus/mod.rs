@@ -65,7 +65,7 @@ pub struct PublishedText {
     pub channel: Vec<u8>,
     /// The text.
     pub message: Vec<u8>,
-    /// Whether it was published with SPUBLISH.
+    /// Whether the text was published with SPUBLISH.
     pub is_sharded: bool,
 }
 
@@ -173,7 +173,7 @@ impl ClusterBus {
         }
     }
 
-    /// What the server needs to answer commands. It changes at the end of a turn only, when `nodes.conf` has everything that
+    /// The view with which the server answers commands. It changes at the end of a turn only, when `nodes.conf` has everything that
     /// this node has promised in it.
     #[must_use]
     pub fn view(&self) -> Rc<ClusterView> {
@@ -255,7 +255,7 @@ impl ClusterBus {
         }
     }
 
-    /// What the file must contain.
+    /// The present state, as `nodes.conf` stores it.
     #[must_use]
     pub fn record(&self) -> ClusterRecord {
         describe::make_record(&self.world, &self.ownership)
@@ -344,7 +344,7 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
                 let flags = NodeFlags(record.flags.0 & KEPT.0);
                 let mut node = Node::new(record.id, record.address, flags, now);
                 node.set_role(record.primary);
-                // Its former replicas may be gone: others may move to it.
+                // The former replicas of a primary may be gone, so other replicas may move to this primary.
                 node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
                 node.config_epoch = record.config_epoch;
                 node.shard = record.shard;
@@ -439,7 +439,7 @@ impl Machine for ClusterBus {
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        // What is not on disk must not leave if the node ends because of that.
+        // A node that ends because it cannot write its file must not send messages that depend on the file.
         if !self.saves.must_end() {
             self.world.links.send_output(send);
         }
@@ -458,7 +458,7 @@ impl Machine for ClusterBus {
     }
 
     fn check(&self) {
-        // That a slot has one owner in each epoch concerns several nodes: the simulation checks it.
+        // The simulation checks the invariants that concern several nodes, such as one owner for a slot in each epoch.
         self.world.check();
         self.ownership.check(&self.world);
     }

@@ -1,4 +1,4 @@
-//! What the server shows about the cluster: CLUSTER NODES, SHARDS, LINKS and INFO.
+//! Reports about the cluster: CLUSTER NODES, SHARDS, LINKS and INFO.
 //!
 //! Unlike the view, it has what the running turn has changed. The replies of a turn are sent after its changes are on
 //! disk, so a client cannot see anything that a restart would forget.
@@ -58,9 +58,9 @@ impl ClusterFigures {
 /// A primary with its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// Its name, if the nodes have told it.
+    /// The name of the shard, if its nodes have told it.
     pub id: Option<NodeId>,
-    /// Its slots as ranges, each with its first and its last slot.
+    /// The slots as ranges, each with its first and its last slot.
     pub slots: Vec<(u16, u16)>,
     /// The primary, and then its replicas.
     pub nodes: Vec<ShardNode>,
@@ -82,7 +82,7 @@ pub struct LinkFigures {
     pub node: NodeId,
     /// Whether this node has opened the connection.
     pub is_own: bool,
-    /// When it was opened, in unix milliseconds.
+    /// When the connection was opened, in unix milliseconds.
     pub since_ms: u64,
     /// Bytes that wait to be sent.
     pub unsent: usize,

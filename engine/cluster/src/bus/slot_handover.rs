@@ -42,7 +42,7 @@ impl ClusterBus {
     /// This node keeps its slots. Another one had the permission to take some over, and may have done so, but no node has
     /// heard of it since: its claim must not count later.
     pub fn confirm_slots(&mut self) {
-        // That node has at most the next epoch.
+        // The other node has at most the next epoch, so this node skips that one.
         self.world.current_epoch += 1;
         self.world.take_new_epoch();
         self.world.is_changed = true;
@@ -75,7 +75,7 @@ impl ClusterBus {
         node.is_some_and(|node| node.answered_ping.is_some_and(|sent| sent >= since))
     }
 
-    /// Those of some slots that another node has claimed in the answer to a PING that was sent at this time or later.
+    /// The subset of `slots` that another node has claimed in the answer to a PING that was sent at this time or later.
     #[must_use]
     pub fn claimed_since(&self, slots: &SlotSet, since: Micros) -> SlotSet {
         let others = self.world.table.others().map(|(_, node)| node);

@@ -14,21 +14,21 @@ const HEAD_BYTES: usize = 8;
 pub enum Extension<'a> {
     /// The host name that the sender announces.
     Hostname(&'a [u8]),
-    /// Its name for people.
+    /// The sender's name for people to read.
     HumanName(&'a [u8]),
-    /// Somebody has removed this node from the cluster, and it must stay away for this many seconds.
+    /// An operator has removed the named node from the cluster. That node must stay away for this many seconds.
     Forgotten(NodeId, u64),
     /// The shard of the sender: a primary and its replicas have the same.
     Shard(NodeId),
-    /// From Valkey: its IPv4 address for clients. From Redis 8: a secret.
+    /// From Valkey: the sender's IPv4 address for clients. From Redis 8: a secret.
     Four(&'a [u8]),
-    /// Its IPv6 address for clients.
+    /// The sender's IPv6 address for clients.
     ClientIpv6(&'a [u8]),
-    /// Its port for clients.
+    /// The sender's port for clients.
     ClientPort(u16),
-    /// Its port for clients that use TLS.
+    /// The sender's port for clients that use TLS.
     ClientTlsPort(u16),
-    /// Its availability zone.
+    /// The sender's availability zone.
     Zone(&'a [u8]),
 }
 

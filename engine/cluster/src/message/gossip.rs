@@ -1,4 +1,4 @@
-//! What heartbeats say about other nodes.
+//! Gossip: the entries about other nodes in a heartbeat.
 
 use super::{IP_BYTES, number_u16, read_ip};
 use crate::flags::NodeFlags;
@@ -13,24 +13,24 @@ pub(crate) const ENTRY_BYTES: usize = 104;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gossip<'a>(&'a [u8]);
 
-/// What the sender of a heartbeat knows about another node.
+/// The state of another node, as the sender of a heartbeat knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipEntry {
     /// The node.
     pub node: NodeId,
     /// When the sender sent the PING that has no answer yet, in unix seconds; 0 if there is none.
     pub ping_sent_secs: u32,
-    /// When it last got a PONG, in unix seconds.
+    /// When the sender last got a PONG from the node, in unix seconds.
     pub pong_received_secs: u32,
     /// The address of the node.
     pub ip: Option<IpAddr>,
-    /// Its port for clients.
+    /// The node's port for clients.
     pub port: u16,
-    /// Its other port for clients.
+    /// The node's other port for clients.
     pub secondary_port: u16,
-    /// Its port of the cluster bus.
+    /// The node's port of the cluster bus.
     pub bus_port: u16,
-    /// What the sender thinks of it.
+    /// The flags that the sender has for the node.
     pub flags: NodeFlags,
 }
 

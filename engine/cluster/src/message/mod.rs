@@ -60,7 +60,7 @@ pub(crate) mod at {
     pub(crate) const MESSAGE_FLAGS: usize = 2253;
 }
 
-/// What each full message says about its sender.
+/// The facts about the sender with which each full message begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
     /// The port for clients: with TLS if the cluster uses TLS.
@@ -79,11 +79,11 @@ pub struct Header<'a> {
     pub sender: NodeId,
     /// The slots of the sender, or of its primary.
     pub slots: &'a SlotBits,
-    /// The primary that the sender copies.
+    /// The primary, if the sender is a replica.
     pub primary: Option<NodeId>,
     /// The address that the sender announces. `None`: the address that its connection comes from.
     pub ip: Option<IpAddr>,
-    /// What the sender is.
+    /// The role and the abilities of the sender.
     pub flags: NodeFlags,
     /// Whether the cluster can serve clients, as the sender sees it.
     pub is_cluster_ok: bool,
@@ -91,7 +91,7 @@ pub struct Header<'a> {
     pub message_flags: MessageFlags,
 }
 
-/// Which of the three messages with gossip it is.
+/// The three kinds of messages that carry gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heartbeat {
     /// Asks for a PONG.
@@ -109,7 +109,7 @@ pub struct Published<'a> {
     pub channel: &'a [u8],
     /// The text.
     pub message: &'a [u8],
-    /// Whether it was published with SPUBLISH.
+    /// Whether the text was published with SPUBLISH.
     pub is_sharded: bool,
 }
 
@@ -130,7 +130,7 @@ pub enum Body<'a> {
     Update {
         /// The epoch of the slots.
         config_epoch: u64,
-        /// Their owner.
+        /// The owner of the slots.
         owner: NodeId,
         /// All slots of this owner.
         slots: &'a SlotBits,

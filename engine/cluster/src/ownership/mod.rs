@@ -18,7 +18,7 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What this node knows about slots besides their owners, which are in the table.
+/// The state of slots apart from their owners, which are in the table.
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
     /// Slots that leave this node, and where they go.
@@ -325,8 +325,8 @@ impl Ownership {
         let former = world.table.primary_of(ME);
         let slots = former.map(|former| world.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
-        // The former primary has told its replicas that it owns these, but maybe nobody else. If this node has not heard it for
-        // long, they may have gone back meanwhile.
+        // The former primary has told its replicas that it owns the arrived slots, but maybe no other node. If this node has not
+        // heard from that primary for long, the slots may have gone back meanwhile.
         let longest = Micros(world.settings.node_timeout.0.saturating_mul(3));
         let is_recent = |at| world.time().minus(at) <= longest;
         if world.replication.last_contact.is_some_and(is_recent) {

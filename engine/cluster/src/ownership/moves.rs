@@ -10,16 +10,16 @@ use crate::slots::{SLOTS, SlotSet};
 use crate::view::ClusterView;
 use crate::world::World;
 
-/// What CLUSTER SETSLOT does.
+/// A change that CLUSTER SETSLOT makes to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotChange {
-    /// Its keys begin to move to this node.
+    /// The keys of the slot begin to move to the named node.
     Migrating(NodeId),
-    /// Its keys begin to arrive from this node.
+    /// The keys of the slot begin to arrive from the named node.
     Importing(NodeId),
-    /// Its keys do not move any more.
+    /// The keys of the slot do not move any more.
     Stable,
-    /// It belongs to this node now.
+    /// The slot belongs to the named node now.
     Owner(NodeId),
 }
 

@@ -1,4 +1,4 @@
-//! What all parts of a node share: the time, the table of nodes, the epochs, and the connections to other nodes.
+//! The state that all parts of a node share: the time, the table of nodes, the epochs, and the connections to other nodes.
 //!
 //! The `World` knows no part. `connections` moves bytes and closes connections; `send` writes the messages of this node.
 
@@ -16,7 +16,7 @@ use crate::traffic::Traffic;
 use dovetail_base::rng::Rng;
 use dovetail_base::{Micros, Now};
 
-/// What the server tells the bus about its data. The bus spreads it, and uses it in elections.
+/// The state of the server's data. The bus tells other nodes about it, and uses it in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationStatus {
     /// How much of the replication stream this server has produced, or executed as a replica.

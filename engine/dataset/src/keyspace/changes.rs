@@ -2,7 +2,7 @@
 //! blocked clients, client-side caching, keyspace notifications, the log and the replicas.
 //!
 //! Shape: a database tells its [`Observers`] about each change. If there are any, they note in [`Changes`]
-//! what a reader needs: a reader that nobody has switched on costs nothing. After a command, the executor
+//! what a reader needs: a reader that is switched off costs nothing. After a command, the executor
 //! tests one flag. If it is set, the executor takes all changes and passes each to its reader.
 //! A new reader adds a variant to [`Change`], itself to [`Observers::any`], and what it needs to
 //! [`Observers::note_change`].

@@ -32,7 +32,7 @@ pub type Entry<'a> = EntryRef<'a, Value>;
 /// A key's record, for changes in place.
 pub type Edited<'a> = EntryMut<'a, Value>;
 
-/// What a write does with the key's deadline.
+/// How a write changes the key's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
     /// Remove it.

@@ -33,7 +33,7 @@ pub struct ExpiredElements {
     pub elements: Vec<Box<[u8]>>,
 }
 
-/// What a command does with an expired element of a key.
+/// Which elements of a key a command uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementUse {
     /// The command uses only elements that are words of the request.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 /// Minimum size of a key in a snapshot: type, key and value.
 const KEY_BYTES_MIN: u64 = 3;
 
-/// What to do with keys in a snapshot that have expired.
+/// How to treat keys in a snapshot that have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
     /// Skip them: on a primary.
@@ -26,7 +26,7 @@ pub enum Expired {
     Kept,
 }
 
-/// What happened to the keys of a batch.
+/// The numbers of loaded and skipped keys of a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadCounts {
     /// Keys that were loaded.

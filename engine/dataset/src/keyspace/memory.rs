@@ -1,4 +1,4 @@
-//! What the executor asks of the keyspace to keep its memory small: evicting keys, destroying removed values, compacting.
+//! Keeps the memory of the keyspace small: evicts keys, destroys removed values, and compacts the databases.
 
 use super::access::idle_secs;
 use super::evict::{Evicted, Policy, parse_policy};

@@ -65,7 +65,7 @@ pub struct KeyspaceStats {
     pub lazily_freed: u64,
 }
 
-/// What [`Keyspace::walk`] does with a record after `visit` has seen it.
+/// Whether [`Keyspace::walk`] keeps a record after `visit` has seen it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterVisit {
     /// Keep the record.
@@ -189,7 +189,7 @@ impl Keyspace {
     /// order is not defined, and the access clocks are 0.
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     ///
     /// # Panics
     /// When `index` is not below [`Self::count`].
@@ -209,7 +209,7 @@ impl Keyspace {
     /// Like [`Self::walk`], with the access clocks. It is slower.
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     ///
     /// # Panics
     /// When `index` is not below [`Self::count`].

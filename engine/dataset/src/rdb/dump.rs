@@ -194,12 +194,12 @@ impl Restored {
     }
 }
 
-/// What this server demands of a payload before it decodes the value.
+/// The checks that a payload must pass before its value is decoded.
 #[derive(Clone, Copy, Debug)]
 pub struct FooterCheck {
-    /// Whether its checksum must be right.
+    /// Whether the checksum must be right.
     pub checksum: VerifyChecksum,
-    /// Whether it may be newer than this server.
+    /// Whether the version of the payload may be newer than this server.
     pub versions: RdbVersionCheck,
 }
 
@@ -322,7 +322,7 @@ pub enum FunctionPayloadError {
 /// The sources of the libraries in `payload`.
 ///
 /// # Errors
-/// When it is invalid.
+/// When the payload is invalid.
 pub fn restore_functions(
     payload: &[u8],
     check: FooterCheck,

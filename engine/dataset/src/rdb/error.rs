@@ -33,7 +33,7 @@ pub enum RdbErrorKind {
     UnknownOpcode(u8),
     /// Data that only other servers have.
     Foreign {
-        /// What the unknown data are.
+        /// The kind of the unknown data.
         what: &'static str,
         /// How the other data can be loaded.
         remedy: &'static str,

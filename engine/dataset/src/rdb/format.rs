@@ -114,7 +114,7 @@ impl Format {
         !matches!(self, Self::Redis6)
     }
 
-    /// What a snapshot in this format leaves out of a value, and of how many elements.
+    /// The data of a value that this format cannot store, and the number of elements that lose data.
     #[must_use]
     pub fn omission(self, entry: EntryRef<'_, Value>) -> Option<(Omission, u64)> {
         if let Body::Object(Value::Stream(stream)) = entry.body() {

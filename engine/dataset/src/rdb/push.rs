@@ -15,7 +15,7 @@ use std::convert::Infallible;
 /// Stack size of the coroutine. The reader does not recurse, so the input cannot exceed it.
 const STACK_BYTES: usize = 1 << 20;
 
-/// What the caller passes to the coroutine when it resumes it.
+/// The input with which the caller resumes the coroutine.
 enum ResumeValue {
     /// The next bytes; empty at the end of the data.
     Bytes(Bytes),
@@ -25,7 +25,7 @@ enum ResumeValue {
     Leave,
 }
 
-/// What the coroutine yields: a request for bytes, an event, or an error.
+/// The output of the coroutine: a request for bytes, an event, or an error.
 enum YieldedValue {
     /// The reader needs the next bytes.
     NeedBytes,

@@ -46,7 +46,7 @@ pub struct ReadOptions {
     pub limits: Limits,
     /// Whether the reader verifies the checksum.
     pub verify: VerifyChecksum,
-    /// Whether it refuses versions that are newer than this server.
+    /// Whether the reader refuses versions that are newer than this server.
     pub versions: RdbVersionCheck,
     /// The maximum number of keys in a batch.
     pub batch: usize,
@@ -674,7 +674,7 @@ impl<S: Source> Reader<S> {
 }
 
 /// Skips what a module keeps beside the keys, if that is nothing: the search module writes such blocks into every file, also
-/// if nobody uses it.
+/// if the module is not used.
 fn skip_empty_module_data<S: Source>(input: &mut Input<S>) -> StepResult<(), S::Error> {
     let name = module_name(input.length()?);
     // Whether the block stands before or after the keys is a number with its kind.

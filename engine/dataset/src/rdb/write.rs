@@ -124,7 +124,7 @@ impl WriteOptions {
     };
 }
 
-/// What happens to strings that are long enough for compression.
+/// How the writer treats strings that are long enough for compression.
 #[derive(Debug)]
 enum LongTexts {
     Plain,

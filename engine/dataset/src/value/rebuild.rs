@@ -90,7 +90,7 @@ pub trait CommandSink {
     /// Adds a complete command that belongs to no [`Self::begin`].
     fn command(&mut self, words: &[Word<'_>]);
 
-    /// The same for a command that only newer servers know. Others can do without it.
+    /// Like [`Self::command`], for a command that only newer servers know. Older servers can do without the command.
     fn optional(&mut self, words: &[Word<'_>]) {
         self.command(words);
     }

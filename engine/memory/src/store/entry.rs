@@ -1,4 +1,4 @@
-//! The handle with which callers change one entry of a store: what it is, and how to read through it.
+//! The handle for changing one entry of a store, and its methods for reading. `change` has those for writing.
 
 use std::fmt;
 use std::ptr::NonNull;

@@ -1,4 +1,4 @@
-//! What callers ask of the indexes of a store: entries by deadline, by a deadline inside their value, and by group.
+//! Finds entries through the indexes of a store: by deadline, by a deadline inside their value, and by group.
 
 use super::{EntryMut, Store};
 use crate::deadline_queues::Search;

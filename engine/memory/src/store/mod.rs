@@ -276,7 +276,7 @@ impl<T> Store<T> {
     /// kernel need not copy it. To free a store, use [`Self::drain`].
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     pub fn drain_in_memory_order<E>(
         &mut self,
         visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,

@@ -14,7 +14,7 @@ impl<T> Table<T> {
     /// access clock of these entries is 0, and setting it has no effect.
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     pub fn each_in_memory_order<E>(
         &self,
         visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,

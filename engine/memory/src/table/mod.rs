@@ -63,7 +63,7 @@ pub struct Table<T> {
     owned: PhantomData<Box<T>>,
 }
 
-/// What a removed record had.
+/// The facts about a removed record that the store needs.
 pub(crate) struct Freed<T> {
     pub(crate) object: Option<Box<T>>,
     pub(crate) tag: u8,

@@ -25,7 +25,7 @@ impl<T> Table<T> {
     /// matter, [`Self::each_in_memory_order`] is several times as fast.
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     pub fn each_in_table_order<E>(
         &self,
         visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,

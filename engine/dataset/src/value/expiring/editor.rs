@@ -13,7 +13,7 @@ use dovetail_memory::{Body, EntryMut, NewBody, Shape};
 /// The maximum number of bytes of a listpack, even if the configured limits allow more.
 const PACK_BYTES_MAX: usize = 1 << 29;
 
-/// What a write does with the deadline of an element.
+/// How a write changes the deadline of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptDeadline {
     /// The deadline stays.

@@ -85,7 +85,7 @@ impl ElementLoader {
     /// Returns the collection. A compact encoding is appended to `out`.
     ///
     /// # Errors
-    /// When it is empty.
+    /// When the collection is empty.
     pub fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
         match self.form {
             Form::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),

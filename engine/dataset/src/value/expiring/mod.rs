@@ -136,7 +136,7 @@ pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
     }
 }
 
-/// What a reader sees of a collection with deadlines.
+/// A collection with deadlines, without its expired elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shown<'a> {
     /// All of a small one: its listpack.
@@ -147,7 +147,7 @@ pub(super) enum Shown<'a> {
     Live(LiveView<'a>),
 }
 
-/// What a reader sees of the collection in `entry`; `None` if it has no deadlines.
+/// The collection in `entry` without its expired elements; `None` if it has no deadlines.
 #[cold]
 pub(super) fn shown(entry: EntryRef<'_, Value>) -> Option<Shown<'_>> {
     let source = Source::of(entry)?;

@@ -33,7 +33,7 @@ impl<'a> Packed<'a> {
     /// Reads the body of a record.
     ///
     /// # Panics
-    /// When it is too short for what it says.
+    /// When `bytes` is too short for the number of deadlines that it declares.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         let (rest, count) = bytes.split_at(bytes.len() - COUNT_BYTES);
         let count = usize::from(u16::from_le_bytes([count[0], count[1]])) + 1;

@@ -58,7 +58,7 @@ pub enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupted;
 
-/// What a HyperLogLog keeps of an element.
+/// The parts of an element's hash that a HyperLogLog keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Element {
     register: usize,

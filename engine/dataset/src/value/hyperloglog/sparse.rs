@@ -155,7 +155,7 @@ fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<Found, Corrupted>
     }
 }
 
-/// What [`raise`] has done.
+/// The result of [`raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
     /// Nothing: the register was high enough.

@@ -79,7 +79,7 @@ impl SetLoader {
 /// Checks an intset and makes a set of it.
 ///
 /// # Errors
-/// When it is empty, damaged or not sorted.
+/// When the intset is empty, damaged or not sorted.
 pub fn set_from_intset(
     ints: &[u8],
     limits: &Limits,

@@ -187,7 +187,7 @@ impl Group {
     /// The consumer with this number.
     ///
     /// # Panics
-    /// When it was removed. No pending entry has such a number.
+    /// When the consumer was removed. No pending entry has such a number.
     #[must_use]
     pub fn consumer(&self, number: u32) -> &Consumer {
         let consumer = self.consumers[number as usize].as_ref();

@@ -47,7 +47,7 @@ pub struct Stream {
     extra: Option<Box<Extra>>,
 }
 
-/// What only some streams have.
+/// The state that only some streams have.
 #[derive(Clone, Debug, Default)]
 struct Extra {
     /// The number of entries that were ever added.

@@ -217,7 +217,7 @@ impl Node {
         self.listpack_bytes = self.listpack_bytes.saturating_add(offset(bytes));
     }
 
-    /// What an entry with these names and values has in common with the first one.
+    /// Which of these names and values are the same as in the first entry of the node.
     fn shared_with<'w>(&self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Shared {
         let mut shared = &self.data[BEGIN_BYTES..];
         if take(&mut shared) != words.len() as u64 / 2 {
@@ -388,7 +388,7 @@ fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// What an entry has in common with the first one of its node.
+/// The words that an entry shares with the first entry of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shared {
     NamesAndLengths,

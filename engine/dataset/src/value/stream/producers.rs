@@ -170,7 +170,7 @@ impl Producers {
         self.shrink(producer, now_ms);
     }
 
-    /// The same for an id of a snapshot, whose reader does not know the time.
+    /// Remembers an id from a snapshot. The reader of a snapshot does not know the time.
     pub fn restore(&mut self, producer: &[u8], id: &[u8], entry: StreamId) {
         let added = Added {
             ms: entry.ms,

@@ -29,7 +29,7 @@ impl Stream {
     /// Returns from where to continue; `None` at the end.
     ///
     /// # Errors
-    /// Those of `visit`.
+    /// The first error of `visit`.
     pub fn visit_nodes<E>(
         &self,
         from: StreamId,
