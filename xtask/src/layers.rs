@@ -12,7 +12,7 @@ pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
     ("engine/dataset", &[&["value"], &["rdb"], &["keyspace"]]),
     ("engine/context", &[&["*"], &["persist"], &["command"]]),
     // No family of commands imports another one.
-    ("engine/commands", &[&["*"]]),
+    ("engine/commands", &[&["common", "rows"], &["*"]]),
 ];
 
 /// Imports that are refused although they lead down: the files whose paths begin like this, and the beginning of the import.

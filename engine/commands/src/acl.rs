@@ -3,17 +3,17 @@
 //! Not here: the rules themselves and what the replies say about them (`acl`), and whether a request is allowed
 //! (`command::rights`).
 
+use crate::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, container, help};
 use dovetail_acl::{DEFAULT_USER, User, replies};
 use dovetail_context::command::ctx::HostError;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::rights::Request;
 use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec};
 use dovetail_resp::{Args, OwnedArgs};
 use std::rc::Rc;
 
-const ANYONE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
-const ADMIN: Flags = ANYONE.union(Flags::ADMIN);
+const PER_RULE: &str = "O(N) where N is the number of rules";
 
 const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
     Spec::new(name, arity, run)
@@ -21,16 +21,13 @@ const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -
         .flags(ADMIN)
 }
 
-const ON_ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 const PER_USER: &str = "O(N) where N is the number of users";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
-    .of(Group::Server, "6.0.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("acl", Group::Server, "6.0.0")
     .doc("", "Manages users and what they may do.")
     .subcommands(&[
         sub("cat", -2, cat, "O(N) where N is the number of commands")
-            .flags(ANYONE)
+            .flags(CLIENTS_ONLY)
             .doc(
                 "[category]",
                 "Lists the categories, or the commands of a category.",
@@ -41,7 +38,7 @@ pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
             deluser,
             "O(N) where N is the number of connections",
         )
-        .tips(ON_ALL_NODES)
+        .tips(ALL_NODES)
         .doc(
             "username [username ...]",
             "Removes users, and closes their connections.",
@@ -53,9 +50,9 @@ pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
                 "Checks whether a user may run a command, without running it.",
             ),
         sub("genpass", -2, genpass, "O(1)")
-            .flags(ANYONE)
+            .flags(CLIENTS_ONLY)
             .doc("[bits]", "Makes a password that nobody can guess."),
-        sub("getuser", 3, getuser, "O(N) where N is the number of rules")
+        sub("getuser", 3, getuser, PER_RULE)
             .doc("username", "Returns the rules of a user.")
             .history(&[
                 ("6.2.0", "Channels."),
@@ -64,9 +61,7 @@ pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
                     "Selectors, and permissions to only read or write keys.",
                 ),
             ]),
-        sub("help", 2, help, "O(1)")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Server, "6.0.0"),
         sub("list", 2, list, PER_USER).doc("", "Returns all users with their rules."),
         sub("load", 2, load, PER_USER).doc("", "Replaces all users by those in the ACL file."),
         sub("log", -2, log, "O(N) where N is the number of entries")
@@ -76,35 +71,26 @@ pub const SPECS: &[Spec] = &[Spec::new("acl", -2, missing_subcommand)
             )
             .history(&[("7.2.0", "The id and the times of an entry.")]),
         sub("save", 2, save, PER_USER)
-            .tips(ON_ALL_NODES)
+            .tips(ALL_NODES)
             .doc("", "Writes all users to the ACL file."),
-        sub(
-            "setuser",
-            -3,
-            setuser,
-            "O(N) where N is the number of rules",
-        )
-        .tips(ON_ALL_NODES)
-        .doc(
-            "username [rule [rule ...]]",
-            "Adds a user, or changes its rules.",
-        )
-        .history(&[
-            ("6.2.0", "Channels."),
-            (
-                "7.0.0",
-                "Selectors, and permissions to only read or write keys.",
-            ),
-        ]),
+        sub("setuser", -3, setuser, PER_RULE)
+            .tips(ALL_NODES)
+            .doc(
+                "username [rule [rule ...]]",
+                "Adds a user, or changes its rules.",
+            )
+            .history(&[
+                ("6.2.0", "Channels."),
+                (
+                    "7.0.0",
+                    "Selectors, and permissions to only read or write keys.",
+                ),
+            ]),
         sub("users", 2, users, PER_USER).doc("", "Returns the names of all users."),
         sub("whoami", 2, whoami, "O(1)")
-            .flags(ANYONE)
+            .flags(CLIENTS_ONLY)
             .doc("", "Returns the connection's user."),
     ])];
-
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("acl".into()))
-}
 
 fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
@@ -119,10 +105,7 @@ fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let rows = ctx.commands.rows();
     let members = rows.filter(|(_, row)| row.spec.all_categories().intersects(category));
     let names: Vec<&str> = members.map(|(_, row)| &*row.full_name).collect();
-    ctx.reply.array(names.len());
-    for name in names {
-        ctx.reply.bulk(name.as_bytes());
-    }
+    ctx.reply.bulks(names);
     Ok(())
 }
 
@@ -186,11 +169,6 @@ fn getuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(user) => replies::write_user(&mut ctx.reply, user),
         None => ctx.reply.null(),
     }
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "acl");
     Ok(())
 }
 
@@ -259,11 +237,7 @@ fn users(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn show_users(ctx: &mut Ctx<'_>, show: impl Fn(&User) -> Vec<u8>) -> Outcome {
-    let users = ctx.acl.users();
-    ctx.reply.array(users.len());
-    for user in users {
-        ctx.reply.bulk(&show(user));
-    }
+    ctx.reply.bulks(ctx.acl.users().map(|user| show(user)));
     Ok(())
 }
 

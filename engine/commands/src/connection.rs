@@ -2,6 +2,8 @@
 //!
 //! Not here: CLIENT (`client`).
 
+use crate::common::client_name;
+use crate::rows::{ALL_SHARDS, ANY_STATE};
 use bytes::Bytes;
 use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
 use dovetail_base::DbIndex;
@@ -14,14 +16,13 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 
-const ANYTIME: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
+const ANYTIME: Flags = ANY_STATE.union(Flags::FAST);
 const FIRST: Flags = ANYTIME
     .union(Flags::NOSCRIPT)
     .union(Flags::NO_AUTH)
     .union(Flags::ALLOW_BUSY);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("auth", -2, auth)
         .of(
             Group::Connection,
@@ -47,7 +48,7 @@ pub const SPECS: &[Spec] = &[
         .traits(Traits::FOR_SUBSCRIBERS.union(Traits::REPORTS_DISK_ERRORS))
         .of(Group::Connection, "1.0.0", "O(1)")
         .flags(Flags::FAST)
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ALL_SHARDS)
         .doc("[message]", "Returns PONG, or the message."),
     Spec::new("quit", -1, quit)
         .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::FOR_SUBSCRIBERS))
@@ -141,7 +142,7 @@ fn hello(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if is(word, "auth") && options.left() >= 2 {
             login = Some((options.value()?, options.value()?));
         } else if is(word, "setname") && options.left() >= 1 {
-            name = Some(checked_name(options.value()?)?);
+            name = Some(client_name(options.value()?)?);
         } else {
             return Err(CmdError::quoting(
                 "ERR Syntax error in HELLO option '",
@@ -183,45 +184,31 @@ fn describe_server(ctx: &mut Ctx<'_>) {
         ctx.reply.protocol, next_protocol,
         "the next reply would have another protocol"
     );
-    let id = i64::try_from(id).unwrap_or(i64::MAX);
+
     let protocol = if ctx.reply.is_resp3() { 3 } else { 2 };
     let zone = &ctx.config.network.availability_zone;
     let reply = &mut ctx.reply;
     reply.map(7 + usize::from(!zone.is_empty()));
-    reply.bulk(b"server");
-    reply.bulk(b"redis");
-    reply.bulk(b"version");
-    reply.bulk(ctx.config.process.redis_version.to_string().as_bytes());
-    reply.bulk(b"proto");
-    reply.integer(protocol);
-    reply.bulk(b"id");
-    reply.integer(id);
-    reply.bulk(b"mode");
-    reply.bulk(match ctx.cluster.is_some() {
+    reply.field("server").bulk(b"redis");
+    reply
+        .field("version")
+        .bulk(ctx.config.process.redis_version.to_string().as_bytes());
+    reply.field("proto").integer(protocol);
+    reply.field("id").unsigned(id);
+    reply.field("mode").bulk(match ctx.cluster.is_some() {
         true => b"cluster".as_slice(),
         false => b"standalone",
     });
-    reply.bulk(b"role");
-    reply.bulk(match ctx.replication.is_replica() {
-        true => b"replica".as_slice(),
-        false => b"master",
-    });
-    reply.bulk(b"modules");
-    reply.array(0);
+    reply
+        .field("role")
+        .bulk(match ctx.replication.is_replica() {
+            true => b"replica".as_slice(),
+            false => b"master",
+        });
+    reply.field("modules").array(0);
     if !zone.is_empty() {
-        reply.bulk(b"availability_zone");
-        reply.bulk(zone.as_bytes());
+        reply.field("availability_zone").bulk(zone.as_bytes());
     }
-}
-
-/// Checks a client name: printable ASCII characters without spaces.
-fn checked_name(name: &[u8]) -> Result<Bytes, CmdError> {
-    if name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
-        return Ok(Bytes::copy_from_slice(name));
-    }
-    Err(CmdError::fixed(
-        "ERR Client names cannot contain spaces, newlines or special characters.",
-    ))
 }
 
 fn ping(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -231,9 +218,7 @@ fn ping(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let message = args.try_get(1);
     let is_subscribed = ctx.session().flags.intersects(SessionFlags::PUBSUB);
     if is_subscribed && !ctx.reply.is_resp3() {
-        ctx.reply.array(2);
-        ctx.reply.bulk(b"pong");
-        ctx.reply.bulk(message.unwrap_or_default());
+        ctx.reply.bulks([b"pong", message.unwrap_or_default()]);
         return Ok(());
     }
     match message {

@@ -1,8 +1,10 @@
 //! HyperLogLogs: PFADD, PFCOUNT, PFMERGE, and PFDEBUG and PFSELFTEST for tests.
 
+use crate::rows::{FAST_GROW, GROW, INSERT, READ};
 use bytes::Bytes;
 use dovetail_context::command::batch::each_key;
 use dovetail_context::command::collections::notify_key_miss;
+use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::string_edits::text_of;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::persist::PersistRestriction;
@@ -23,14 +25,12 @@ const NOT_HYPERLOGLOG: CmdError =
     CmdError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPTED: CmdError = CmdError::fixed("INVALIDOBJ Corrupted HLL object detected");
 const READ_WRITE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS);
-const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("pfadd", -2, pfadd)
         .of(Group::Hyperloglog, "2.8.9", "O(1) for each element")
-        .flags(GROW.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc(
             "key [element [element ...]]",
             "Adds elements to a HyperLogLog, and creates it if necessary.",
@@ -53,7 +53,7 @@ pub const SPECS: &[Spec] = &[
         .flags(GROW)
         .keys(&[
             Keys::first(READ_WRITE.union(KeyFlags::INSERT)),
-            Keys::range(2, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
+            Keys::range(2, -1, 1, READ),
         ])
         .doc(
             "destkey [sourcekey [sourcekey ...]]",
@@ -101,7 +101,7 @@ fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             db.put(&key, TAG_STRING_EDITED, body, Deadline::Clear)
         }
     };
-    notify_write(ctx, &key, stored);
+    notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
     ctx.reply.integer(1);
     Ok(())
 }
@@ -142,7 +142,7 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let old = text.as_ref().map_or(EMPTY, StringRef::as_bytes);
     let mut new = read(old)?.merge(&union, bytes_max).map_err(corrupted)?;
     let stored = db.put(&key, TAG_STRING_EDITED, body_of(&mut new), Deadline::Keep);
-    notify_write(ctx, &key, stored);
+    notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
     ctx.reply.ok();
     Ok(())
 }
@@ -279,12 +279,4 @@ fn store_estimate(ctx: &mut Ctx<'_>, key: &Key<'_>, estimate: u64) {
         db.changed(key.bytes);
         ctx.propagation.force();
     }
-}
-
-/// Adds the notifications for a HyperLogLog that was written.
-fn notify_write(ctx: &mut Ctx<'_>, key: &Key<'_>, stored: Stored) {
-    if stored == Stored::Created {
-        ctx.notify(EventClasses::NEW, "new", key.bytes);
-    }
-    ctx.notify(EventClasses::STRING, "pfadd", key.bytes);
 }

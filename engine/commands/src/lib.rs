@@ -1,29 +1,31 @@
 //! The commands, one file or folder per family.
 //!
 //! Each file has the same order: module comment, `SPECS`, the handlers in the order of `SPECS`, helpers
-//! last. A family does not import another family.
+//! last. A family does not import another family: shared parts are in `rows` and `common`.
 
 #![forbid(unsafe_code)]
 
-pub mod acl;
-pub mod bitmaps;
-pub mod client;
-pub mod cluster;
-pub mod connection;
-pub mod geo;
-pub mod hashes;
-pub mod hyperloglog;
-pub mod keys;
-pub mod lists;
-pub mod pubsub;
-pub mod replication;
-pub mod scripting;
-pub mod server;
-pub mod sets;
-pub mod streams;
-pub mod strings;
-pub mod transactions;
-pub mod zsets;
+mod acl;
+mod bitmaps;
+mod client;
+mod cluster;
+mod common;
+mod connection;
+mod geo;
+mod hashes;
+mod hyperloglog;
+mod keys;
+mod lists;
+mod pubsub;
+mod replication;
+mod rows;
+mod scripting;
+mod server;
+mod sets;
+mod streams;
+mod strings;
+mod transactions;
+mod zsets;
 
 use dovetail_context::command::{Document, Spec};
 
@@ -38,57 +40,57 @@ pub const FAMILIES: &[&[Spec]] = &[
     connection::SPECS,
     pubsub::SPECS,
     strings::SPECS,
-    strings::SET_SPECS,
-    strings::COMPARE_SPECS,
-    strings::MANY_SPECS,
-    strings::COUNTER_SPECS,
-    strings::INCREX_SPECS,
-    strings::EDIT_SPECS,
-    strings::LCS_SPECS,
+    strings::set::SPECS,
+    strings::compare::SPECS,
+    strings::many::SPECS,
+    strings::counters::SPECS,
+    strings::increx::SPECS,
+    strings::edit::SPECS,
+    strings::lcs::SPECS,
     bitmaps::SPECS,
-    bitmaps::RANGE_SPECS,
-    bitmaps::OPERATION_SPECS,
-    bitmaps::FIELD_SPECS,
-    hashes::FIELD_SPECS,
-    hashes::COUNTER_SPECS,
-    hashes::SCAN_SPECS,
-    hashes::EXPIRY_SPECS,
-    lists::PUSH_POP_SPECS,
-    lists::MOVE_SPECS,
-    lists::INDEX_SPECS,
-    sets::MEMBER_SPECS,
-    sets::SCAN_SPECS,
-    sets::ALGEBRA_SPECS,
-    sets::SIZE_SPECS,
-    sets::EXPIRY_SPECS,
-    zsets::CHANGE_SPECS,
-    zsets::READ_SPECS,
-    zsets::RANGE_SPECS,
-    zsets::ALGEBRA_SPECS,
-    zsets::POP_SPECS,
-    zsets::TRANSFER_SPECS,
-    zsets::SCAN_SPECS,
-    streams::ADD_SPECS,
-    streams::IDEMPOTENT_SPECS,
-    streams::READ_SPECS,
-    streams::GROUP_SPECS,
-    streams::READ_GROUP_SPECS,
-    streams::ACK_SPECS,
-    streams::PENDING_SPECS,
-    streams::CLAIM_SPECS,
-    streams::INFO_SPECS,
+    bitmaps::ranges::SPECS,
+    bitmaps::operations::SPECS,
+    bitmaps::fields::SPECS,
+    hashes::fields::SPECS,
+    hashes::counters::SPECS,
+    hashes::scan::SPECS,
+    hashes::expiry::SPECS,
+    lists::push_pop::SPECS,
+    lists::move_many::SPECS,
+    lists::index::SPECS,
+    sets::members::SPECS,
+    sets::scan::SPECS,
+    sets::algebra::SPECS,
+    sets::sizes::SPECS,
+    sets::expiry::SPECS,
+    zsets::change::SPECS,
+    zsets::read::SPECS,
+    zsets::ranges::SPECS,
+    zsets::algebra::SPECS,
+    zsets::pops::SPECS,
+    zsets::transfer::SPECS,
+    zsets::scan::SPECS,
+    streams::add::SPECS,
+    streams::idempotent::SPECS,
+    streams::read::SPECS,
+    streams::groups::SPECS,
+    streams::read_group::SPECS,
+    streams::acks::SPECS,
+    streams::pending::SPECS,
+    streams::claim::SPECS,
+    streams::info::SPECS,
     hyperloglog::SPECS,
     geo::SPECS,
-    geo::SEARCH_SPECS,
-    keys::BASIC_SPECS,
-    keys::EXPIRY_SPECS,
-    keys::SCAN_SPECS,
-    keys::SORT_SPECS,
-    keys::TRANSFER_SPECS,
-    keys::DUMP_SPECS,
-    keys::MIGRATE_SPECS,
-    keys::OBJECT_SPECS,
-    keys::WAIT_SPECS,
+    geo::search::SPECS,
+    keys::basic::SPECS,
+    keys::expiry::SPECS,
+    keys::scan::SPECS,
+    keys::sort::SPECS,
+    keys::transfer::SPECS,
+    keys::dump::SPECS,
+    keys::migrate::SPECS,
+    keys::object::SPECS,
+    keys::wait::SPECS,
     replication::SPECS,
     scripting::SPECS,
     scripting::CONTAINER_SPECS,

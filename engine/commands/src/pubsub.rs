@@ -1,5 +1,6 @@
 //! Publish and subscribe: channels, patterns, shard channels.
 
+use crate::rows::{ANY_STATE, CLIENTS_ONLY, container, help};
 use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
 use dovetail_base::glob::{self, CaseFold};
@@ -10,21 +11,17 @@ use dovetail_context::command::modes::{
     set_of, unsubscribe as remove_one, update_subscribed as update_mode,
 };
 use dovetail_context::command::spec::{Categories, Channels, Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::conn::Subscriptions;
 use dovetail_context::pubsub::Topic;
 use dovetail_resp::Args;
 
-const LISTEN: Flags = Flags::PUBSUB
-    .union(Flags::NOSCRIPT)
-    .union(Flags::LOADING)
-    .union(Flags::STALE);
-const PUBLISH: Flags = Flags::PUBSUB
-    .union(Flags::LOADING)
-    .union(Flags::STALE)
+const LISTEN: Flags = CLIENTS_ONLY.union(Flags::PUBSUB);
+const PUBLISH: Flags = ANY_STATE
+    .union(Flags::PUBSUB)
     .union(Flags::FAST)
     .union(Flags::MAY_REPLICATE);
-const ASK: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
+const ASK: Flags = ANY_STATE.union(Flags::PUBSUB);
 
 const fn listen(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)
@@ -44,8 +41,7 @@ const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) 
         .flags(ASK)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     listen("psubscribe", -2, psubscribe, "2.0.0")
         .channels(Channels::Patterns)
         .doc(
@@ -64,16 +60,12 @@ pub const SPECS: &[Spec] = &[
             "channel message",
             "Sends a message to the subscribers of a channel.",
         ),
-    Spec::new("pubsub", -2, unknown_subcommand)
-        .of(Group::Pubsub, "2.8.0", "Depends on the subcommand")
+    container("pubsub", Group::Pubsub, "2.8.0")
         .doc("", "Inspects channels and their subscribers.")
         .subcommands(&[
             ask("channels", -2, channels, "2.8.0")
                 .doc("[pattern]", "Lists the channels with subscribers."),
-            Spec::new("help", 2, help)
-                .of(Group::Pubsub, "6.2.0", "O(1)")
-                .flags(Flags::LOADING.union(Flags::STALE))
-                .doc("", "Explains the subcommands."),
+            help(Group::Pubsub, "6.2.0"),
             ask("numpat", 2, numpat, "2.8.0")
                 .doc("", "Counts the distinct patterns with subscribers."),
             ask("numsub", -2, numsub, "2.8.0").doc(
@@ -135,18 +127,8 @@ fn publish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Channel, args)
 }
 
-/// PUBSUB without a subcommand.
-fn unknown_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("pubsub".into()))
-}
-
 fn channels(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     list(ctx, Topic::Channel, args)
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "pubsub");
-    Ok(())
 }
 
 fn numpat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -255,10 +237,7 @@ fn confirm(ctx: &mut Ctx<'_>, topic: Topic, word: &[u8], name: Option<&[u8]>) {
     let total = total(ctx, topic);
     ctx.reply.push(3);
     ctx.reply.bulk(word);
-    match name {
-        Some(name) => ctx.reply.bulk(name),
-        None => ctx.reply.null(),
-    }
+    ctx.reply.bulk_or_null(name);
     ctx.reply.count(total);
 }
 
@@ -336,10 +315,7 @@ fn list(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         (found.iter()).all(|name| !ctx.pubsub.subscribers(topic, name).is_empty()),
         "a channel without subscribers does not exist"
     );
-    ctx.reply.array(found.len());
-    for name in found {
-        ctx.reply.bulk(name);
-    }
+    ctx.reply.bulks(found);
     Ok(())
 }
 

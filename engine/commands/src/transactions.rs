@@ -2,6 +2,7 @@
 //!
 //! Not here: queueing commands and running the queue (`executor`).
 
+use crate::rows::{CLIENTS_ONLY, PER_KEY};
 use dovetail_context::command::modes::unwatch_all;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Categories;
@@ -14,14 +15,9 @@ use dovetail_context::conn::{Multi, SessionFlags};
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Args;
 
-const ALWAYS: Flags = Flags::NOSCRIPT
-    .union(Flags::LOADING)
-    .union(Flags::STALE)
-    .union(Flags::FAST)
-    .union(Flags::ALLOW_BUSY);
+const ALWAYS: Flags = CLIENTS_ONLY.union(Flags::FAST).union(Flags::ALLOW_BUSY);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("discard", 1, discard)
         .traits(Traits::RUNS_INSIDE_MULTI)
         .of(
@@ -38,12 +34,7 @@ pub const SPECS: &[Spec] = &[
             "1.2.0",
             "As much as the queued commands cost",
         )
-        .flags(
-            Flags::NOSCRIPT
-                .union(Flags::LOADING)
-                .union(Flags::STALE)
-                .union(Flags::SKIP_SLOWLOG),
-        )
+        .flags(CLIENTS_ONLY.union(Flags::SKIP_SLOWLOG))
         .categories(Categories::SLOW)
         .doc(
             "[<IFEQ key value|IFNE key value|NX key|XX key> [<IFEQ key value|IFNE key value|NX key|XX key> ...]]",
@@ -65,11 +56,7 @@ pub const SPECS: &[Spec] = &[
         .doc("", "Stops watching all keys."),
     Spec::new("watch", -2, watch)
         .traits(Traits::RUNS_INSIDE_MULTI)
-        .of(
-            Group::Transactions,
-            "2.2.0",
-            "O(N) where N is the number of keys",
-        )
+        .of(Group::Transactions, "2.2.0", PER_KEY)
         .flags(ALWAYS.union(Flags::NO_MULTI))
         .keys(&[Keys::all(KeyFlags::RO)])
         .doc(
@@ -80,16 +67,14 @@ pub const SPECS: &[Spec] = &[
 
 fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
-    if session.multi.take().is_none() {
+    if session.multi.is_none() {
         return Err(CmdError::fixed("ERR DISCARD without MULTI"));
     }
     debug_assert!(
         session.flags.intersects(SessionFlags::MULTI),
         "commands after MULTI were run and not queued"
     );
-    session.flags.clear(SessionFlags::MULTI);
-    unwatch_all(ctx);
-    ctx.clients.update_memory(ctx.conn);
+    discard_transaction(ctx);
     ctx.reply.ok();
     Ok(())
 }

@@ -141,6 +141,36 @@ impl Reply<'_> {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
+    /// An integer that is not negative. A number beyond `i64::MAX` is written as that.
+    #[inline]
+    pub fn unsigned(&mut self, value: u64) {
+        self.integer(i64::try_from(value).unwrap_or(i64::MAX));
+    }
+
+    /// The name of a field in a map. The caller then writes the value.
+    pub fn field(&mut self, name: &str) -> &mut Self {
+        self.bulk(name.as_bytes());
+        self
+    }
+
+    /// An array of bulk strings.
+    pub fn bulks(
+        &mut self,
+        values: impl IntoIterator<Item: AsRef<[u8]>, IntoIter: ExactSizeIterator>,
+    ) {
+        let values = values.into_iter();
+        self.array(values.len());
+        values.for_each(|value| self.bulk(value.as_ref()));
+    }
+
+    /// A bulk string, or null.
+    pub fn bulk_or_null(&mut self, value: Option<impl AsRef<[u8]>>) {
+        match value {
+            Some(value) => self.bulk(value.as_ref()),
+            None => self.null(),
+        }
+    }
+
     #[inline]
     fn header(&mut self, kind: u8, value: i64) {
         let Some(out) = self.buf.room(HEADER_ROOM) else {

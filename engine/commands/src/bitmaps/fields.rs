@@ -1,14 +1,13 @@
 //! BITFIELD and BITFIELD_RO: integers of any width at any position of a string.
 
-use super::{CHANGE, GROW, READ, bit_offset, check_growth};
+use super::{bit_offset, check_growth};
+use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::read;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::edit;
@@ -17,8 +16,7 @@ use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(1) for each operation";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("bitfield", -2, bitfield)
         .traits(Traits::MAY_ONLY_READ)
         .of(Group::Bitmap, "3.2.0", COST)
@@ -34,7 +32,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("bitfield_ro", -2, bitfield_ro)
         .of(Group::Bitmap, "6.0.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(READ)])
         .doc(
             "key [GET encoding offset [GET encoding offset ...]]",

@@ -4,28 +4,20 @@
 //! (`ranges`), with the search for bits (`bits`); BITOP (`operations`); BITFIELD (`fields`).
 
 mod bits;
-mod fields;
-mod operations;
-mod ranges;
+pub(crate) mod fields;
+pub(crate) mod operations;
+pub(crate) mod ranges;
 
-pub use fields::SPECS as FIELD_SPECS;
-pub use operations::SPECS as OPERATION_SPECS;
-pub use ranges::SPECS as RANGE_SPECS;
-
+use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::{notify_write, read_number};
 use dovetail_context::command::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
 use dovetail_resp::Args;
 
-const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-const CHANGE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
-const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("setbit", 4, setbit)
         .of(Group::Bitmap, "2.2.0", "O(1)")
         .flags(GROW)
@@ -36,7 +28,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("getbit", 3, getbit)
         .of(Group::Bitmap, "2.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(READ)])
         .doc("key offset", "Returns one bit of the string at a key."),
 ];

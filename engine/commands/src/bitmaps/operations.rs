@@ -4,13 +4,13 @@
 //! part of every source. So the sources are read once and never copied, however many and long they are. If they are
 //! long, `Ctx::compute` does that in steps.
 
-use super::{GROW, READ};
+use crate::rows::{GROW, OVERWRITE, READ};
 use bytes::Bytes;
 use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{notify_key_miss, notify_write, remove_if_exists};
 use dovetail_context::command::options::is;
 use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_context::conn::computation::{STEP_BYTES, Steps};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::string::{
@@ -30,18 +30,14 @@ const _: () = assert!(
     "a result that is stored in the record is one block"
 );
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("bitop", -4, bitop)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("bitop", -4, bitop)
     .of(
         Group::Bitmap,
         "2.6.0",
         "O(N) where N is the length of all strings",
     )
     .flags(GROW)
-    .keys(&[
-        Keys::at(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
-        Keys::range(3, -1, 1, READ),
-    ])
+    .keys(&[Keys::at(2, OVERWRITE), Keys::range(3, -1, 1, READ)])
     .doc(
         "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         "Combines the bits of several strings, and stores the result.",

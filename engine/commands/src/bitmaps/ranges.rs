@@ -1,6 +1,7 @@
 //! BITCOUNT and BITPOS.
 
-use super::{READ, bits};
+use super::bits;
+use crate::rows::READ;
 use bytes::Bytes;
 use dovetail_context::command::collections::read;
 use dovetail_context::command::computation::AT_ONCE_BYTES;
@@ -14,8 +15,7 @@ use std::ops::Range;
 
 const COST: &str = "O(N) where N is the length of the range";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("bitcount", -2, bitcount)
         .of(Group::Bitmap, "2.6.0", COST)
         .flags(Flags::READONLY)

@@ -4,6 +4,8 @@ mod filter;
 mod modes;
 mod tracking;
 
+use crate::common::timeout_millis;
+use crate::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, VARIES, container, help};
 use dovetail_base::number::parse_i64;
 use dovetail_base::{ConnId, Micros};
 use dovetail_context::command::client_info;
@@ -15,9 +17,7 @@ use dovetail_context::conn::{Pause, PauseScope, SessionFlags};
 use dovetail_resp::Args;
 use filter::Filter;
 
-const PLAIN: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
-const QUICK: Flags = PLAIN.union(Flags::ALLOW_BUSY);
-const ADMIN: Flags = PLAIN.union(Flags::ADMIN);
+const QUICK: Flags = CLIENTS_ONLY.union(Flags::ALLOW_BUSY);
 
 const FILTERS: &str = "[TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] \
     [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] \
@@ -42,14 +42,12 @@ const fn over_all(name: &'static str, arity: i16, run: Handler, since: &'static 
         .flags(ADMIN)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("client", -2, missing_subcommand)
+pub(crate) const SPECS: &[Spec] = &[container("client", Group::Connection, "2.4.0")
     .traits(Traits::KEEPS_CACHING_CHOICE)
-    .of(Group::Connection, "2.4.0", "Depends on the subcommand")
     .doc("", "Manages client connections.")
     .subcommands(&[
         sub("caching", 3, tracking::caching, "6.0.0")
-            .flags(PLAIN)
+            .flags(CLIENTS_ONLY)
             .doc(
                 "<YES | NO>",
                 "Decides whether the keys of the next command are tracked, in the modes OPTIN and OPTOUT.",
@@ -63,21 +61,18 @@ pub const SPECS: &[Spec] = &[Spec::new("client", -2, missing_subcommand)
             "",
             "Returns the id of the connection that receives this one's invalidation messages, -1 for none.",
         ),
-        Spec::new("help", 2, help)
-            .of(Group::Connection, "5.0.0", "O(1)")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Connection, "5.0.0"),
         sub("id", 2, id, "5.0.0").doc("", "Returns the id of the connection."),
         sub("import-source", 3, modes::import_source, "8.1.0")
-            .flags(PLAIN)
+            .flags(CLIENTS_ONLY)
             .doc(
                 "<ON | OFF>",
                 "Marks the connection as the source of a data import.",
             ),
         sub("info", 2, info, "6.2.0")
-            .flags(PLAIN)
+            .flags(CLIENTS_ONLY)
             .doc("", "Describes the connection in one line.")
-            .tips(&["nondeterministic_output"]),
+            .tips(VARIES),
         over_all("kill", -3, kill, "2.4.0")
             .doc("<ip:port | filter [filter ...]>", "Closes connections.")
             .history(&[
@@ -89,7 +84,7 @@ pub const SPECS: &[Spec] = &[Spec::new("client", -2, missing_subcommand)
             ]),
         over_all("list", -2, list, "2.4.0")
             .doc(FILTERS, "Describes connections, one per line.")
-            .tips(&["nondeterministic_output"]),
+            .tips(VARIES),
         sub("no-evict", 3, modes::no_evict, "7.0.0")
             .flags(QUICK.union(Flags::ADMIN))
             .doc(
@@ -118,35 +113,35 @@ pub const SPECS: &[Spec] = &[Spec::new("client", -2, missing_subcommand)
                 "<LIB-NAME libname | LIB-VER libver>",
                 "Sets the name or version of the client's library.",
             )
-            .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+            .tips(ALL_NODES),
         sub("setname", 3, modes::setname, "2.6.9")
             .doc("connection-name", "Sets the name of the connection.")
-            .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+            .tips(ALL_NODES),
         sub("tracking", -3, tracking::tracking, "6.0.0")
             .of(
                 Group::Connection,
                 "6.0.0",
                 "O(1); some options may add complexity",
             )
-            .flags(PLAIN)
+            .flags(CLIENTS_ONLY)
             .doc(
                 "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] \
                  [OPTOUT] [NOLOOP]",
                 "Controls whether the server tells the connection when keys change that it has read.",
             ),
         sub("trackinginfo", 2, tracking::trackinginfo, "6.2.0")
-            .flags(PLAIN)
-            .doc("", "Returns the options of CLIENT TRACKING for the connection."),
+            .flags(CLIENTS_ONLY)
+            .doc(
+                "",
+                "Returns the options of CLIENT TRACKING for the connection.",
+            ),
         over_all("unblock", -3, unblock, "5.0.0")
             .of(
                 Group::Connection,
                 "5.0.0",
                 "O(log N) where N is the number of connections",
             )
-            .doc(
-                "client-id [TIMEOUT | ERROR]",
-                "Unblocks a blocked client.",
-            ),
+            .doc("client-id [TIMEOUT | ERROR]", "Unblocks a blocked client."),
         over_all("unpause", 2, unpause, "6.2.0")
             .of(
                 Group::Connection,
@@ -156,28 +151,16 @@ pub const SPECS: &[Spec] = &[Spec::new("client", -2, missing_subcommand)
             .doc("", "Ends the pause of CLIENT PAUSE."),
     ])];
 
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("client".into()))
-}
-
 fn getname(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let name = ctx.session().name.clone();
-    if name.is_empty() {
-        ctx.reply.null()
-    } else {
-        ctx.reply.bulk(&name)
-    }
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "client");
+    ctx.reply
+        .bulk_or_null(Some(name).filter(|name| !name.is_empty()));
     Ok(())
 }
 
 fn id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let id = ctx.session().client_id;
-    ctx.reply.integer(i64::try_from(id).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(id);
     Ok(())
 }
 
@@ -249,10 +232,7 @@ fn pause(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 4 {
         return Err(CmdError::Syntax);
     }
-    let millis = parse_i64(args.get(2)).ok_or(CmdError::fixed(
-        "ERR timeout is not an integer or out of range",
-    ))?;
-    let millis = u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))?;
+    let millis = timeout_millis(args.get(2))?;
     let mut until = ctx.now.monotonic.plus(Micros::from_millis(millis));
     let mut scope = scope;
     if let Some(running) = ctx

@@ -1,5 +1,6 @@
 //! CLIENT subcommands that change the connection that sent the command.
 
+use crate::common::{client_name, is_plain};
 use bytes::Bytes;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
@@ -94,21 +95,10 @@ pub(super) fn setinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT SETNAME name; an empty name removes it.
+/// An empty name removes the name of the connection.
 pub(super) fn setname(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let name = args.get(2);
-    if !is_plain(name) {
-        return Err(CmdError::fixed(
-            "ERR Client names cannot contain spaces, newlines or special characters.",
-        ));
-    }
-    ctx.session().name = Bytes::copy_from_slice(name);
+    ctx.session().name = client_name(args.get(2))?;
     ctx.clients.update_memory(ctx.conn);
     ctx.reply.ok();
     Ok(())
-}
-
-/// Whether the text has only printable ASCII characters and no spaces.
-fn is_plain(text: &[u8]) -> bool {
-    text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }

@@ -18,7 +18,7 @@ const ANY_KEY: &[&[u8]] = &[b""];
 
 /// The options of a CLIENT TRACKING.
 #[derive(Debug, Default)]
-struct Request<'a> {
+struct TrackingOptions<'a> {
     redirect: Option<u64>,
     prefixes: Vec<&'a [u8]>,
     broadcast: bool,
@@ -27,7 +27,7 @@ struct Request<'a> {
     no_loop: bool,
 }
 
-impl<'a> Request<'a> {
+impl<'a> TrackingOptions<'a> {
     fn parse(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 3);
@@ -112,7 +112,7 @@ impl<'a> Request<'a> {
 }
 
 pub(super) fn tracking(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::parse(ctx, args)?;
+    let request = TrackingOptions::parse(ctx, args)?;
     let conn = ctx.conn;
     match args.get(2) {
         word if is(word, "off") => stop_tracking(ctx, conn),
@@ -128,7 +128,7 @@ pub(super) fn tracking(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn start(ctx: &mut Ctx<'_>, mode: Mode, request: &Request<'_>) {
+fn start(ctx: &mut Ctx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
     let options = tracking::Options {
         mode,
         no_loop: request.no_loop,
@@ -214,15 +214,16 @@ pub(super) fn trackinginfo(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         .collect();
     let reply = &mut ctx.reply;
     reply.map(3);
-    reply.bulk(b"flags");
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     for flag in flags {
         reply.bulk(flag.as_bytes());
     }
-    reply.bulk(b"redirect");
-    reply.integer(ctx.tracking.redirect(ctx.conn));
-    reply.bulk(b"prefixes");
-    reply.array(client.map_or(0, |client| client.prefixes().len()));
+    reply
+        .field("redirect")
+        .integer(ctx.tracking.redirect(ctx.conn));
+    reply
+        .field("prefixes")
+        .array(client.map_or(0, |client| client.prefixes().len()));
     for prefix in client.into_iter().flat_map(|client| client.prefixes()) {
         reply.bulk(prefix);
     }

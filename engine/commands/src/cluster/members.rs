@@ -1,7 +1,7 @@
 //! CLUSTER subcommands about nodes: the members of the cluster, and the role of this node.
 
 use super::{bus, finish, has_keys, node_id, refusal};
-use dovetail_base::DbIndex;
+use crate::common::db_indexes;
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_context::command::options::{integer, is};
@@ -122,8 +122,8 @@ pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn discard_copy(ctx: &mut Ctx<'_>) {
     // At once, so that no further change of the former primary arrives.
     roles::become_primary(ctx);
-    for db in 0..ctx.keyspace.count() {
-        ctx.keyspace.flush(DbIndex(u32::try_from(db).unwrap_or(0)));
+    for db in db_indexes(ctx.keyspace) {
+        ctx.keyspace.flush(db);
     }
     ctx.propagate_as(&[b"FLUSHALL"]);
     ctx.propagation.force();

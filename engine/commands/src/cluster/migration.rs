@@ -140,13 +140,11 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         ];
         reply.map(if job.is_copy { 10 } else { 12 });
         for (name, value) in fields {
-            reply.bulk(name.as_bytes());
-            reply.bulk(value);
+            reply.field(name).bulk(value);
         }
         if !job.is_copy {
             for (name, node) in [("target_node", job.target), ("source_node", job.source)] {
-                reply.bulk(name.as_bytes());
-                reply.bulk(&node.digits());
+                reply.field(name).bulk(&node.digits());
             }
         }
         let times = [
@@ -155,17 +153,16 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
             ("last_ack_time", job.acked_ms),
         ];
         for (name, at_ms) in times {
-            reply.bulk(name.as_bytes());
-            reply.count(usize::try_from(at_ms / 1000).unwrap_or(usize::MAX));
+            reply.field(name).unsigned(at_ms / 1000);
         }
-        reply.bulk(b"state");
-        reply.bulk(job.stage.name(job.operation).as_bytes());
-        reply.bulk(b"message");
-        reply.bulk(job.message.as_bytes());
-        reply.bulk(b"cow_size");
-        reply.count(0);
-        reply.bulk(b"remaining_repl_size");
-        reply.count(usize::try_from(job.unsent_bytes).unwrap_or(usize::MAX));
+        reply
+            .field("state")
+            .bulk(job.stage.name(job.operation).as_bytes());
+        reply.field("message").bulk(job.message.as_bytes());
+        reply.field("cow_size").count(0);
+        reply
+            .field("remaining_repl_size")
+            .unsigned(job.unsent_bytes);
     }
     Ok(())
 }
@@ -347,9 +344,7 @@ pub(super) fn migration(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             match parse_u64(value.as_bytes())
                 .filter(|_| name.ends_with("time") || name.ends_with("ms"))
             {
-                Some(number) => ctx
-                    .reply
-                    .count(usize::try_from(number).unwrap_or(usize::MAX)),
+                Some(number) => ctx.reply.unsigned(number),
                 None => ctx.reply.bulk(value.as_bytes()),
             }
         }

@@ -13,6 +13,7 @@ mod slot_stats;
 mod slots;
 mod topology;
 
+use crate::rows::{ANY_STATE, SPECIAL, VARIES, container};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS, SlotSet};
 use dovetail_context::command::spec::{Categories, Databases, Handler, Traits};
@@ -23,8 +24,6 @@ const OPERATORS: Flags = Flags::ADMIN
     .union(Flags::STALE)
     .union(Flags::NO_ASYNC_LOADING);
 const READERS: Flags = Flags::ADMIN.union(Flags::STALE);
-const CLIENTS: Flags = Flags::STALE.union(Flags::LOADING);
-const CHANGING: &[&str] = &["nondeterministic_output"];
 
 const N_SLOTS: &str = "O(N) where N is the number of slots";
 const N_NODES: &str = "O(N) where N is the number of nodes";
@@ -43,8 +42,7 @@ const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) 
         .flags(Flags::STALE)
 }
 
-/// The commands of this folder.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("asking", 1, session::asking)
         .of(Group::Cluster, "3.0.0", "O(1)")
         .flags(Flags::FAST)
@@ -53,8 +51,7 @@ pub const SPECS: &[Spec] = &[
             "",
             "Lets the next command use keys of a slot that is being moved to this node.",
         ),
-    Spec::new("cluster", -2, missing_subcommand)
-        .of(Group::Cluster, "3.0.0", "Depends on the subcommand")
+    container("cluster", Group::Cluster, "3.0.0")
         .doc(
             "",
             "Shows and changes the cluster that this node belongs to.",
@@ -69,18 +66,14 @@ pub const SPECS: &[Spec] = &[
         .flags(Flags::READONLY)
         .categories(Categories::KEYSPACE)
         .keys(&[Keys::first(KeyFlags::NOT_KEY)])
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:special",
-            "response_policy:special",
-        ])
+        .tips(SPECIAL)
         .doc(
             "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
             "Iterates over the keys of all nodes, a few at a time.",
         ),
     Spec::new("readonly", 1, session::readonly)
         .of(Group::Cluster, "3.0.0", "O(1)")
-        .flags(CLIENTS.union(Flags::FAST))
+        .flags(ANY_STATE.union(Flags::FAST))
         .categories(Categories::CONNECTION)
         .doc(
             "",
@@ -88,7 +81,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("readwrite", 1, session::readwrite)
         .of(Group::Cluster, "3.0.0", "O(1)")
-        .flags(CLIENTS.union(Flags::FAST))
+        .flags(ANY_STATE.union(Flags::FAST))
         .categories(Categories::CONNECTION)
         .doc("", "Ends the effect of READONLY."),
 ];
@@ -104,14 +97,14 @@ const SUBCOMMANDS: &[Spec] = &[
             "Gives ranges of slots without an owner to this node.",
         ),
     admin("bumpepoch", 2, members::bump_epoch, "3.0.0")
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("", "Gives the slots of this node the highest epoch."),
     admin("cancelslotmigrations", 2, migration::cancel_jobs, "9.0.0")
         .doc("", "Cancels all moves of slots that this node takes part in."),
     ask("count-failure-reports", 3, members::count_failure_reports, "3.0.0")
         .of(Group::Cluster, "3.0.0", "O(N) where N is the number of reports")
         .flags(READERS)
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("node-id", "Counts the primaries that cannot reach a node."),
     ask("countkeysinslot", 3, slots::count_keys, "3.0.0")
         .databases(Databases::SelectedAlways)
@@ -146,22 +139,22 @@ const SUBCOMMANDS: &[Spec] = &[
     ask("getkeysinslot", 4, slots::get_keys, "3.0.0")
         .of(Group::Cluster, "3.0.0", "O(N) where N is the number of returned keys")
         .databases(Databases::SelectedAlways)
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("slot count", "Returns keys of a slot in the selected database."),
     admin("getslotmigrations", 2, migration::list_jobs, "9.0.0")
         .doc("", "Lists the moves of slots that this node takes part in."),
     ask("help", 2, help, "5.0.0")
-        .flags(CLIENTS)
+        .flags(ANY_STATE)
         .doc("", "Explains the subcommands."),
     ask("info", 2, topology::info, "3.0.0")
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("", "Returns figures about the cluster."),
     ask("keyslot", 3, slots::of_key, "3.0.0")
         .of(Group::Cluster, "3.0.0", "O(N) where N is the length of the key")
         .doc("key", "Returns the slot of a key."),
     ask("links", 2, topology::links, "7.0.0")
         .of(Group::Cluster, "7.0.0", N_NODES)
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("", "Lists the connections between this node and the others."),
     admin("meet", -4, members::meet, "3.0.0")
         .history(&[("4.0.0", "`cluster-bus-port`.")])
@@ -183,16 +176,16 @@ const SUBCOMMANDS: &[Spec] = &[
         ),
     ask("myid", 2, topology::my_id, "3.0.0").doc("", "Returns the name of this node."),
     ask("myshardid", 2, topology::my_shard_id, "7.2.0")
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("", "Returns the name of the shard of this node."),
     ask("nodes", 2, topology::nodes, "3.0.0")
         .of(Group::Cluster, "3.0.0", N_NODES)
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("", "Describes all nodes, one per line."),
     ask("replicas", 3, topology::replicas, "5.0.0")
         .of(Group::Cluster, "5.0.0", N_NODES)
         .flags(READERS)
-        .tips(CHANGING)
+        .tips(VARIES)
         .doc("node-id", "Describes the replicas of a primary."),
     admin("replicate", -3, members::replicate, "3.0.0")
         .history(&[("9.0.0", "`NO ONE`.")])
@@ -217,18 +210,18 @@ const SUBCOMMANDS: &[Spec] = &[
         ),
     ask("shards", 2, topology::shards, "7.0.0")
         .of(Group::Cluster, "7.0.0", N_NODES)
-        .flags(CLIENTS)
-        .tips(CHANGING)
+        .flags(ANY_STATE)
+        .tips(VARIES)
         .doc("", "Lists the shards with their slots and nodes."),
     ask("slaves", 3, topology::replicas, "3.0.0")
         .of(Group::Cluster, "3.0.0", N_NODES)
         .flags(READERS)
-        .tips(CHANGING)
+        .tips(VARIES)
         .deprecated("5.0.0", "`CLUSTER REPLICAS`")
         .doc("node-id", "Describes the replicas of a primary."),
     ask("slot-stats", -4, slot_stats::slot_stats, "8.0.0")
         .of(Group::Cluster, "8.0.0", "O(N*log(N)) where N is the number of slots")
-        .flags(CLIENTS)
+        .flags(ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_shards"])
         .doc(
             "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
@@ -236,8 +229,8 @@ const SUBCOMMANDS: &[Spec] = &[
         ),
     ask("slots", 2, topology::slots, "3.0.0")
         .of(Group::Cluster, "3.0.0", N_SLOTS)
-        .flags(CLIENTS)
-        .tips(CHANGING)
+        .flags(ANY_STATE)
+        .tips(VARIES)
         .history(&[
             ("4.0.0", "The names of the nodes."),
             ("7.0.0", "Further addresses of each node."),
@@ -251,11 +244,6 @@ const SUBCOMMANDS: &[Spec] = &[
             .doc("arg [arg ...]", "Nodes send it to each other while slots move.")
     },
 ];
-
-/// CLUSTER without a subcommand.
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("cluster".into()))
-}
 
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;

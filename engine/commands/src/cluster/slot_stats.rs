@@ -66,9 +66,7 @@ pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(slot.into());
         ctx.reply.map(known.len());
         for (name, figure) in known.iter().zip(figures) {
-            ctx.reply.bulk(name.as_bytes());
-            ctx.reply
-                .count(usize::try_from(figure).unwrap_or(usize::MAX));
+            ctx.reply.field(name).unsigned(figure);
         }
     }
     Ok(())

@@ -1,8 +1,9 @@
 //! CLUSTER subcommands about hash slots: their owners, and their keys.
 
 use super::{add_once, bus, finish, has_keys, node_id, refusal, require_cluster, slot};
+use crate::common::{db_indexes, timeout_millis};
+use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::options::{integer, is};
@@ -93,8 +94,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.effects().block = Some((BlockedOn::SlotFlush { slot }, None));
         return Ok(());
     }
-    for index in 0..ctx.keyspace.count() {
-        let index = DbIndex(u32::try_from(index).unwrap_or(0));
+    for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
     }
     // The log and the replicas get the removal of each key. Not all of them know the command.
@@ -123,10 +123,7 @@ pub(super) fn get_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed("ERR Invalid slot or number of keys"));
     };
     let keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, most);
-    ctx.reply.array(keys.len());
-    for key in keys {
-        ctx.reply.bulk(&key);
-    }
+    ctx.reply.bulks(keys);
     Ok(())
 }
 
@@ -208,9 +205,7 @@ fn read_timeout(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<Micro
         }
         let word = options.next();
         let word = word.ok_or(CmdError::fixed("ERR Missing timeout value"))?;
-        let wrong = |_| CmdError::fixed("ERR timeout is not an integer or out of range");
-        let millis = u64::try_from(integer(word).map_err(wrong)?);
-        let millis = millis.map_err(|_| CmdError::fixed("ERR timeout is negative"))?;
+        let millis = timeout_millis(word)?;
         if options.left() > 0 {
             return Err(WRONG_ACTION);
         }

@@ -27,11 +27,11 @@ pub(super) fn links(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         reply.map(6);
         text_field(reply, "direction", if link.is_own { "to" } else { "from" });
         text_field(reply, "node", link.node);
-        number_field(reply, "create-time", link.since_ms);
+        reply.field("create-time").unsigned(link.since_ms);
         text_field(reply, "events", if link.unsent > 0 { "rw" } else { "r" });
         // The poller has the unsent bytes, and no room beyond them.
-        number_field(reply, "send-buffer-allocated", link.unsent as u64);
-        number_field(reply, "send-buffer-used", link.unsent as u64);
+        reply.field("send-buffer-allocated").count(link.unsent);
+        reply.field("send-buffer-used").count(link.unsent);
     }
     Ok(())
 }
@@ -59,10 +59,7 @@ pub(super) fn replicas(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();
     let lines = bus(ctx)?.describe_replicas(node_id(args.get(2))?, client);
     let lines = lines.map_err(refusal)?;
-    ctx.reply.array(lines.len());
-    for line in lines {
-        ctx.reply.bulk(line.as_bytes());
-    }
+    ctx.reply.bulks(lines);
     Ok(())
 }
 
@@ -76,13 +73,11 @@ pub(super) fn shards(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     for shard in shards {
         let id = shard.id.filter(|_| version.has(9, 0));
         reply.map(2 + usize::from(id.is_some()));
-        reply.bulk(b"slots");
-        reply.array(2 * shard.slots.len());
+        reply.field("slots").array(2 * shard.slots.len());
         for slot in shard.slots.iter().flat_map(|(first, last)| [first, last]) {
             reply.integer((*slot).into());
         }
-        reply.bulk(b"nodes");
-        reply.array(shard.nodes.len());
+        reply.field("nodes").array(shard.nodes.len());
         for node in &shard.nodes {
             write_shard_node(reply, node, client);
         }
@@ -108,18 +103,21 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     text_field(reply, "id", node.id);
     for uses_tls in [false, true] {
         if has_both || uses_tls == node.has_tls_first {
-            number_field(reply, port_name(uses_tls), with_tls(uses_tls).into());
+            reply
+                .field(port_name(uses_tls))
+                .unsigned(with_tls(uses_tls).into());
         }
     }
     text_field(reply, "ip", node.client_ip(client));
-    reply.bulk(b"endpoint");
-    write_host(reply, node, client);
+    reply
+        .field("endpoint")
+        .bulk_or_null(node.client_host(client));
     for (name, text) in optional {
         text_field(reply, name, text);
     }
     let is_replica = node.primary.is_some();
     text_field(reply, "role", if is_replica { "replica" } else { "master" });
-    number_field(reply, "replication-offset", *offset);
+    reply.field("replication-offset").unsigned(*offset);
     let health = match node.has_failed {
         true => "fail",
         false if is_replica && *offset == 0 => "loading",
@@ -167,10 +165,11 @@ fn usable_replicas<'v>(
     replicas
 }
 
-/// A node in CLUSTER SLOTS: the address that the client shall use, and then the other ways to name it.
+/// A node in CLUSTER SLOTS: the address that the client shall use, and then the other ways to name the node. Null
+/// stands for the address that the client has connected to.
 fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     reply.array(4);
-    write_host(reply, node, client);
+    reply.bulk_or_null(node.client_host(client));
     reply.integer(node.client_port(client).into());
     reply.bulk(&node.id.digits());
     let (ip, hostname) = (node.client_ip(client), &node.announced.hostname);
@@ -189,20 +188,6 @@ fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     }
 }
 
-/// The preferred address of a node; null if the client shall use the one that it has connected to.
-fn write_host(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
-    match node.client_host(client) {
-        Some(host) => reply.bulk(host.as_bytes()),
-        None => reply.null(),
-    }
-}
-
 fn text_field(reply: &mut Reply<'_>, name: &str, value: impl Display) {
-    reply.bulk(name.as_bytes());
-    reply.bulk(value.to_string().as_bytes());
-}
-
-fn number_field(reply: &mut Reply<'_>, name: &str, value: u64) {
-    reply.bulk(name.as_bytes());
-    reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
+    reply.field(name).bulk(value.to_string().as_bytes());
 }

@@ -4,32 +4,28 @@
 
 mod geometry;
 mod request;
-mod search;
+pub(crate) mod search;
 
-pub use search::SPECS as SEARCH_SPECS;
-
-use dovetail_base::double::DoubleText;
+use crate::common::propagate_zadd;
+use crate::rows::{GROW, READ, UPDATE};
 use dovetail_base::number::Digits;
 use dovetail_context::command::collections::read;
 use dovetail_context::command::ctx::NullReply;
 use dovetail_context::command::options::{double, is};
 use dovetail_context::command::sorted_sets::{AddOptions, add_members, zset_of};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use geometry::Point;
 
-const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("geoadd", -5, geoadd)
         .of(
             Group::Geo,
             "3.2.0",
             "O(log(N)) for each place, where N is the size of the sorted set",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]",
             "Adds places to a sorted set, or moves them.",
@@ -87,8 +83,10 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let key = ctx.key(args.get(1));
     let tally = add_members(ctx, &key, places.len(), |index| places[index], add_options)?;
-    if ctx.propagation.is_recording() && tally.added + tally.changed > 0 {
-        propagate(ctx, key.bytes, &places, add_options);
+    if tally.added + tally.changed > 0 {
+        let only_existing = add_options.only_existing.then_some("XX");
+        let condition = add_options.only_new.then_some("NX").or(only_existing);
+        propagate_zadd(ctx, key.bytes, condition, &places);
     }
     ctx.reply.count(match counts_changed {
         true => tally.added + tally.changed,
@@ -97,27 +95,8 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Propagates places as the command that adds their scores.
-fn propagate(ctx: &mut Ctx<'_>, key: &[u8], places: &[(&[u8], f64)], add_options: AddOptions) {
-    let scores: Vec<DoubleText> = places
-        .iter()
-        .map(|(_, score)| DoubleText::of(*score))
-        .collect();
-    let mut words = vec![b"ZADD".as_slice(), key];
-    if add_options.only_new {
-        words.push(b"NX");
-    } else if add_options.only_existing {
-        words.push(b"XX");
-    }
-    for (score, (member, _)) in scores.iter().zip(places) {
-        words.extend([score.as_bytes(), member]);
-    }
-    ctx.propagate_as(&words);
-}
-
 fn geopos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let position = |reply: &mut Reply<'_>, point: Point| reply_point(reply, point);
-    reply_each(ctx, args, NullReply::NullArray, position)
+    reply_each(ctx, args, NullReply::NullArray, reply_point)
 }
 
 fn geohash(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -76,9 +76,9 @@ pub(super) struct Target<'a> {
     pub(super) has_distances: bool,
 }
 
-/// A complete and valid request.
+/// The complete and valid arguments of a search.
 #[derive(Clone, Debug)]
-pub(super) struct Request<'a> {
+pub(super) struct AreaQuery<'a> {
     /// The area. `None` if it is around a member of a key that does not exist.
     pub(super) shape: Option<Shape>,
     /// The unit of the distances.
@@ -89,7 +89,7 @@ pub(super) struct Request<'a> {
     pub(super) target: Option<Target<'a>>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> AreaQuery<'a> {
     /// Reads the arguments. `zset` is the value of the key to search: Redis looks for the member of FROMMEMBER where it
     /// stands, before it reads the words after it.
     pub(super) fn read(
@@ -324,7 +324,7 @@ impl<'a, 'z> Reader<'a, 'z> {
     }
 
     /// Checks that the options fit together.
-    fn finish(self, args: &Args<'a>) -> Result<Request<'a>, CmdError> {
+    fn finish(self, args: &Args<'a>) -> Result<AreaQuery<'a>, CmdError> {
         if self.target.is_some() && self.details != Details::default() {
             return Err(CmdError::fixed(match self.form {
                 Form::SearchStore => {
@@ -365,7 +365,7 @@ impl<'a, 'z> Reader<'a, 'z> {
             count,
             is_any: self.is_any,
         });
-        Ok(Request {
+        Ok(AreaQuery {
             shape,
             unit: self.unit,
             order: self.order,

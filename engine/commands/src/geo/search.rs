@@ -1,14 +1,15 @@
 //! Places: searching an area. GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS commands.
 
 use super::geometry::{Area, Point, Shape, bits_of};
-use super::request::{Details, Form, Limit, Order, Request, Target};
-use super::{READ, Unit, reply_distance, reply_point};
+use super::request::{AreaQuery, Details, Form, Limit, Order, Target};
+use super::{Unit, reply_distance, reply_point};
+use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::DoubleText;
 use dovetail_context::command::collections::{notify_key_miss, reply_item};
 use dovetail_context::command::propagation::RemovalCommand;
 use dovetail_context::command::sorted_sets::{rules, store_result, zset_of};
 use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
@@ -17,15 +18,12 @@ use std::ops::RangeInclusive;
 
 const COST: &str = "O(N+log(M)) where N is the number of places in and around the area and M \
                     the size of the sorted set";
-const STORED: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
-const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 /// In a sorted set with so few members, looking at all of them is faster than searching for some.
 const FEW_MEMBERS: usize = 64;
 /// Members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("geosearch", -7, geosearch)
         .of(Group::Geo, "6.2.0", COST)
         .flags(Flags::READONLY)
@@ -40,7 +38,7 @@ pub const SPECS: &[Spec] = &[
     Spec::new("geosearchstore", -8, geosearchstore)
         .of(Group::Geo, "6.2.0", COST)
         .flags(GROW)
-        .keys(&[Keys::first(STORED), Keys::at(2, READ)])
+        .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
         .doc(
             "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
              <BYRADIUS radius <M|KM|FT|MI>|BYBOX width height <M|KM|FT|MI>|\
@@ -54,8 +52,8 @@ pub const SPECS: &[Spec] = &[
         .flags(GROW)
         .keys(&[
             Keys::first(READ),
-            Keys::after("STORE", 6, STORED),
-            Keys::after("STOREDIST", 6, STORED),
+            Keys::after("STORE", 6, OVERWRITE),
+            Keys::after("STOREDIST", 6, OVERWRITE),
         ])
         .doc(
             "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
@@ -81,8 +79,8 @@ pub const SPECS: &[Spec] = &[
         .flags(GROW)
         .keys(&[
             Keys::first(READ),
-            Keys::after("STORE", 5, STORED),
-            Keys::after("STOREDIST", 5, STORED),
+            Keys::after("STORE", 5, OVERWRITE),
+            Keys::after("STOREDIST", 5, OVERWRITE),
         ])
         .doc(
             "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
@@ -119,7 +117,6 @@ fn georadius(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::Radius)
 }
 
-/// `GEORADIUS_RO` key longitude latitude radius unit [options]
 fn georadius_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusReadOnly)
 }
@@ -128,7 +125,6 @@ fn georadiusbymember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusByMember)
 }
 
-/// `GEORADIUSBYMEMBER_RO` key member radius unit [options]
 fn georadiusbymember_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusByMemberReadOnly)
 }
@@ -139,7 +135,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let zset = ctx.keyspace.peek_db(ctx.db).read(&source);
     let zset = zset.map(zset_of).transpose()?;
     let is_missing = zset.is_none();
-    let request = Request::read(args, form, zset)?;
+    let request = AreaQuery::read(args, form, zset)?;
     let hits = match (zset, &request.shape) {
         (Some(zset), Some(shape)) => find(zset, shape, &request),
         _ => Vec::new(),
@@ -198,7 +194,7 @@ impl Hit<'_> {
 }
 
 /// The places of `zset` in the area, in the requested order.
-fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &Request<'_>) -> Vec<Hit<'z>> {
+fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hit<'z>> {
     let wanted = match request.limit {
         Some(Limit {
             count,
@@ -267,7 +263,7 @@ fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<Limit>) {
     hits.sort_unstable_by(compare);
 }
 
-fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &Request<'_>) {
+fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) {
     let Details {
         distance,
         hash,

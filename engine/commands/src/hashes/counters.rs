@@ -1,36 +1,32 @@
 //! Hashes: incrementing numbers in fields.
 
 use super::{hash_of, limits, set_fields};
+use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::elements::record_kept_deadlines;
 use dovetail_context::command::options::integer;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::expiring::{deadline_of, is_expiring_tag};
 use dovetail_dataset::value::hash::{self, HashRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("hincrby", 4, hincrby)
         .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",
             "Increments the integer in a field of a hash.",
         ),
     Spec::new("hincrbyfloat", 4, hincrbyfloat)
         .of(Group::Hash, "2.6.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",
             "Increments the floating-point number in a field of a hash.",

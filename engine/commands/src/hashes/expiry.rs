@@ -1,6 +1,7 @@
 //! Hashes: fields with deadlines.
 
 use super::hash_of;
+use crate::rows::{CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES};
 use dovetail_context::command::collections::{read, reply_item};
 use dovetail_context::command::elements::{
     self, ChangedElements, FIELDS, add_with_deadline, element_deadline, elements_at, finish,
@@ -9,31 +10,27 @@ use dovetail_context::command::elements::{
 use dovetail_context::command::expire::Unit;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
 use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(N) where N is the number of fields named";
-const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];
-const UPDATE: &[Keys] = &[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))];
-const LEFT: &[&str] = &["nondeterministic_output"];
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
     Spec::new(name, -6, run)
         .of(Group::Hash, "7.4.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     Spec::new(name, -5, run)
         .of(Group::Hash, "7.4.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(READ)
+        .flags(FAST_READ)
+        .keys(const { &[Keys::first(READ)] })
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     setter("hexpire", hexpire).doc(
         "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in seconds from now.",
@@ -50,11 +47,11 @@ pub const SPECS: &[Spec] = &[
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in milliseconds since the unix epoch.",
     ),
-    getter("httl", httl).tips(LEFT).doc(
+    getter("httl", httl).tips(VARIES).doc(
         "key FIELDS numfields field [field ...]",
         "Returns how many seconds are left until fields expire.",
     ),
-    getter("hpttl", hpttl).tips(LEFT).doc(
+    getter("hpttl", hpttl).tips(VARIES).doc(
         "key FIELDS numfields field [field ...]",
         "Returns how many milliseconds are left until fields expire.",
     ),
@@ -68,8 +65,8 @@ pub const SPECS: &[Spec] = &[
     ),
     Spec::new("hpersist", -5, hpersist)
         .of(Group::Hash, "7.4.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key FIELDS numfields field [field ...]",
             "Removes the expire time of fields.",
@@ -77,10 +74,8 @@ pub const SPECS: &[Spec] = &[
     Spec::new("hgetex", -5, hgetex)
         .traits(Traits::MAY_ONLY_READ)
         .of(Group::Hash, "8.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(CHANGE)])
         .doc(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | \
              PERSIST] FIELDS numfields field [field ...]",
@@ -88,8 +83,8 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("hsetex", -6, hsetex)
         .of(Group::Hash, "8.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
@@ -97,10 +92,8 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("hgetdel", -5, hgetdel)
         .of(Group::Hash, "8.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(TAKE)])
         .doc(
             "key FIELDS numfields field [field ...]",
             "Returns the values of fields and removes the fields.",

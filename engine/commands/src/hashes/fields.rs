@@ -1,19 +1,28 @@
 //! Hashes: reading, writing and removing fields.
 
 use super::{hash_of, set_fields};
+use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE};
 use dovetail_context::command::collections::{read, read_number, remove_elements, reply_item};
+use dovetail_context::command::spec::Handler;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::{Item, hash, with_text};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const fn lister(name: &'static str, run: Handler) -> Spec {
+    Spec::new(name, 2, run)
+        .of(Group::Hash, "2.0.0", "O(N) where N is the size of the hash")
+        .flags(Flags::READONLY)
+        .keys(const { &[Keys::first(READ)] })
+        .tips(UNORDERED)
+}
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("hset", -4, hset)
         .of(Group::Hash, "2.0.0", "O(N) where N is the number of pairs")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key field value [field value ...]",
             "Sets fields of a hash.",
@@ -21,8 +30,8 @@ pub const SPECS: &[Spec] = &[
         .history(&[("4.0.0", "Several pairs.")]),
     Spec::new("hmset", -4, hmset)
         .of(Group::Hash, "2.0.0", "O(N) where N is the number of pairs")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key field value [field value ...]",
             "Sets fields of a hash.",
@@ -30,69 +39,56 @@ pub const SPECS: &[Spec] = &[
         .deprecated("4.0.0", "`HSET` with several pairs"),
     Spec::new("hsetnx", 4, hsetnx)
         .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc(
             "key field value",
             "Sets a field of a hash if it does not exist.",
         ),
     Spec::new("hget", 3, hget)
         .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
         .doc("key field", "Returns the value of a field of a hash."),
     Spec::new("hmget", -3, hmget)
         .of(Group::Hash, "2.0.0", "O(N) where N is the number of fields")
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
         .doc(
             "key field [field ...]",
             "Returns the values of fields of a hash.",
         ),
     Spec::new("hdel", -3, hdel)
         .of(Group::Hash, "2.0.0", "O(N) where N is the number of fields")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
         .doc("key field [field ...]", "Removes fields of a hash.")
         .history(&[("2.4.0", "Several fields.")]),
     Spec::new("hlen", 2, hlen)
         .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many fields a hash has."),
     Spec::new("hexists", 3, hexists)
         .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key field", "Checks whether a hash has a field."),
     Spec::new("hstrlen", 3, hstrlen)
         .of(Group::Hash, "3.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key field",
             "Returns the length of the value of a field of a hash.",
         ),
-    Spec::new("hkeys", 2, hkeys)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the size of the hash")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    lister("hkeys", hkeys)
         .doc("key", "Returns all fields of a hash.")
-        .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
-    Spec::new("hvals", 2, hvals)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the size of the hash")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .traits(Traits::LISTS_UNORDERED),
+    lister("hvals", hvals)
         .doc("key", "Returns the values of all fields of a hash.")
-        .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
-    Spec::new("hgetall", 2, hgetall)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the size of the hash")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .doc("key", "Returns all fields of a hash with their values.")
-        .tips(&["nondeterministic_output_order"]),
+        .traits(Traits::LISTS_UNORDERED),
+    lister("hgetall", hgetall).doc("key", "Returns all fields of a hash with their values."),
 ];
 
 /// Replies: how many fields were added, not counting those that were overwritten.

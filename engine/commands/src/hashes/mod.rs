@@ -3,15 +3,10 @@
 //! Not here: reading and writing fields (`fields`); numbers in fields (`counters`); HSCAN and random
 //! fields (`scan`); fields with deadlines (`expiry`).
 
-mod counters;
-mod expiry;
-mod fields;
-mod scan;
-
-pub use counters::SPECS as COUNTER_SPECS;
-pub use expiry::SPECS as EXPIRY_SPECS;
-pub use fields::SPECS as FIELD_SPECS;
-pub use scan::SPECS as SCAN_SPECS;
+pub(crate) mod counters;
+pub(crate) mod expiry;
+pub(crate) mod fields;
+pub(crate) mod scan;
 
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::{CmdError, Ctx};

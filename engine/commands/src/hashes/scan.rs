@@ -1,19 +1,19 @@
 //! Hashes: HSCAN, and random fields.
 
 use super::hash_of;
+use crate::rows::{READ, VARIES};
 use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{read, reply_item};
 use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("hscan", -3, hscan)
         .of(
             Group::Hash,
@@ -21,12 +21,12 @@ pub const SPECS: &[Spec] = &[
             "O(1) for a call, O(N) for a walk over all N fields",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
             "Iterates over the fields of a hash, a few at a time.",
         )
-        .tips(&["nondeterministic_output"]),
+        .tips(VARIES),
     Spec::new("hrandfield", -2, hrandfield)
         .of(
             Group::Hash,
@@ -34,12 +34,12 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of fields returned",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key [count [WITHVALUES]]",
             "Returns random fields of a hash.",
         )
-        .tips(&["nondeterministic_output"]),
+        .tips(VARIES),
 ];
 
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its

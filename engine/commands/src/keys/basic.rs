@@ -1,16 +1,17 @@
 //! Keys: DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
 use super::{delete, notify_key_miss};
+use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_context::command::batch::each_key;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::kind_of;
 use dovetail_resp::Args;
 
 const SUMMED: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const REMOVED: &[Keys] = &[Keys::all(KeyFlags::RM.union(KeyFlags::DELETE))];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("del", -2, del)
         .of(
             Group::Generic,
@@ -27,7 +28,7 @@ pub const SPECS: &[Spec] = &[
             "4.0.0",
             "O(1) for each key; destroying the values is not counted",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(REMOVED)
         .tips(SUMMED)
         .doc(
@@ -35,23 +36,15 @@ pub const SPECS: &[Spec] = &[
             "Removes keys and frees large values later.",
         ),
     Spec::new("exists", -2, exists)
-        .of(
-            Group::Generic,
-            "1.0.0",
-            "O(N) where N is the number of keys",
-        )
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .of(Group::Generic, "1.0.0", PER_KEY)
+        .flags(FAST_READ)
         .keys(&[Keys::all(KeyFlags::RO)])
         .tips(SUMMED)
         .doc("key [key ...]", "Counts how many of the keys exist.")
         .history(&[("3.0.3", "More than one `key`.")]),
     Spec::new("touch", -2, touch)
-        .of(
-            Group::Generic,
-            "3.2.1",
-            "O(N) where N is the number of keys",
-        )
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .of(Group::Generic, "3.2.1", PER_KEY)
+        .flags(FAST_READ)
         .keys(&[Keys::all(KeyFlags::RO)])
         .tips(SUMMED)
         .doc(
@@ -60,7 +53,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("type", 2, type_of)
         .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns the type of a key's value."),
 ];
@@ -82,25 +75,21 @@ fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: how many of the keys exist; a key that is given twice counts twice.
 fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut found = 0;
-    each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
-        match ctx.keyspace.peek_db(ctx.db).inspect(key) {
-            Some(_) => found += 1,
-            None => notify_key_miss(ctx, key),
-        }
-    });
-    debug_assert!(
-        found < args.len(),
-        "a key counts more often than it is named"
-    );
-    ctx.reply.count(found);
-    Ok(())
+    count_found(ctx, args, |db, key| db.inspect(key).is_some())
 }
 
 fn touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    count_found(ctx, args, Db::touch)
+}
+
+fn count_found(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    finds: impl Fn(&Db, &Key<'_>) -> bool,
+) -> Outcome {
     let mut found = 0;
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
-        if ctx.keyspace.peek_db(ctx.db).touch(key) {
+        if finds(ctx.keyspace.peek_db(ctx.db), key) {
             found += 1;
         } else {
             notify_key_miss(ctx, key);

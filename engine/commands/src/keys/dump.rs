@@ -1,27 +1,46 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
 use super::notify_key_miss;
+use crate::common::compression;
+use crate::rows::{GROW, OVERWRITE, READ, VARIES};
 use bytes::Bytes;
 use dovetail_base::number::Digits;
 use dovetail_context::command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_context::command::expire::{Unit, to_unix_ms};
 use dovetail_context::command::options::integer;
 use dovetail_context::command::{
-    Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
+    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec,
 };
 use dovetail_context::conn::computation::{STEP_BYTES, Steps};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
+use dovetail_dataset::rdb::Usage;
 use dovetail_dataset::rdb::dump::{
     FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
     restore as restored,
 };
-use dovetail_dataset::rdb::{Compression, Usage};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_resp::Args;
 use std::borrow::Cow;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const RESTORE: Spec = Spec::new("restore", -4, restore)
+    .of(
+        Group::Generic,
+        "2.6.0",
+        "O(N) where N is the size of the value in bytes, times log(N) for a sorted set",
+    )
+    .flags(GROW)
+    .categories(Categories::DANGEROUS)
+    .keys(&[Keys::first(OVERWRITE)])
+    .doc(
+        "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+        "Creates a key from the bytes that DUMP has returned.",
+    )
+    .history(&[
+        ("3.0.0", "`REPLACE`."),
+        ("5.0.0", "`ABSTTL`, `IDLETIME` and `FREQ`."),
+    ]);
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("dump", 2, dump)
         .of(
             Group::Generic,
@@ -29,45 +48,19 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the size of the value in bytes",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .tips(&["nondeterministic_output"])
+        .keys(&[Keys::first(READ)])
+        .tips(VARIES)
         .doc("key", "Returns the value of a key as bytes for RESTORE."),
-    Spec::new("restore", -4, restore)
-        .of(
-            Group::Generic,
-            "2.6.0",
-            "O(N) where N is the size of the value in bytes, times log(N) for a sorted set",
-        )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .categories(Categories::DANGEROUS)
-        .keys(&[Keys::first(KeyFlags::OW.union(KeyFlags::UPDATE))])
-        .doc(
-            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-            "Creates a key from the bytes that DUMP has returned.",
-        )
-        .history(&[
-            ("3.0.0", "`REPLACE`."),
-            ("5.0.0", "`ABSTTL`, `IDLETIME` and `FREQ`."),
-        ]),
+    RESTORE,
     Spec {
+        name: "restore-asking",
+        group: Group::Server,
+        since: "3.0.0",
+        summary: "Creates a key in a slot that is being moved to this node.",
+        flags: GROW.union(Flags::ASKING),
+        categories: Categories::DANGEROUS.union(Categories::KEYSPACE),
         internal: true,
-        ..Spec::new("restore-asking", -4, restore)
-            .of(
-                Group::Server,
-                "3.0.0",
-                "O(N) where N is the size of the value in bytes, times log(N) for a sorted set",
-            )
-            .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::ASKING))
-            .categories(Categories::DANGEROUS.union(Categories::KEYSPACE))
-            .keys(&[Keys::first(KeyFlags::OW.union(KeyFlags::UPDATE))])
-            .doc(
-                "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-                "Creates a key in a slot that is being moved to this node.",
-            )
-            .history(&[
-                ("3.0.0", "`REPLACE`."),
-                ("5.0.0", "`ABSTTL`, `IDLETIME` and `FREQ`."),
-            ])
+        ..RESTORE
     },
 ];
 
@@ -77,17 +70,12 @@ const CHECKED_BYTES: usize = 1024;
 /// Replies: the payload, or null when the key does not exist.
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let compression = if ctx.config.persistence.rdbcompression {
-        Compression::On
-    } else {
-        Compression::Off
-    };
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
         ctx.reply.null();
         notify_key_miss(ctx, &key);
         return Ok(());
     };
-    let payload = payload_of(entry, compression);
+    let payload = payload_of(entry, compression(ctx));
     debug_assert!(
         payload.len() > CHECKED_BYTES || {
             let limits = Limits::of(&ctx.config.encodings, ctx.keyspace.hasher());

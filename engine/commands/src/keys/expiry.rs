@@ -1,37 +1,33 @@
 //! Keys: reading, setting and removing expire times.
 
 use super::{delete, notify_key_miss};
+use crate::rows::{FAST_READ, FAST_WRITE, READ, UPDATE, VARIES};
 use dovetail_base::number::Digits;
 use dovetail_context::command::expire::{Unit, add_jitter, to_unix_ms};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 
-const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];
-const UPDATE: &[Keys] = &[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))];
 const HISTORY: &[(&str, &str)] = &[("7.0.0", "`NX`, `XX`, `GT` and `LT`.")];
 
 const fn setter(name: &'static str, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, -3, run)
         .of(Group::Generic, since, "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(const { &[Keys::first(UPDATE)] })
         .history(HISTORY)
 }
 
 const fn getter(name: &'static str, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, 2, run)
         .of(Group::Generic, since, "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(READ)
+        .flags(FAST_READ)
+        .keys(const { &[Keys::first(READ)] })
 }
 
-const LEFT: &[&str] = &["nondeterministic_output"];
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     setter("expire", expire, "1.0.0").doc(
         "key seconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in seconds from now.",
@@ -49,14 +45,14 @@ pub const SPECS: &[Spec] = &[
         "Sets the expire time of a key, in milliseconds since the unix epoch.",
     ),
     getter("ttl", ttl, "1.0.0")
-        .tips(LEFT)
+        .tips(VARIES)
         .doc(
             "key",
             "Returns how many seconds are left until a key expires.",
         )
         .history(&[("2.8.0", "-2 for a key that does not exist.")]),
     getter("pttl", pttl, "2.6.0")
-        .tips(LEFT)
+        .tips(VARIES)
         .doc(
             "key",
             "Returns how many milliseconds are left until a key expires.",
@@ -72,8 +68,8 @@ pub const SPECS: &[Spec] = &[
     ),
     Spec::new("persist", 2, persist)
         .of(Group::Generic, "2.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(UPDATE)])
         .doc("key", "Removes the expire time of a key."),
 ];
 

@@ -1,6 +1,7 @@
 //! MIGRATE: moves keys to another server.
 
 use super::notify_key_miss;
+use crate::rows::{TAKE, VARIES};
 use bytes::Bytes;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_context::command::ctx::BlockedOn;
@@ -12,12 +13,10 @@ use dovetail_context::command::{
 };
 use dovetail_resp::Args;
 
-const LEAVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 /// The default timeout, in milliseconds.
 const TIMEOUT_MS: u64 = 1000;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
     .of(
         Group::Generic,
         "2.6.0",
@@ -27,9 +26,9 @@ pub const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
     .traits(Traits::MOVES_KEYS)
     .categories(Categories::DANGEROUS)
     .keys(&[
-        Keys::at(3, LEAVES),
+        Keys::at(3, TAKE),
         Keys {
-            flags: LEAVES.union(KeyFlags::INCOMPLETE),
+            flags: TAKE.union(KeyFlags::INCOMPLETE),
             begin: Begin::Keyword("KEYS", -2),
             find: Find::Range {
                 last: -1,
@@ -39,7 +38,7 @@ pub const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
             notes: "",
         },
     ])
-    .tips(&["nondeterministic_output"])
+    .tips(VARIES)
     .doc(
         "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] \
          [AUTH password | AUTH2 username password] [KEYS key [key ...]]",

@@ -1,24 +1,14 @@
 //! Commands on keys of any type.
 
-mod basic;
-mod dump;
-mod expiry;
-mod migrate;
-mod object;
-mod scan;
-mod sort;
-mod transfer;
-mod wait;
-
-pub use basic::SPECS as BASIC_SPECS;
-pub use dump::SPECS as DUMP_SPECS;
-pub use expiry::SPECS as EXPIRY_SPECS;
-pub use migrate::SPECS as MIGRATE_SPECS;
-pub use object::SPECS as OBJECT_SPECS;
-pub use scan::SPECS as SCAN_SPECS;
-pub use sort::SPECS as SORT_SPECS;
-pub use transfer::SPECS as TRANSFER_SPECS;
-pub use wait::SPECS as WAIT_SPECS;
+pub(crate) mod basic;
+pub(crate) mod dump;
+pub(crate) mod expiry;
+pub(crate) mod migrate;
+pub(crate) mod object;
+pub(crate) mod scan;
+pub(crate) mod sort;
+pub(crate) mod transfer;
+pub(crate) mod wait;
 
 use dovetail_base::DbIndex;
 use dovetail_context::command::Ctx;

@@ -1,6 +1,6 @@
 //! OBJECT: encoding, access statistics and reference count of a value.
 
-use dovetail_context::command::docs;
+use crate::rows::{VARIES, container, help};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
@@ -15,20 +15,15 @@ const fn sub(name: &'static str, run: Handler, since: &'static str) -> Spec {
         .of(Group::Generic, since, "O(1)")
         .flags(Flags::READONLY)
         .keys(KEY)
-        .tips(&["nondeterministic_output"])
+        .tips(VARIES)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("object", -2, missing_subcommand)
-    .of(Group::Generic, "2.2.3", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("object", Group::Generic, "2.2.3")
     .doc("", "Inspects how values are stored.")
     .subcommands(&[
         sub("encoding", encoding, "2.2.3").doc("key", "Returns the encoding of a key's value."),
         sub("freq", freq, "4.0.0").doc("key", "Returns the logarithmic access frequency of a key."),
-        Spec::new("help", 2, help)
-            .of(Group::Generic, "6.2.0", "O(1)")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Generic, "6.2.0"),
         sub("idletime", idletime, "2.2.3").doc(
             "key",
             "Returns how many seconds ago a key was last accessed.",
@@ -42,10 +37,6 @@ pub const SPECS: &[Spec] = &[Spec::new("object", -2, missing_subcommand)
 const SHARED_INTEGERS: i64 = 10_000;
 /// The reference count that OBJECT REFCOUNT reports for shared integers.
 const SHARED_REFERENCES: i64 = i32::MAX as i64;
-
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("object".into()))
-}
 
 fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(name) = look_up(ctx, args, |_, entry| encoding_of(entry)) {
@@ -67,11 +58,6 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ));
     }
     ctx.reply.integer(frequency.into());
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    docs::help(ctx, "object");
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! KEYS, SCAN and RANDOMKEY.
 
+use crate::rows::SPECIAL;
 use dovetail_base::glob::{CaseFold, matches};
 use dovetail_context::command::options::is;
 use dovetail_context::command::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
@@ -9,8 +10,7 @@ use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::kind_of;
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("keys", 2, keys)
         .of(
             Group::Generic,
@@ -38,11 +38,7 @@ pub const SPECS: &[Spec] = &[
             "O(1) for a call, O(N) for a walk over all N keys of the database",
         )
         .flags(Flags::READONLY)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:special",
-            "response_policy:special",
-        ])
+        .tips(SPECIAL)
         .doc(
             "cursor [MATCH pattern] [COUNT count] [TYPE type]",
             "Iterates over the keys, a few at a time.",

@@ -2,6 +2,7 @@
 //! other keys.
 
 use super::notify_key_miss;
+use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::DbIndex;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
@@ -11,7 +12,7 @@ use dovetail_context::command::collections::{
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{
-    Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
+    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec,
 };
 use dovetail_dataset::keyspace::{Entry, EventClasses, Keyspace, Stored};
 use dovetail_dataset::value::hash::HashRef;
@@ -27,24 +28,22 @@ use std::ops::Range;
 
 const COST: &str = "O(N+M*log(M)) where N is the number of elements and M the number of elements \
                     returned";
-const SOURCE: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
 const CATEGORIES: Categories = Categories::LIST
     .union(Categories::SET)
     .union(Categories::SORTEDSET)
     .union(Categories::DANGEROUS);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("sort", -2, sort)
         .traits(Traits::MAY_ONLY_READ)
         .of(Group::Generic, "1.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .categories(CATEGORIES)
         .keys(&[
-            Keys::first(SOURCE),
-            Keys::unknown(SOURCE).note("the keys that BY and GET name depend on the elements"),
-            Keys::hidden_keyword("STORE", KeyFlags::OW.union(KeyFlags::UPDATE))
+            Keys::first(READ),
+            Keys::unknown(READ).note("the keys that BY and GET name depend on the elements"),
+            Keys::hidden_keyword("STORE", OVERWRITE)
                 .note("STORE may stand anywhere among the options"),
         ])
         .doc(
@@ -57,8 +56,8 @@ pub const SPECS: &[Spec] = &[
         .flags(Flags::READONLY)
         .categories(CATEGORIES)
         .keys(&[
-            Keys::first(SOURCE),
-            Keys::unknown(SOURCE).note("the keys that BY and GET name depend on the elements"),
+            Keys::first(READ),
+            Keys::unknown(READ).note("the keys that BY and GET name depend on the elements"),
         ])
         .doc(
             "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] \
@@ -71,7 +70,8 @@ pub const SPECS: &[Spec] = &[
 type Element = Box<[u8]>;
 
 /// The options of SORT.
-struct Request<'a> {
+#[derive(Default)]
+struct SortOptions<'a> {
     by: Option<&'a [u8]>,
     limit: Option<(i64, i64)>,
     gets: Vec<&'a [u8]>,
@@ -80,16 +80,9 @@ struct Request<'a> {
     store: Option<&'a [u8]>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> SortOptions<'a> {
     fn read(args: &Args<'a>, may_store: bool) -> Result<Self, CmdError> {
-        let mut request = Self {
-            by: None,
-            limit: None,
-            gets: Vec::new(),
-            descending: false,
-            alpha: false,
-            store: None,
-        };
+        let mut request = Self::default();
         let mut options = Options::from(args, 2);
         while let Some(word) = options.next() {
             if is(word, "asc") {
@@ -176,11 +169,11 @@ impl<'a> Request<'a> {
 
 /// Replies: the elements, or the values of the GET patterns; with STORE how many there are.
 fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, &Request::read(args, true)?)
+    run(ctx, args, &SortOptions::read(args, true)?)
 }
 
 fn sort_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, &Request::read(args, false)?)
+    run(ctx, args, &SortOptions::read(args, false)?)
 }
 
 /// The slot of all keys that a pattern of SORT can name; `None` if the elements decide it.
@@ -194,7 +187,7 @@ fn slot_of_all(pattern: &[u8]) -> Option<u16> {
     (close > open + 1 && close < star).then(|| slot_of(pattern))
 }
 
-fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &Request<'_>) -> Outcome {
+fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome {
     request.check_slots(ctx, args.get(1))?;
     request.check_rights(ctx, args)?;
     let key = ctx.key(args.get(1));
@@ -237,7 +230,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &Request<'_>) -> Outcome {
 /// elements of a set in order first.
 fn elements_of(
     entry: Entry<'_>,
-    request: &Request<'_>,
+    request: &SortOptions<'_>,
     orders_sets: bool,
 ) -> Result<Vec<Element>, CmdError> {
     let mut elements: Vec<Element> = Vec::new();
@@ -288,7 +281,7 @@ fn order(
     keyspace: &Keyspace,
     db: DbIndex,
     elements: Vec<Element>,
-    request: &Request<'_>,
+    request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
     if request.keeps_order() {
         return Ok(elements);
@@ -316,7 +309,7 @@ fn order(
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
 }
 
-fn with_direction(order: Ordering, request: &Request<'_>) -> Ordering {
+fn with_direction(order: Ordering, request: &SortOptions<'_>) -> Ordering {
     if request.descending {
         order.reverse()
     } else {
@@ -357,7 +350,7 @@ fn look_up(keyspace: &Keyspace, db: DbIndex, pattern: &[u8], element: &[u8]) -> 
     }
 }
 
-fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &Request<'_>) {
+fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) {
     let per_element = request.gets.len().max(1);
     ctx.reply.array(wanted.len() * per_element);
     for element in wanted {
@@ -368,10 +361,8 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &Request<'_>) {
             ctx.reply.bulk(element);
         }
         for pattern in &request.gets {
-            match look_up(ctx.keyspace, ctx.db, pattern, element) {
-                Some(text) => ctx.reply.bulk(&text),
-                None => ctx.reply.null(),
-            }
+            let text = look_up(ctx.keyspace, ctx.db, pattern, element);
+            ctx.reply.bulk_or_null(text);
         }
     }
 }
@@ -383,7 +374,7 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &Request<'_>) {
 fn found_for(
     ctx: &Ctx<'_>,
     wanted: &[Element],
-    request: &Request<'_>,
+    request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
     if request.gets.is_empty() {
         return Ok(wanted.to_vec());

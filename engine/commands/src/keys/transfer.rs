@@ -1,33 +1,24 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
 use super::{is_stored, notify_key_miss};
+use crate::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::Databases;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
 use dovetail_resp::Args;
 
-const LEAVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
-const OVERWRITTEN: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
-const INSERTED: KeyFlags = KeyFlags::OW.union(KeyFlags::INSERT);
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("copy", -3, copy)
         .of(
             Group::Generic,
             "6.2.0",
             "O(N) for a collection of N elements, O(1) for a string",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[
-            Keys::at(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
-            Keys::at(2, OVERWRITTEN),
-        ])
+        .flags(GROW)
+        .keys(&[Keys::at(1, READ), Keys::at(2, OVERWRITE)])
         .databases(Databases::SelectedAndAfter("DB"))
         .doc(
             "source destination [DB destination-db] [REPLACE]",
@@ -36,10 +27,8 @@ pub const SPECS: &[Spec] = &[
     Spec::new("move", -3, move_key)
         .may_end_with("REPLACE")
         .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(CHANGE)])
         .databases(Databases::SelectedAnd(2))
         .doc("key db [REPLACE]", "Moves a key to another database.")
         .history(&[("9.2.0", "`REPLACE`.")]),
@@ -50,12 +39,12 @@ pub const SPECS: &[Spec] = &[
             "O(1), and what destroying the overwritten value costs",
         )
         .flags(Flags::WRITE)
-        .keys(&[Keys::at(1, LEAVES), Keys::at(2, OVERWRITTEN)])
+        .keys(&[Keys::at(1, TAKE), Keys::at(2, OVERWRITE)])
         .doc("key newkey", "Renames a key and overwrites the new name."),
     Spec::new("renamenx", 3, renamenx)
         .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::at(1, LEAVES), Keys::at(2, INSERTED)])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::at(1, TAKE), Keys::at(2, CREATE)])
         .doc(
             "key newkey",
             "Renames a key if the new name does not exist.",

@@ -1,6 +1,6 @@
 //! WAIT and WAITAOF: waiting until replicas or disks have the writes of this connection.
 
-use dovetail_base::Micros;
+use crate::common::timeout_deadline;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
 use dovetail_context::command::options::{integer, integer_within};
@@ -16,8 +16,7 @@ const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) 
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     row("wait", 3, wait, "3.0.0").doc(
         "numreplicas timeout",
         "Waits until a number of replicas have received all writes of this connection.",
@@ -33,7 +32,7 @@ pub const SPECS: &[Spec] = &[
 fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     refuse_on_replica(ctx, "WAIT")?;
     let wanted = integer(args.get(1))?;
-    let deadline = deadline_of(ctx, args.get(2))?;
+    let deadline = timeout_deadline(ctx, args.get(2))?;
     let offset = match ctx.session().last_write_offset {
         0 => 0,
         end => ctx.replication.stream_offset(end),
@@ -69,7 +68,7 @@ fn waitaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let local = u64::try_from(integer_within(args.get(1), 0, 1)?).unwrap_or(0);
     let replicas = parse_i64(args.get(2)).and_then(|count| u64::try_from(count).ok());
     let replicas = replicas.ok_or(CmdError::NotPositive)?;
-    let deadline = deadline_of(ctx, args.get(3))?;
+    let deadline = timeout_deadline(ctx, args.get(3))?;
     if local > 0 && !ctx.config.persistence.appendonly {
         return Err(CmdError::fixed(WAITAOF_NEEDS_LOG));
     }
@@ -92,16 +91,4 @@ fn waitaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.count(durable);
     }
     Ok(())
-}
-
-/// The deadline for a timeout in milliseconds; `None` for 0: no timeout.
-fn deadline_of(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let millis = parse_i64(word).ok_or(CmdError::fixed(
-        "ERR timeout is not an integer or out of range",
-    ))?;
-    let millis = u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))?;
-    if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return Err(CmdError::fixed("ERR timeout is out of range"));
-    }
-    Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
 }

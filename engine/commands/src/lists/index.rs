@@ -1,6 +1,7 @@
 //! Lists: reading and changing elements by index or value.
 
 use super::{has_len, is_emptied, limits, list_of};
+use crate::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_context::command::collections::{
     has_elements, non_negative_or, notify_key_miss, range_of, read, read_number, remove_emptied,
     remove_key, reply_item,
@@ -14,11 +15,10 @@ use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("llen", 2, llen)
         .of(Group::List, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many elements a list has."),
     Spec::new("lindex", 3, lindex)
@@ -28,7 +28,7 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of elements passed over; O(1) at both ends",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc("key index", "Returns the element at an index of a list."),
     Spec::new("lrange", 4, lrange)
         .of(
@@ -38,7 +38,7 @@ pub const SPECS: &[Spec] = &[
              returned",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key start stop",
             "Returns the elements between two indexes of a list.",
@@ -49,8 +49,8 @@ pub const SPECS: &[Spec] = &[
             "1.0.0",
             "O(N) where N is the length of the list; O(1) at both ends",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key index element",
             "Replaces the element at an index of a list.",
@@ -62,7 +62,7 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of elements removed",
         )
         .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .keys(&[Keys::first(DELETE)])
         .doc(
             "key start stop",
             "Removes all elements of a list outside a range of indexes.",
@@ -74,7 +74,7 @@ pub const SPECS: &[Spec] = &[
             "O(N+M) where N is the length of the list and M the number of elements removed",
         )
         .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .keys(&[Keys::first(DELETE)])
         .doc(
             "key count element",
             "Removes the elements of a list that equal a value.",
@@ -85,8 +85,8 @@ pub const SPECS: &[Spec] = &[
             "2.2.0",
             "O(N) where N is the number of elements passed over to find the pivot",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc(
             "key <BEFORE|AFTER> pivot element",
             "Inserts an element before or after another element of a list.",
@@ -98,7 +98,7 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of elements compared",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
             "Returns the indexes of the elements of a list that equal a value.",
@@ -130,22 +130,19 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, stop) = (integer(args.get(2))?, integer(args.get(3))?);
-    let key = ctx.key(args.get(1));
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
-        ctx.reply.array(0);
-        notify_key_miss(ctx, &key);
-        return Ok(());
-    };
-    let list = list_of(entry)?;
-    let range = range_of(start, stop, list.len());
-    let (reply, len, mut shown) = (&mut ctx.reply, range.len(), 0);
-    reply.array(len);
-    list.range(range, |item| {
-        reply_item(reply, item);
-        shown += 1;
-    });
-    debug_assert_eq!(shown, len, "the elements in the reply");
-    Ok(())
+    let missing = |reply: &mut Reply<'_>| reply.array(0);
+    read(ctx, args, missing, |entry, reply| {
+        let list = list_of(entry)?;
+        let range = range_of(start, stop, list.len());
+        let (len, mut shown) = (range.len(), 0);
+        reply.array(len);
+        list.range(range, |item| {
+            reply_item(reply, item);
+            shown += 1;
+        });
+        debug_assert_eq!(shown, len, "the elements in the reply");
+        Ok(())
+    })
 }
 
 /// Errors: checked in this order: no such key, wrong type, invalid index.

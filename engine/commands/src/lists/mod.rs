@@ -3,13 +3,9 @@
 //! Not here: pushing and popping, including blocking commands (`push_pop`); moving several elements (`move_many`);
 //! elements by index or value (`index`).
 
-mod index;
-mod move_many;
-mod push_pop;
-
-pub use index::SPECS as INDEX_SPECS;
-pub use move_many::SPECS as MOVE_SPECS;
-pub use push_pop::SPECS as PUSH_POP_SPECS;
+pub(crate) mod index;
+pub(crate) mod move_many;
+pub(crate) mod push_pop;
 
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Entry;

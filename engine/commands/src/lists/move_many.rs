@@ -2,13 +2,12 @@
 
 use super::push_pop::{end_of, pop_event, push_to};
 use super::{is_emptied, limits, list_of};
+use crate::rows::{GROW, MOVED};
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_context::command::collections::{has_elements, remove_emptied, wait_deadline};
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
@@ -16,16 +15,11 @@ use dovetail_resp::Args;
 use std::ops::Range;
 
 const COST: &str = "O(N) where N is the number of elements moved";
-const MOVED: &[Keys] = &[
-    Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-    Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("lmovem", -5, lmovem)
         .of(Group::List, "8.10.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(MOVED)
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> [<COUNT count|EXACTLY count> <OBO|BULK>]",
@@ -33,7 +27,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("blmovem", -6, blmovem)
         .of(Group::List, "8.10.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING))
+        .flags(GROW.union(Flags::BLOCKING))
         .keys(MOVED)
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> timeout \
@@ -42,18 +36,16 @@ pub const SPECS: &[Spec] = &[
         ),
 ];
 
-/// LMOVEM source destination LEFT|RIGHT LEFT|RIGHT [COUNT n | EXACTLY n, then OBO | BULK]
 fn lmovem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args, 5)?;
+    let request = BatchMove::read(args, 5)?;
     if !move_elements(ctx, args, request)? {
         ctx.reply.null_array();
     }
     Ok(())
 }
 
-/// BLMOVEM source destination LEFT|RIGHT LEFT|RIGHT timeout [COUNT n | EXACTLY n, then OBO | BULK]
 fn blmovem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args, 6)?;
+    let request = BatchMove::read(args, 6)?;
     let deadline = wait_deadline(ctx, args.get(5))?;
     if !move_elements(ctx, args, request)? {
         let wake = WakeOn::Elements(Kind::List, request.at_least);
@@ -64,7 +56,7 @@ fn blmovem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// How many elements move, from where and to where.
 #[derive(Clone, Copy, Debug)]
-struct Request {
+struct BatchMove {
     from: End,
     to: End,
     /// How many elements move at most.
@@ -75,7 +67,7 @@ struct Request {
     one_by_one: bool,
 }
 
-impl Request {
+impl BatchMove {
     /// Reads both ends, and the options from word `at` on.
     fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
         let (from, to) = (end_of(args.get(3))?, end_of(args.get(4))?);
@@ -152,7 +144,7 @@ impl Batch {
 ///
 /// Replies: the elements in the order of the destination. Errors: the types of both keys are checked before
 /// anything changes.
-fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: Request) -> Result<bool, CmdError> {
+fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Result<bool, CmdError> {
     let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
@@ -200,15 +192,12 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: Request) -> Result
             "a list has lost elements to itself"
         );
     }
-    ctx.reply.array(count);
-    for element in batch.elements(request.reverses()) {
-        ctx.reply.bulk(element);
-    }
+    ctx.reply.bulks(batch.elements(request.reverses()));
     Ok(true)
 }
 
 /// Whether a list changes if `count` of its `len` elements move to one of its own ends.
-fn moves_within(request: Request, count: usize, len: usize) -> bool {
+fn moves_within(request: BatchMove, count: usize, len: usize) -> bool {
     match request.from == request.to {
         true => request.one_by_one && count > 1,
         false => count < len,
@@ -216,7 +205,7 @@ fn moves_within(request: Request, count: usize, len: usize) -> bool {
 }
 
 /// The elements in the order in which they are pushed, one after the other.
-fn pushed(batch: &Batch, request: Request) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
+fn pushed(batch: &Batch, request: BatchMove) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
     batch.elements(request.reverses() != (request.to == End::Head))
 }
 
@@ -224,7 +213,7 @@ fn pushed(batch: &Batch, request: Request) -> impl ExactSizeIterator<Item = &[u8
 fn transfer<'w>(
     ctx: &mut Ctx<'_>,
     (from, to): (&Key<'_>, &Key<'_>),
-    request: Request,
+    request: BatchMove,
     range: Range<usize>,
     elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
 ) -> Outcome {
@@ -245,7 +234,7 @@ fn transfer<'w>(
 }
 
 /// Propagates what has moved, in commands that older servers know.
-fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: Request, batch: &Batch) {
+fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove, batch: &Batch) {
     let [from, to, from_end, to_end] = [1, 2, 3, 4].map(|word| args.get(word));
     if batch.ends.len() == 1 {
         return ctx.propagate_as(&[b"LMOVE", from, to, from_end, to_end]);

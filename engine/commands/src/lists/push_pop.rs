@@ -1,6 +1,7 @@
 //! Lists: pushing, popping and moving elements at both ends, including the blocking commands.
 
 use super::{has_len, is_emptied, limits, list_of};
+use crate::rows::{FAST_GROW, FAST_WRITE, GROW, INSERT, MOVED, PER_KEY, TAKE};
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
 use dovetail_context::command::collections::{
@@ -9,116 +10,86 @@ use dovetail_context::command::collections::{
 };
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_memory::Lookup;
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("lpush", -3, lpush)
-        .of(Group::List, "1.0.0", "O(1) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+const MPOP_COST: &str = "O(N+M) where N is the number of keys and M the number of elements taken";
+const POP_COST: &str = "O(N) where N is the number of elements taken";
+
+const fn pusher(name: &'static str, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, -3, run)
+        .of(Group::List, since, "O(1) for each element")
+        .flags(FAST_GROW)
+        .keys(const { &[Keys::first(INSERT)] })
+}
+
+const fn mover(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, arity, run)
+        .of(Group::List, since, "O(1)")
+        .keys(MOVED)
+}
+
+pub(crate) const SPECS: &[Spec] = &[
+    pusher("lpush", lpush, "1.0.0")
         .doc(
             "key element [element ...]",
             "Adds elements to the head of a list.",
         )
         .history(&[("2.4.0", "Several elements.")]),
-    Spec::new("rpush", -3, rpush)
-        .of(Group::List, "1.0.0", "O(1) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+    pusher("rpush", rpush, "1.0.0")
         .doc(
             "key element [element ...]",
             "Adds elements to the tail of a list.",
         )
         .history(&[("2.4.0", "Several elements.")]),
-    Spec::new("lpushx", -3, lpushx)
-        .of(Group::List, "2.2.0", "O(1) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+    pusher("lpushx", lpushx, "2.2.0")
         .doc(
             "key element [element ...]",
             "Adds elements to the head of a list if it exists.",
         )
         .history(&[("4.0.0", "Several elements.")]),
-    Spec::new("rpushx", -3, rpushx)
-        .of(Group::List, "2.2.0", "O(1) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+    pusher("rpushx", rpushx, "2.2.0")
         .doc(
             "key element [element ...]",
             "Adds elements to the tail of a list if it exists.",
         )
         .history(&[("4.0.0", "Several elements.")]),
     Spec::new("lpop", -2, lpop)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N) where N is the number of elements taken",
-        )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .of(Group::List, "1.0.0", POP_COST)
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(TAKE)])
         .doc("key [count]", "Pops elements from the head of a list.")
         .history(&[("6.2.0", "`count`.")]),
     Spec::new("rpop", -2, rpop)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N) where N is the number of elements taken",
-        )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .of(Group::List, "1.0.0", POP_COST)
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(TAKE)])
         .doc("key [count]", "Pops elements from the tail of a list.")
         .history(&[("6.2.0", "`count`.")]),
-    Spec::new("lmove", 5, lmove)
-        .of(Group::List, "6.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[
-            Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-            Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-        ])
-        .doc(
-            "source destination <LEFT|RIGHT> <LEFT|RIGHT>",
-            "Moves an element from one list to another.",
-        ),
-    Spec::new("rpoplpush", 3, rpoplpush)
-        .of(Group::List, "1.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[
-            Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-            Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-        ])
+    mover("lmove", 5, lmove, "6.2.0").flags(GROW).doc(
+        "source destination <LEFT|RIGHT> <LEFT|RIGHT>",
+        "Moves an element from one list to another.",
+    ),
+    mover("rpoplpush", 3, rpoplpush, "1.2.0")
+        .flags(GROW)
         .doc(
             "source destination",
             "Moves the last element of a list to the head of another.",
         )
         .deprecated("6.2.0", "`LMOVE` with `RIGHT` and `LEFT`"),
-    Spec::new("blmove", 6, blmove)
-        .of(Group::List, "6.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING))
-        .keys(&[
-            Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-            Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-        ])
+    mover("blmove", 6, blmove, "6.2.0")
+        .flags(GROW.union(Flags::BLOCKING))
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> timeout",
             "Moves an element from one list to another; blocks until there is one.",
         ),
-    Spec::new("brpoplpush", 4, brpoplpush)
-        .of(Group::List, "2.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING))
-        .keys(&[
-            Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-            Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-        ])
+    mover("brpoplpush", 4, brpoplpush, "2.2.0")
+        .flags(GROW.union(Flags::BLOCKING))
         .doc(
             "source destination timeout",
             "Moves the last element of a list to the head of another; blocks until there is one.",
@@ -126,58 +97,34 @@ pub const SPECS: &[Spec] = &[
         .history(&[("6.0.0", "The timeout may be a fraction.")])
         .deprecated("6.2.0", "`BLMOVE` with `RIGHT` and `LEFT`"),
     Spec::new("lmpop", -4, lmpop)
-        .of(
-            Group::List,
-            "7.0.0",
-            "O(N+M) where N is the number of keys and M the number of elements taken",
-        )
+        .of(Group::List, "7.0.0", MPOP_COST)
         .flags(Flags::WRITE)
-        .keys(&[Keys::counted(
-            1,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::counted(1, TAKE)])
         .doc(
             "numkeys key [key ...] <LEFT|RIGHT> [COUNT count]",
             "Pops elements from the first list that is not empty.",
         ),
     Spec::new("blmpop", -5, blmpop)
-        .of(
-            Group::List,
-            "7.0.0",
-            "O(N+M) where N is the number of keys and M the number of elements taken",
-        )
+        .of(Group::List, "7.0.0", MPOP_COST)
         .flags(Flags::WRITE.union(Flags::BLOCKING))
-        .keys(&[Keys::counted(
-            2,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::counted(2, TAKE)])
         .doc(
             "timeout numkeys key [key ...] <LEFT|RIGHT> [COUNT count]",
             "Pops elements from the first list that is not empty; blocks until there is one.",
         ),
     Spec::new("blpop", -3, blpop)
-        .of(Group::List, "2.0.0", "O(N) where N is the number of keys")
+        .of(Group::List, "2.0.0", PER_KEY)
         .flags(Flags::WRITE.union(Flags::BLOCKING))
-        .keys(&[Keys::range(
-            1,
-            -2,
-            1,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::range(1, -2, 1, TAKE)])
         .doc(
             "key [key ...] timeout",
             "Pops the first element of the first list that is not empty; blocks until there is one.",
         )
         .history(&[("6.0.0", "The timeout may be a fraction.")]),
     Spec::new("brpop", -3, brpop)
-        .of(Group::List, "2.0.0", "O(N) where N is the number of keys")
+        .of(Group::List, "2.0.0", PER_KEY)
         .flags(Flags::WRITE.union(Flags::BLOCKING))
-        .keys(&[Keys::range(
-            1,
-            -2,
-            1,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::range(1, -2, 1, TAKE)])
         .doc(
             "key [key ...] timeout",
             "Pops the last element of the first list that is not empty; blocks until there is one.",
@@ -334,17 +281,11 @@ fn pop_elements(ctx: &mut Ctx<'_>, key: &Key<'_>, end: End, count: usize) {
 
 fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = (end_of(args.get(3))?, end_of(args.get(4))?);
-    move_element_or(ctx, args, (from, to), |ctx| {
-        ctx.reply.null();
-        Ok(())
-    })
+    move_element_or(ctx, args, (from, to), |ctx| ctx.reply.null())
 }
 
 fn rpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    move_element_or(ctx, args, (End::Tail, End::Head), |ctx| {
-        ctx.reply.null();
-        Ok(())
-    })
+    move_element_or(ctx, args, (End::Tail, End::Head), |ctx| ctx.reply.null())
 }
 
 fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -352,18 +293,14 @@ fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(5))?;
     let [a, b, c, d] = [1, 2, 3, 4].map(|word| args.get(word));
     ctx.propagate_as(&[b"LMOVE", a, b, c, d]);
-    move_element_or(ctx, args, (from, to), |ctx| {
-        wait_to_move(ctx, deadline);
-        Ok(())
-    })
+    move_element_or(ctx, args, (from, to), |ctx| wait_to_move(ctx, deadline))
 }
 
 fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(3))?;
     ctx.propagate_as(&[b"RPOPLPUSH", args.get(1), args.get(2)]);
     move_element_or(ctx, args, (End::Tail, End::Head), |ctx| {
-        wait_to_move(ctx, deadline);
-        Ok(())
+        wait_to_move(ctx, deadline)
     })
 }
 
@@ -379,12 +316,13 @@ fn move_element_or(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     (from_end, to_end): (End, End),
-    otherwise: impl FnOnce(&mut Ctx<'_>) -> Outcome,
+    otherwise: impl FnOnce(&mut Ctx<'_>),
 ) -> Outcome {
     let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
-        return otherwise(ctx);
+        otherwise(ctx);
+        return Ok(());
     };
     let source = list_of(source)?;
     let mut len_of_target = 0;

@@ -135,6 +135,6 @@ fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Outcome {
         "Accepting no changes until a sentinel has chosen the master (epoch {epoch}, offset {offset})"
     );
     ctx.host.log(log_event::FENCED, &line);
-    ctx.reply.integer(i64::try_from(offset).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(offset);
     Ok(())
 }

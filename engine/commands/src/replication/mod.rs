@@ -2,6 +2,7 @@
 
 mod failover;
 
+use crate::rows::{ADMIN, CLIENTS_ONLY};
 use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_config::Text;
@@ -24,8 +25,7 @@ const REPLICAS: Flags = Flags::ADMIN
     .union(Flags::NO_MULTI)
     .union(Flags::NO_ASYNC_LOADING);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("replicaof", 3, replicaof)
         .of(Group::Server, "5.0.0", "O(1)")
         .flags(OPERATORS)
@@ -50,23 +50,12 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("role", 1, role)
         .of(Group::Server, "2.8.12", "O(1)")
-        .flags(
-            Flags::NOSCRIPT
-                .union(Flags::LOADING)
-                .union(Flags::STALE)
-                .union(Flags::FAST),
-        )
+        .flags(CLIENTS_ONLY.union(Flags::FAST))
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .doc("", "Returns the role of the server in replication."),
     Spec::new("replconf", -1, replconf)
         .of(Group::Server, "3.0.0", "O(1)")
-        .flags(
-            Flags::ADMIN
-                .union(Flags::NOSCRIPT)
-                .union(Flags::STALE)
-                .union(Flags::LOADING)
-                .union(Flags::ALLOW_BUSY),
-        )
+        .flags(ADMIN.union(Flags::ALLOW_BUSY))
         .doc(
             "",
             "Exchanges settings and offsets between replicas and primaries.",
@@ -171,13 +160,10 @@ fn role(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         .collect();
     ctx.reply.array(3);
     ctx.reply.bulk(b"master");
-    ctx.reply.integer(i64::try_from(offset).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(offset);
     ctx.reply.array(online.len());
     for replica in online {
-        ctx.reply.array(replica.len());
-        for word in replica {
-            ctx.reply.bulk(word.as_bytes());
-        }
+        ctx.reply.bulks(replica);
     }
     Ok(())
 }

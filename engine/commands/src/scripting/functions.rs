@@ -2,7 +2,9 @@
 //!
 //! The log and the replicas get the commands that change libraries as they are, and the changes that functions make.
 
-use super::{Access, Kind, READS, READS_AND_WRITES, RUNS, error_line, key_count, kill_running};
+use super::{Access, Kind, RUNS, error_line, key_count, kill_running};
+use crate::common::compression;
+use crate::rows::{ALL_SHARDS, CHANGE, PER_SHARD, READ, UNORDERED, container, help};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_context::command::error::UNREADABLE_FOOTER;
 use dovetail_context::command::options::is;
@@ -11,7 +13,6 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec
 use dovetail_context::script::{
     BusyFunction, Callee, Function, Functions, Library, Loader, RestorePolicy,
 };
-use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{
     FunctionPayloadError, dump_functions, for_older_servers, restore_functions,
 };
@@ -19,6 +20,7 @@ use dovetail_resp::{Args, Reply};
 use dovetail_seam::log_event;
 use std::borrow::Cow;
 
+const PER_FUNCTION: &str = "O(N) where N is the number of functions";
 const SYNTAX: &str = "function numkeys [key [key ...]] [arg [arg ...]]";
 
 const fn calls(name: &'static str, run: Handler) -> Spec {
@@ -32,16 +34,16 @@ const fn calls(name: &'static str, run: Handler) -> Spec {
 }
 
 /// The commands that call functions.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     calls("fcall", fcall)
         .flags(RUNS)
-        .keys(&[Keys::counted(2, READS_AND_WRITES).note(
+        .keys(&[Keys::counted(2, CHANGE).note(
             "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE",
         )])
         .doc(SYNTAX, "Calls a function of a library."),
     calls("fcall_ro", fcall_ro)
         .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READS).note(
+        .keys(&[Keys::counted(2, READ).note(
             "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
         )])
         .doc(SYNTAX, "Calls a function of a library that may not write."),
@@ -55,43 +57,28 @@ const fn sub(name: &'static str, arity: i16, run: Handler, flags: Flags) -> Spec
 
 const CHANGES: Flags = Flags::NOSCRIPT.union(Flags::WRITE);
 const DURING_SCRIPTS: Flags = Flags::NOSCRIPT.union(Flags::ALLOW_BUSY);
-const ON_ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
 /// The commands that manage libraries.
-pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("function", -2, missing_subcommand)
-    .of(Group::Scripting, "7.0.0", "Depends on the subcommand.")
+pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("function", Group::Scripting, "7.0.0")
     .doc("", "Manages the libraries of functions.")
     .subcommands(&[
         sub("delete", 3, delete, CHANGES)
-            .tips(ON_ALL_SHARDS)
+            .tips(ALL_SHARDS)
             .doc("library-name", "Removes a library and its functions."),
         sub("dump", 2, dump, Flags::NOSCRIPT)
-            .of(
-                Group::Scripting,
-                "7.0.0",
-                "O(N) where N is the number of functions",
-            )
+            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
             .doc("", "Returns all libraries as bytes for FUNCTION RESTORE."),
         sub("flush", -2, flush, CHANGES)
-            .of(
-                Group::Scripting,
-                "7.0.0",
-                "O(N) where N is the number of functions",
-            )
-            .tips(ON_ALL_SHARDS)
+            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
+            .tips(ALL_SHARDS)
             .doc("[ASYNC | SYNC]", "Removes all libraries."),
-        sub("help", 2, help, Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Scripting, "7.0.0"),
         sub("kill", 2, kill, DURING_SCRIPTS)
             .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
             .doc("", "Ends the running function if it has not written yet."),
         sub("list", -2, list, Flags::NOSCRIPT)
-            .of(
-                Group::Scripting,
-                "7.0.0",
-                "O(N) where N is the number of functions",
-            )
-            .tips(&["nondeterministic_output_order"])
+            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
+            .tips(UNORDERED)
             .doc(
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 "Lists the libraries with their functions.",
@@ -102,7 +89,7 @@ pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("function", -2, missing_subcomm
                 "7.0.0",
                 "O(N) where N is the length of the code",
             )
-            .tips(ON_ALL_SHARDS)
+            .tips(ALL_SHARDS)
             .doc("[REPLACE] function-code", "Adds a library."),
         sub("restore", -3, restore, CHANGES.union(Flags::DENYOOM))
             .of(
@@ -110,17 +97,13 @@ pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("function", -2, missing_subcomm
                 "7.0.0",
                 "O(N) where N is the number of functions in the payload",
             )
-            .tips(ON_ALL_SHARDS)
+            .tips(ALL_SHARDS)
             .doc(
                 "serialized-value [FLUSH | APPEND | REPLACE]",
                 "Adds the libraries that FUNCTION DUMP has returned.",
             ),
         sub("stats", 2, stats, DURING_SCRIPTS)
-            .tips(&[
-                "nondeterministic_output",
-                "request_policy:all_shards",
-                "response_policy:special",
-            ])
+            .tips(PER_SHARD)
             .doc("", "Returns the running function, and how many there are."),
     ])];
 
@@ -141,35 +124,22 @@ fn call(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     super::prepare_run(ctx, args, Callee::Function(function), keys, access)
 }
 
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("function".into()))
-}
-
-/// Counts a change of the libraries, so that it is saved and recorded.
-fn note_change(ctx: &mut Ctx<'_>) {
-    ctx.keyspace.count_change();
-}
-
 fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !ctx.scripts.functions.delete(args.get(2)) {
         return Err(CmdError::fixed("ERR Library not found"));
     }
-    note_change(ctx);
+    ctx.keyspace.count_change();
     ctx.reply.ok();
     Ok(())
 }
 
 fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    let compression = match ctx.config.persistence.rdbcompression {
-        true => Compression::On,
-        false => Compression::Off,
-    };
     let sources = ctx
         .scripts
         .functions
         .libraries()
         .map(|library| &*library.source);
-    let payload = dump_functions(sources, compression);
+    let payload = dump_functions(sources, compression(ctx));
     ctx.reply.bulk(&payload);
     Ok(())
 }
@@ -186,13 +156,8 @@ fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(ctx.usage_error(args)),
     }
     ctx.scripts.functions.flush();
-    note_change(ctx);
+    ctx.keyspace.count_change();
     ctx.reply.ok();
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "function");
     Ok(())
 }
 
@@ -222,18 +187,14 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.array(libraries.len());
     for library in libraries {
         reply.map(if has_code { 4 } else { 3 });
-        reply.bulk(b"library_name");
-        reply.bulk(&library.name);
-        reply.bulk(b"engine");
-        reply.bulk(b"LUA");
-        reply.bulk(b"functions");
-        reply.array(library.functions.len());
+        reply.field("library_name").bulk(&library.name);
+        reply.field("engine").bulk(b"LUA");
+        reply.field("functions").array(library.functions.len());
         for function in &library.functions {
             describe(function, reply);
         }
         if has_code {
-            reply.bulk(b"library_code");
-            reply.bulk(&library.source);
+            reply.field("library_code").bulk(&library.source);
         }
     }
     Ok(())
@@ -241,13 +202,10 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn describe(function: &Function, reply: &mut Reply<'_>) {
     reply.map(3);
-    reply.bulk(b"name");
-    reply.bulk(&function.name);
-    reply.bulk(b"description");
-    match &function.description {
-        Some(text) => reply.bulk(text),
-        None => reply.null(),
-    }
+    reply.field("name").bulk(&function.name);
+    reply
+        .field("description")
+        .bulk_or_null(function.description.as_ref());
     reply.bulk(b"flags");
     let flags = function.flags.names();
     reply.set(flags.len());
@@ -266,7 +224,7 @@ fn change<T>(
         log: &mut |level, line| ctx.host.log(log_event::SCRIPT_LINE.at(level), line),
     };
     let done = change(&mut ctx.scripts.functions, &mut loader).map_err(error_line)?;
-    note_change(ctx);
+    ctx.keyspace.count_change();
     Ok(done)
 }
 
@@ -326,26 +284,19 @@ fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         None => reply.null(),
         Some(BusyFunction { name, words, since }) => {
             reply.map(3);
-            reply.bulk(b"name");
-            reply.bulk(name);
-            reply.bulk(b"command");
-            reply.array(words.len());
-            for word in words {
-                reply.bulk(word);
-            }
+            reply.field("name").bulk(name);
+            reply.field("command").bulks(words);
             reply.bulk(b"duration_ms");
             let duration = ctx.now.monotonic.minus(since.monotonic);
-            reply.integer(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX));
+            reply.unsigned(duration.as_millis());
         }
     }
     let functions = &ctx.scripts.functions;
-    reply.bulk(b"engines");
-    reply.map(1);
-    reply.bulk(b"LUA");
-    reply.map(2);
-    reply.bulk(b"libraries_count");
-    reply.count(functions.libraries().len());
-    reply.bulk(b"functions_count");
-    reply.count(functions.count());
+    reply.field("engines").map(1);
+    reply.field("LUA").map(2);
+    reply
+        .field("libraries_count")
+        .count(functions.libraries().len());
+    reply.field("functions_count").count(functions.count());
     Ok(())
 }

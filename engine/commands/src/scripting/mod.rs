@@ -2,12 +2,13 @@
 //!
 //! Not here: running a script (`executor::script`), and the Lua environment (`context::script`).
 
-pub mod functions;
+pub(crate) mod functions;
 
+use crate::rows::{ALL_NODES, CHANGE, READ, container, help};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::script::{Callee, ScriptRun};
 use dovetail_resp::Args;
@@ -17,9 +18,6 @@ const RUNS: Flags = Flags::NOSCRIPT
     .union(Flags::SKIP_MONITOR)
     .union(Flags::NO_MANDATORY_KEYS)
     .union(Flags::MOVABLE_KEYS);
-
-const READS_AND_WRITES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
-const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
 const SYNTAX: &str = "script numkeys [key [key ...]] [arg [arg ...]]";
 const SHA_SYNTAX: &str = "sha1 numkeys [key [key ...]] [arg [arg ...]]";
@@ -35,28 +33,28 @@ const fn runs(name: &'static str, run: Handler, since: &'static str) -> Spec {
 }
 
 /// The commands that run scripts.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     runs("eval", eval, "2.6.0")
         .flags(RUNS.union(Flags::MAY_REPLICATE))
-        .keys(&[Keys::counted(2, READS_AND_WRITES).note(
+        .keys(&[Keys::counted(2, CHANGE).note(
             "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE",
         )])
         .doc(SYNTAX, "Runs a Lua script."),
     runs("eval_ro", eval_ro, "7.0.0")
         .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READS).note(
+        .keys(&[Keys::counted(2, READ).note(
             "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
         )])
         .doc(SYNTAX, "Runs a Lua script that may not write."),
     runs("evalsha", evalsha, "2.6.0")
         .traits(Traits::RUNS_CACHED_SCRIPT)
         .flags(RUNS.union(Flags::MAY_REPLICATE))
-        .keys(&[Keys::counted(2, READS_AND_WRITES)])
+        .keys(&[Keys::counted(2, CHANGE)])
         .doc(SHA_SYNTAX, "Runs a cached Lua script."),
     runs("evalsha_ro", evalsha_ro, "7.0.0")
         .traits(Traits::RUNS_CACHED_SCRIPT)
         .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READS)])
+        .keys(&[Keys::counted(2, READ)])
         .doc(SHA_SYNTAX, "Runs a cached Lua script that may not write."),
 ];
 
@@ -67,8 +65,7 @@ const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) 
 }
 
 /// The commands that manage the script cache.
-pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("script", -2, missing_subcommand)
-    .of(Group::Scripting, "2.6.0", "Depends on the subcommand.")
+pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("script", Group::Scripting, "2.6.0")
     .doc("", "Manages the cache of Lua scripts.")
     .subcommands(&[
         sub("debug", 3, debug, "3.2.0")
@@ -90,12 +87,10 @@ pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("script", -2, missing_subcomman
                 "2.6.0",
                 "O(N) where N is the number of scripts",
             )
-            .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+            .tips(ALL_NODES)
             .history(&[("6.2.0", "`ASYNC` and `SYNC`.")])
             .doc("[ASYNC | SYNC]", "Removes all scripts from the cache."),
-        sub("help", 2, help, "5.0.0")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Scripting, "5.0.0"),
         sub("kill", 2, kill, "2.6.0")
             .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY))
             .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
@@ -107,7 +102,7 @@ pub const CONTAINER_SPECS: &[Spec] = &[Spec::new("script", -2, missing_subcomman
                 "O(N) where N is the length of the script",
             )
             .flags(Flags::NOSCRIPT.union(Flags::STALE))
-            .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+            .tips(ALL_NODES)
             .doc("script", "Adds a script to the cache."),
     ])];
 
@@ -240,10 +235,6 @@ fn error_line(line: Vec<u8>) -> CmdError {
     CmdError::Bytes(line.into())
 }
 
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("script".into()))
-}
-
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let has_unsent = ctx
         .clients
@@ -294,11 +285,6 @@ fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
     ctx.scripts.flush();
     ctx.reply.ok();
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "script");
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! COMMAND: descriptions of all commands, for clients and their libraries.
 
+use crate::rows::{ANY_STATE, UNORDERED, help};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_context::command::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
 use dovetail_context::command::options::is;
@@ -10,84 +11,52 @@ use dovetail_context::command::{
 };
 use dovetail_resp::{Args, OwnedArgs, Reply};
 
-const ORDER: &[&str] = &["nondeterministic_output_order"];
+const PER_ARGUMENT: &str = "O(N) where N is the number of arguments";
+const PER_COMMAND: &str = "O(N) where N is the number of commands";
 
 const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Server, "7.0.0", cost)
-        .flags(super::ALWAYS)
+        .flags(ANY_STATE)
         .categories(Categories::CONNECTION)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("command", -1, command)
-    .of(
-        Group::Server,
-        "2.8.13",
-        "O(N) where N is the number of commands",
-    )
-    .flags(super::ALWAYS)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("command", -1, command)
+    .of(Group::Server, "2.8.13", PER_COMMAND)
+    .flags(ANY_STATE)
     .categories(Categories::CONNECTION)
-    .tips(ORDER)
+    .tips(UNORDERED)
     .doc("", "Describes all commands.")
     .subcommands(&[
         sub("count", 2, count, "O(1)")
             .of(Group::Server, "2.8.13", "O(1)")
             .doc("", "Counts the commands."),
-        sub(
-            "docs",
-            -2,
-            command_docs,
-            "O(N) where N is the number of commands",
-        )
-        .tips(ORDER)
-        .doc(
-            "[command-name [command-name ...]]",
-            "Returns the documentation of commands.",
-        ),
-        sub(
-            "getkeys",
-            -3,
-            getkeys,
-            "O(N) where N is the number of arguments",
-        )
-        .of(
-            Group::Server,
-            "2.8.13",
-            "O(N) where N is the number of arguments",
-        )
-        .doc(
-            "command [arg [arg ...]]",
-            "Returns the arguments of a request that are keys.",
-        ),
-        sub(
-            "getkeysandflags",
-            -3,
-            getkeysandflags,
-            "O(N) where N is the number of arguments",
-        )
-        .doc(
+        sub("docs", -2, command_docs, PER_COMMAND)
+            .tips(UNORDERED)
+            .doc(
+                "[command-name [command-name ...]]",
+                "Returns the documentation of commands.",
+            ),
+        sub("getkeys", -3, getkeys, PER_ARGUMENT)
+            .of(Group::Server, "2.8.13", PER_ARGUMENT)
+            .doc(
+                "command [arg [arg ...]]",
+                "Returns the arguments of a request that are keys.",
+            ),
+        sub("getkeysandflags", -3, getkeysandflags, PER_ARGUMENT).doc(
             "command [arg [arg ...]]",
             "Returns the arguments of a request that are keys, and how they are used.",
         ),
-        sub("help", 2, help, "O(1)")
-            .of(Group::Server, "5.0.0", "O(1)")
-            .doc("", "Explains the subcommands."),
-        sub("info", -2, info, "O(N) where N is the number of commands")
-            .of(
-                Group::Server,
-                "2.8.13",
-                "O(N) where N is the number of commands",
-            )
-            .tips(ORDER)
+        help(Group::Server, "5.0.0").categories(Categories::CONNECTION),
+        sub("info", -2, info, PER_COMMAND)
+            .of(Group::Server, "2.8.13", PER_COMMAND)
+            .tips(UNORDERED)
             .history(&[("7.0.0", "All commands without a name.")])
             .doc("[command-name [command-name ...]]", "Describes commands."),
-        sub("list", -2, list, "O(N) where N is the number of commands")
-            .tips(ORDER)
-            .doc(
-                "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
-                "Lists the names of commands.",
-            ),
+        sub("list", -2, list, PER_COMMAND).tips(UNORDERED).doc(
+            "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
+            "Lists the names of commands.",
+        ),
     ])];
 
 fn command(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -117,10 +86,8 @@ fn command_docs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn getkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = request(args);
     let (_, keys) = keys(ctx.commands, &request.args())?;
-    ctx.reply.array(keys.len());
-    for key in keys {
-        ctx.reply.bulk(request.args().get(key.index));
-    }
+    let words = keys.iter().map(|key| request.args().get(key.index));
+    ctx.reply.bulks(words);
     Ok(())
 }
 
@@ -134,11 +101,6 @@ fn getkeysandflags(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.bulk(request.get(key.index));
         write_key_flags(&mut ctx.reply, resolved_flags(spec, key.flags, &request));
     }
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    docs::help(ctx, "command");
     Ok(())
 }
 
@@ -170,10 +132,7 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .filter(|(_, row)| !row.current_name.is_empty() && wanted(row))
         .map(|(_, row)| &*row.full_name)
         .collect();
-    ctx.reply.array(names.len());
-    for name in names {
-        ctx.reply.bulk(name.as_bytes());
-    }
+    ctx.reply.bulks(names);
     Ok(())
 }
 
@@ -295,8 +254,7 @@ fn write_key_flags(reply: &mut Reply<'_>, flags: KeyFlags) {
 fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
     reply.map(if keys.notes.is_empty() { 3 } else { 4 });
     if !keys.notes.is_empty() {
-        reply.bulk(b"notes");
-        reply.bulk(keys.notes.as_bytes());
+        reply.field("notes").bulk(keys.notes.as_bytes());
     }
     reply.bulk(b"flags");
     write_key_flags(reply, keys.flags);
@@ -305,10 +263,8 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
         Begin::Index(index) => write_method(reply, "index", &[("index", i64::from(index))]),
         Begin::Keyword(word, from) => {
             head_of_method(reply, "keyword", 2);
-            reply.bulk(b"keyword");
-            reply.bulk(word.as_bytes());
-            reply.bulk(b"startfrom");
-            reply.integer(i64::from(from));
+            reply.field("keyword").bulk(word.as_bytes());
+            reply.field("startfrom").integer(i64::from(from));
         }
         Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[]),
     }
@@ -338,16 +294,13 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
 
 fn head_of_method(reply: &mut Reply<'_>, kind: &str, fields: usize) {
     reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(kind.as_bytes());
-    reply.bulk(b"spec");
-    reply.map(fields);
+    reply.field("type").bulk(kind.as_bytes());
+    reply.field("spec").map(fields);
 }
 
 fn write_method(reply: &mut Reply<'_>, kind: &str, fields: &[(&str, i64)]) {
     head_of_method(reply, kind, fields.len());
     for (name, value) in fields {
-        reply.bulk(name.as_bytes());
-        reply.integer(*value);
+        reply.field(name).integer(*value);
     }
 }

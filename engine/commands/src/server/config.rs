@@ -1,5 +1,6 @@
 //! CONFIG: reads and changes settings, and writes them back to the configuration file.
 
+use crate::rows::{ADMIN, ALL_NODES, container, help};
 use dovetail_config::{
     Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
 };
@@ -10,60 +11,43 @@ use dovetail_context::replication::ResyncCounts;
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
-const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
+const PER_LINE: &str = "O(N) where N is the length of the file";
+const PER_DIRECTIVE: &str = "O(N) where N is the number of directives";
 
 const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Server, "2.0.0", cost)
-        .flags(super::ADMIN)
+        .flags(ADMIN)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("config", -2, super::missing_subcommand)
-    .of(Group::Server, "2.0.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("config", Group::Server, "2.0.0")
     .doc("", "Reads and changes the configuration.")
     .subcommands(&[
-        sub("get", -3, get, "O(N) where N is the number of directives")
+        sub("get", -3, get, PER_DIRECTIVE)
             .history(&[("7.0.0", "Several patterns in one call.")])
             .doc(
                 "parameter [parameter ...]",
                 "Returns the directives that match patterns.",
             ),
-        sub("help", 2, help, "O(1)")
-            .of(Group::Server, "5.0.0", "O(1)")
-            .flags(super::ALWAYS)
-            .doc("", "Explains the subcommands."),
-        sub("info", -3, info, "O(N) where N is the number of directives")
-            .of(
-                Group::Server,
-                "9.2.0",
-                "O(N) where N is the number of directives",
-            )
+        help(Group::Server, "5.0.0"),
+        sub("info", -3, info, PER_DIRECTIVE)
+            .of(Group::Server, "9.2.0", PER_DIRECTIVE)
             .doc(
                 "parameter [parameter ...]",
                 "Describes the directives that match patterns: their values, ranges, defaults and purpose.",
             ),
         sub("resetstat", 2, resetstat, "O(1)")
-            .tips(EVERYWHERE)
+            .tips(ALL_NODES)
             .doc("", "Resets the statistics to zero."),
-        sub(
-            "rewrite",
-            2,
-            rewrite,
-            "O(N) where N is the length of the file",
-        )
-        .of(
-            Group::Server,
-            "2.8.0",
-            "O(N) where N is the length of the file",
-        )
-        .tips(EVERYWHERE)
-        .doc(
-            "",
-            "Writes the current configuration to the configuration file.",
-        ),
-        sub("set", -4, set, "O(N) where N is the number of directives")
-            .tips(EVERYWHERE)
+        sub("rewrite", 2, rewrite, PER_LINE)
+            .of(Group::Server, "2.8.0", PER_LINE)
+            .tips(ALL_NODES)
+            .doc(
+                "",
+                "Writes the current configuration to the configuration file.",
+            ),
+        sub("set", -4, set, PER_DIRECTIVE)
+            .tips(ALL_NODES)
             .history(&[("7.0.0", "Several directives in one call.")])
             .doc(
                 "parameter value [parameter value ...]",
@@ -85,11 +69,6 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.bulk(name);
         ctx.reply.bulk(value);
     }
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "config");
     Ok(())
 }
 
@@ -119,8 +98,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ];
         ctx.reply.map(fields.len());
         for (name, value) in fields {
-            ctx.reply.bulk(name.as_bytes());
-            ctx.reply.bulk(value.as_bytes());
+            ctx.reply.field(name).bulk(value.as_bytes());
         }
     }
     Ok(())

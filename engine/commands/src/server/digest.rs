@@ -1,5 +1,6 @@
 //! A digest of the dataset: equal datasets have equal digests, in whatever order they were written.
 
+use crate::common::db_indexes;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::{Db, Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
@@ -90,8 +91,7 @@ pub(super) fn of_value(entry: Entry<'_>) -> Digest {
 /// The digest of all keys of all databases.
 pub(super) fn of_all(keyspace: &Keyspace) -> Digest {
     let mut sum = Digest::default();
-    for index in 0..keyspace.count() {
-        let index = DbIndex(u32::try_from(index).unwrap_or(0));
+    for index in db_indexes(keyspace) {
         add(&mut sum, of_db(index, keyspace.peek_db(index)));
     }
     sum

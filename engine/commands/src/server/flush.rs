@@ -1,5 +1,7 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
+use crate::common::db_indexes;
+use crate::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
@@ -8,29 +10,26 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
 
-const COST: &str = "O(N) where N is the number of keys";
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("dbsize", 1, dbsize)
         .of(Group::Server, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .categories(Categories::KEYSPACE)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .doc("", "Counts the keys of the selected database."),
     Spec::new("flushall", -1, flushall)
-        .of(Group::Server, "1.0.0", COST)
+        .of(Group::Server, "1.0.0", PER_KEY)
         .flags(Flags::WRITE)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ALL_SHARDS)
         .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
         .databases(Databases::All)
         .doc("[ASYNC | SYNC]", "Removes all keys of all databases."),
     Spec::new("flushdb", -1, flushdb)
-        .of(Group::Server, "1.0.0", COST)
+        .of(Group::Server, "1.0.0", PER_KEY)
         .flags(Flags::WRITE)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ALL_SHARDS)
         .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
         .doc(
             "[ASYNC | SYNC]",
@@ -42,7 +41,7 @@ pub const SPECS: &[Spec] = &[
             "4.0.0",
             "O(N) where N is the number of watched keys",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .databases(Databases::Named(1, 2))
         .doc("index1 index2", "Swaps the contents of two databases."),
@@ -57,8 +56,8 @@ fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
-    for db in 0..ctx.keyspace.count() {
-        ctx.keyspace.flush(DbIndex(u32::try_from(db).unwrap_or(0)));
+    for db in db_indexes(ctx.keyspace) {
+        ctx.keyspace.flush(db);
     }
     debug_assert!(
         ctx.keyspace.iter().all(Db::is_empty),

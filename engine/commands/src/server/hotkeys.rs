@@ -3,6 +3,7 @@
 //! Source: redis.io/commands/hotkeys, and replies of Redis 8.6. LIST is an addition: its entries are those of HOTKEYS GET
 //! in Valkey 9.2.
 
+use crate::rows::{SPECIAL, container, help};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::{Options, is};
@@ -11,6 +12,8 @@ use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::observe::hot_keys::{Session, SessionOptions, SessionUsage};
 use dovetail_context::observe::top_keys::TopKey;
 use dovetail_resp::{Args, Reply};
+
+const COST: &str = "O(K) where K is the number of keys";
 
 /// How many keys a session reports without COUNT.
 const COUNT: usize = 10;
@@ -28,33 +31,16 @@ const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
         .tips(&["request_policy:special"])
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("hotkeys", -2, super::missing_subcommand)
-    .of(Group::Server, "8.6.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("hotkeys", Group::Server, "8.6.0")
     .doc("", "Shows the keys that clients use most.")
     .subcommands(&[
         sub("get", 2, get)
-            .of(
-                Group::Server,
-                "8.6.0",
-                "O(K) where K is the number of keys",
-            )
-            .tips(&[
-                "nondeterministic_output",
-                "request_policy:special",
-                "response_policy:special",
-            ])
+            .of(Group::Server, "8.6.0", COST)
+            .tips(SPECIAL)
             .doc("", "Returns what the session has counted so far."),
-        sub("help", 2, help)
-            .flags(super::ALWAYS)
-            .tips(&[])
-            .doc("", "Explains the subcommands."),
+        help(Group::Server, "8.6.0"),
         sub("list", 2, list)
-            .of(
-                Group::Server,
-                "8.6.0",
-                "O(K) where K is the number of keys",
-            )
+            .of(Group::Server, "8.6.0", COST)
             .tips(&["nondeterministic_output", "request_policy:special"])
             .doc(
                 "",
@@ -169,21 +155,15 @@ fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "hotkeys");
-    Ok(())
-}
-
 /// Replies: an array with a map for each key, the hottest one first.
 fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let keys = ctx.observed.hot_keys.hottest(ctx.now.monotonic);
     ctx.reply.array(keys.len());
     for key in keys {
         ctx.reply.map(3);
-        ctx.reply.bulk(b"key");
-        ctx.reply.bulk(key.name);
-        number(&mut ctx.reply, "db", u64::from(key.db.0));
-        number(&mut ctx.reply, "qps", key.rate);
+        ctx.reply.field("key").bulk(key.name);
+        ctx.reply.field("db").unsigned(u64::from(key.db.0));
+        ctx.reply.field("qps").unsigned(key.rate);
     }
     Ok(())
 }
@@ -205,28 +185,37 @@ fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) 
     let fields = 7 + 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
     reply.array(1);
     reply.map(fields);
-    number(reply, "tracking-active", u64::from(session.is_active()));
-    number(reply, "sample-ratio", session.options.sample_ratio);
+    reply
+        .field("tracking-active")
+        .unsigned(u64::from(session.is_active()));
+    reply
+        .field("sample-ratio")
+        .unsigned(session.options.sample_ratio);
     // Without a cluster, these are all slots.
-    reply.bulk(b"selected-slots");
-    reply.array(1);
+    reply.field("selected-slots").array(1);
     reply.array(2);
     reply.integer(0);
     reply.integer(16383);
     let all_micros = session.all_nanos.div_ceil(1000);
     let started = session.started.unix_ms();
-    number(reply, "all-commands-all-slots-us", all_micros);
-    number(reply, "net-bytes-all-commands-all-slots", session.all_bytes);
-    number(reply, "collection-start-time-unix-ms", started);
+    reply
+        .field("all-commands-all-slots-us")
+        .unsigned(all_micros);
+    reply
+        .field("net-bytes-all-commands-all-slots")
+        .unsigned(session.all_bytes);
+    reply
+        .field("collection-start-time-unix-ms")
+        .unsigned(started);
     let duration = usage.duration.as_millis();
-    number(reply, "collection-duration-ms", duration);
+    reply.field("collection-duration-ms").unsigned(duration);
     if by_cpu.is_some() {
         let [system, user] = usage.cpu.map(millis);
-        number(reply, "total-cpu-time-user-ms", user);
-        number(reply, "total-cpu-time-sys-ms", system);
+        reply.field("total-cpu-time-user-ms").unsigned(user);
+        reply.field("total-cpu-time-sys-ms").unsigned(system);
     }
     if let Some((_, total)) = &by_net {
-        number(reply, "total-net-bytes", *total);
+        reply.field("total-net-bytes").unsigned(*total);
     }
     if let Some(keys) = by_cpu {
         let micros = |nanos: u64| nanos.div_ceil(1000);
@@ -239,17 +228,11 @@ fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) 
 
 /// Writes a list in which each key is followed by its number.
 fn write_keys(reply: &mut Reply<'_>, name: &str, keys: &[TopKey<'_>], shown: fn(u64) -> u64) {
-    reply.bulk(name.as_bytes());
-    reply.array(2 * keys.len());
+    reply.field(name).array(2 * keys.len());
     for key in keys {
         reply.bulk(key.name);
-        reply.integer(i64::try_from(shown(key.weight)).unwrap_or(i64::MAX));
+        reply.unsigned(shown(key.weight));
     }
-}
-
-fn number(reply: &mut Reply<'_>, name: &str, number: u64) {
-    reply.bulk(name.as_bytes());
-    reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
 }
 
 #[expect(

@@ -1,52 +1,41 @@
 //! LATENCY: slow events, and histograms of command durations.
 
+use crate::rows::{ADMIN, container, help};
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, CommandId, Ctx, Group, Outcome, Spec};
 use dovetail_context::observe::latency::EventTimes;
 use dovetail_resp::Args;
 
-const MANY: &str = "nondeterministic_output";
-const ALL_NODES: &str = "request_policy:all_nodes";
-const SPECIAL: &str = "response_policy:special";
+const PER_COMMAND: &str = "O(N) where N is the number of commands";
 
 const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Server, "2.8.13", cost)
-        .flags(super::ADMIN)
-        .tips(&[MANY, ALL_NODES, SPECIAL])
+        .flags(ADMIN)
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_nodes",
+            "response_policy:special",
+        ])
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("latency", -2, super::missing_subcommand)
-    .of(Group::Server, "2.8.13", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("latency", Group::Server, "2.8.13")
     .doc("", "Reports slow events and command durations.")
     .subcommands(&[
         sub("doctor", 2, doctor, "O(1)")
             .doc("", "Explains which events were slow, and what helps."),
         sub("graph", 3, graph, "O(1)").doc("event", "Draws a graph of the samples of an event."),
-        sub("help", 2, help, "O(1)")
-            .flags(super::ALWAYS)
-            .tips(&[])
-            .doc("", "Explains the subcommands."),
-        sub(
-            "histogram",
-            -2,
-            histogram,
-            "O(N) where N is the number of commands",
-        )
-        .of(
-            Group::Server,
-            "7.0.0",
-            "O(N) where N is the number of commands",
-        )
-        .doc(
-            "[command [command ...]]",
-            "Returns histograms of command durations.",
-        ),
+        help(Group::Server, "2.8.13"),
+        sub("histogram", -2, histogram, PER_COMMAND)
+            .of(Group::Server, "7.0.0", PER_COMMAND)
+            .doc(
+                "[command [command ...]]",
+                "Returns histograms of command durations.",
+            ),
         sub("history", 3, history, "O(1)").doc("event", "Returns the samples of an event."),
         sub("latest", 2, latest, "O(1)").doc("", "Returns the last sample of every event."),
         sub("reset", -2, reset, "O(1)")
-            .tips(&[ALL_NODES, "response_policy:agg_sum"])
+            .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
             .doc(
                 "[event [event ...]]",
                 "Removes the samples of events, or of all events.",
@@ -188,11 +177,6 @@ fn age(secs: u64) -> String {
     }
 }
 
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "latency");
-    Ok(())
-}
-
 /// Replies: a map from commands to their number of calls and cumulative counts by microseconds. A
 /// container includes its subcommands. Unknown commands and those never called are left out.
 fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -222,18 +206,15 @@ fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     let reply = &mut ctx.reply;
-    let signed = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+
     reply.map(found.len());
     for (name, calls, counts) in found {
-        reply.bulk(name.as_bytes());
-        reply.map(2);
-        reply.bulk(b"calls");
-        reply.integer(signed(calls));
-        reply.bulk(b"histogram_usec");
-        reply.map(counts.len());
+        reply.field(name).map(2);
+        reply.field("calls").unsigned(calls);
+        reply.field("histogram_usec").map(counts.len());
         for (bound, count) in counts {
-            reply.integer(signed(bound));
-            reply.integer(signed(count));
+            reply.unsigned(bound);
+            reply.unsigned(count);
         }
     }
     Ok(())
@@ -249,8 +230,7 @@ fn history(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.array(samples.len());
     for (second, millis) in samples {
         ctx.reply.array(2);
-        ctx.reply
-            .integer(i64::try_from(*second).unwrap_or(i64::MAX));
+        ctx.reply.unsigned(*second);
         ctx.reply.integer(i64::from(*millis));
     }
     Ok(())
@@ -269,7 +249,7 @@ fn latest(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         let (second, millis) = times.samples.last().copied().unwrap_or_default();
         ctx.reply.array(4);
         ctx.reply.bulk(times.event.as_bytes());
-        ctx.reply.integer(i64::try_from(second).unwrap_or(i64::MAX));
+        ctx.reply.unsigned(second);
         ctx.reply.integer(i64::from(millis));
         ctx.reply.integer(i64::from(times.max_ms));
     }

@@ -1,15 +1,15 @@
 //! LOLWUT: a random drawing and the version.
 
+use crate::rows::FAST_READ;
 use dovetail_base::rng::Rng;
 use dovetail_config::REDIS_VERSION;
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::command::{Ctx, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)
     .of(Group::Server, "5.0.0", "O(1)")
-    .flags(Flags::READONLY.union(Flags::FAST))
+    .flags(FAST_READ)
     .doc(
         "[VERSION version]",
         "Draws a picture and shows the version.",

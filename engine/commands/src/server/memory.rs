@@ -1,8 +1,10 @@
 //! MEMORY: memory use of keys and of the server.
 
 use super::info::{difference, ratio};
+use crate::rows::{ALL_SHARDS, PER_SHARD, container, help};
 use dovetail_context::command::ctx::ProcessStats;
 use dovetail_context::command::options::{integer, is};
+use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
 use dovetail_dataset::keyspace::{Db, Entry};
@@ -10,43 +12,23 @@ use dovetail_dataset::value::{Value, string};
 use dovetail_memory::{Body, heap_bytes};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("memory", -2, super::missing_subcommand)
-    .of(Group::Server, "4.0.0", "Depends on the subcommand")
+const fn sub(name: &'static str, run: Handler, cost: &'static str) -> Spec {
+    Spec::new(name, 2, run)
+        .of(Group::Server, "4.0.0", cost)
+        .tips(PER_SHARD)
+}
+
+pub(crate) const SPECS: &[Spec] = &[container("memory", Group::Server, "4.0.0")
     .doc("", "Reports memory use.")
     .subcommands(&[
-        Spec::new("doctor", 2, doctor)
-            .of(Group::Server, "4.0.0", "O(1)")
-            .tips(&[
-                "nondeterministic_output",
-                "request_policy:all_shards",
-                "response_policy:special",
-            ])
-            .doc("", "Explains whether the use of memory looks healthy."),
-        Spec::new("help", 2, help)
-            .of(Group::Server, "4.0.0", "O(1)")
-            .flags(super::ALWAYS)
-            .doc("", "Explains the subcommands."),
-        Spec::new("malloc-stats", 2, malloc_stats)
-            .of(Group::Server, "4.0.0", "Depends on the allocator")
-            .tips(&[
-                "nondeterministic_output",
-                "request_policy:all_shards",
-                "response_policy:special",
-            ])
+        sub("doctor", doctor, "O(1)").doc("", "Explains whether the use of memory looks healthy."),
+        help(Group::Server, "4.0.0"),
+        sub("malloc-stats", malloc_stats, "Depends on the allocator")
             .doc("", "Returns the report of the allocator."),
-        Spec::new("purge", 2, purge)
-            .of(Group::Server, "4.0.0", "Depends on the allocator")
-            .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        sub("purge", purge, "Depends on the allocator")
+            .tips(ALL_SHARDS)
             .doc("", "Returns unused memory to the system."),
-        Spec::new("stats", 2, stats)
-            .of(Group::Server, "4.0.0", "O(1)")
-            .tips(&[
-                "nondeterministic_output",
-                "request_policy:all_shards",
-                "response_policy:special",
-            ])
-            .doc("", "Returns detailed figures about memory use."),
+        sub("stats", stats, "O(1)").doc("", "Returns detailed figures about memory use."),
         Spec::new("usage", -3, usage)
             .of(
                 Group::Server,
@@ -172,6 +154,19 @@ impl Usage {
         ]
     }
 
+    /// By how much one figure exceeds another, as a ratio and in bytes: active over allocated memory, resident over active
+    /// memory, `rss` over resident memory, and `rss` over used memory.
+    pub(super) fn excesses(&self, rss: u64) -> [(f64, i64); 4] {
+        let [allocated, active, resident, _] = self.allocator;
+        let pairs = [
+            (active, allocated),
+            (resident, active),
+            (rss, resident),
+            (rss, self.used),
+        ];
+        pairs.map(|(large, small)| (ratio(large, small), difference(large, small)))
+    }
+
     fn since_startup(&self) -> u64 {
         self.used.saturating_sub(self.startup)
     }
@@ -257,11 +252,6 @@ fn diagnosis(usage: &Usage, rss: u64, (clients, scripts): (u64, usize)) -> Strin
     }
 }
 
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "memory");
-    Ok(())
-}
-
 fn malloc_stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let report = ctx.host.allocator_report();
     ctx.reply.verbatim("txt", report.as_bytes());
@@ -301,22 +291,23 @@ fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     );
     let reply = &mut ctx.reply;
     reply.map(figures.len());
-    let signed = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+
     for (name, figure) in &figures {
         reply.bulk(name.as_bytes());
         match figure {
-            Figure::Bytes(bytes) => reply.integer(signed(*bytes)),
+            Figure::Bytes(bytes) => reply.unsigned(*bytes),
             Figure::Difference(bytes) => reply.integer(*bytes),
             Figure::Ratio(ratio) => reply.double(*ratio),
             Figure::Tables([table, deadlines, slots]) => {
                 reply.map(2 + usize::from(*slots > 0));
-                reply.bulk(b"overhead.hashtable.main");
-                reply.integer(signed(*table));
-                reply.bulk(b"overhead.hashtable.expires");
-                reply.integer(signed(*deadlines));
+                reply.field("overhead.hashtable.main").unsigned(*table);
+                reply
+                    .field("overhead.hashtable.expires")
+                    .unsigned(*deadlines);
                 if *slots > 0 {
-                    reply.bulk(b"overhead.hashtable.slot-to-keys");
-                    reply.integer(signed(*slots));
+                    reply
+                        .field("overhead.hashtable.slot-to-keys")
+                        .unsigned(*slots);
                 }
             }
         }
@@ -379,32 +370,16 @@ fn allocator_figures(usage: &Usage, rss: u64, put: &mut dyn FnMut(&str, Figure))
     put("allocator.active", Figure::Bytes(active));
     put("allocator.resident", Figure::Bytes(resident));
     put("allocator.muzzy", Figure::Bytes(muzzy));
-    put(
-        "allocator-fragmentation.ratio",
-        Figure::Ratio(ratio(active, allocated)),
-    );
-    put(
-        "allocator-fragmentation.bytes",
-        Figure::Difference(difference(active, allocated)),
-    );
-    put(
-        "allocator-rss.ratio",
-        Figure::Ratio(ratio(resident, active)),
-    );
-    put(
-        "allocator-rss.bytes",
-        Figure::Difference(difference(resident, active)),
-    );
-    put("rss-overhead.ratio", Figure::Ratio(ratio(rss, resident)));
-    put(
-        "rss-overhead.bytes",
-        Figure::Difference(difference(rss, resident)),
-    );
-    put("fragmentation", Figure::Ratio(ratio(rss, usage.used)));
-    put(
-        "fragmentation.bytes",
-        Figure::Difference(difference(rss, usage.used)),
-    );
+    let names = [
+        ("allocator-fragmentation", ".ratio"),
+        ("allocator-rss", ".ratio"),
+        ("rss-overhead", ".ratio"),
+        ("fragmentation", ""),
+    ];
+    for ((name, suffix), (ratio, bytes)) in names.iter().zip(usage.excesses(rss)) {
+        put(&format!("{name}{suffix}"), Figure::Ratio(ratio));
+        put(&format!("{name}.bytes"), Figure::Difference(bytes));
+    }
 }
 
 /// Replies: bytes, or null when the key does not exist. The size is exact, so SAMPLES has no effect.

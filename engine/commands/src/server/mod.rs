@@ -2,38 +2,24 @@
 //!
 //! Not here: connections (`client`), keys (`keys`).
 
-pub mod command;
-pub mod config;
-pub mod debug;
+pub(crate) mod command;
+pub(crate) mod config;
+pub(crate) mod debug;
 mod digest;
-pub mod flush;
-pub mod hotkeys;
-pub mod info;
-pub mod latency;
-pub mod lolwut;
-pub mod memory;
-pub mod misc;
-pub mod saving;
-pub mod shutdown;
-pub mod slowlog;
-pub mod status;
+pub(crate) mod flush;
+pub(crate) mod hotkeys;
+pub(crate) mod info;
+pub(crate) mod latency;
+pub(crate) mod lolwut;
+pub(crate) mod memory;
+pub(crate) mod misc;
+pub(crate) mod saving;
+pub(crate) mod shutdown;
+pub(crate) mod slowlog;
+pub(crate) mod status;
 
 use dovetail_config::{Locality, Permission};
-use dovetail_context::command::{CmdError, Ctx, Flags, Outcome};
-use dovetail_resp::Args;
-
-/// The flags of commands that run in any state of the server.
-const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE);
-/// The flags of commands for operators; scripts cannot call them.
-const ADMIN: Flags = Flags::ADMIN
-    .union(Flags::NOSCRIPT)
-    .union(Flags::LOADING)
-    .union(Flags::STALE);
-
-/// The handler of a container command that was called without a subcommand.
-fn missing_subcommand(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity(ctx.command_name().into()))
-}
+use dovetail_context::command::{CmdError, Ctx, Outcome};
 
 /// Whether the client is connected locally or remotely.
 fn locality(ctx: &mut Ctx<'_>) -> Locality {

@@ -1,5 +1,6 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
+use crate::rows::{ANY_STATE, PER_KEY, VARIES};
 use dovetail_context::command::ctx::BackgroundSave;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Categories;
@@ -11,8 +12,7 @@ const SAVES: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
     .union(Flags::NO_ASYNC_LOADING);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("bgrewriteaof", 1, bgrewriteaof)
         .of(Group::Server, "1.0.0", "O(1)")
         .flags(SAVES)
@@ -24,15 +24,15 @@ pub const SPECS: &[Spec] = &[
         .doc("[SCHEDULE]", "Saves the dataset in the background."),
     Spec::new("lastsave", 1, lastsave)
         .of(Group::Server, "1.0.0", "O(1)")
-        .flags(super::ALWAYS.union(Flags::FAST))
+        .flags(ANY_STATE.union(Flags::FAST))
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
-        .tips(&["nondeterministic_output"])
+        .tips(VARIES)
         .doc(
             "",
             "Returns when the dataset was last saved, in unix seconds.",
         ),
     Spec::new("save", 1, save)
-        .of(Group::Server, "1.0.0", "O(N) where N is the number of keys")
+        .of(Group::Server, "1.0.0", PER_KEY)
         .flags(SAVES.union(Flags::NO_MULTI))
         .doc("", "Saves the dataset and blocks the server meanwhile."),
 ];
@@ -57,7 +57,7 @@ fn bgsave(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: unix seconds of the last successful save; before the first one, the start of the server.
 fn lastsave(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let secs = ctx.persist.snapshots.last_good_unix_secs;
-    ctx.reply.integer(i64::try_from(secs).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(secs);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! SHUTDOWN: ends the process.
 
+use crate::rows::ADMIN;
 use dovetail_config::ShutdownOptions;
 use dovetail_context::command::ctx::BlockedOn;
 use dovetail_context::command::options::is;
@@ -7,11 +8,10 @@ use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
     .traits(Traits::SAVES_UNLESS_NOSAVE)
     .of(Group::Server, "1.0.0", "O(1)")
-    .flags(super::ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY))
+    .flags(ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY))
     .history(&[("7.0.0", "`NOW`, `FORCE` and `ABORT`.")])
     .doc(
         "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",

@@ -1,11 +1,12 @@
 //! SLOWLOG and COMMANDLOG: commands that were slow, or had a large request or reply.
 
+use crate::rows::{ALL_NODES, ANY_STATE, container, help};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::observe::slowlog::{RequestTimes, SlowEntry, SlowLog};
-use dovetail_resp::{Args, Reply};
+use dovetail_resp::Args;
 
 /// The default count of SLOWLOG GET.
 const SHOWN: usize = 10;
@@ -16,13 +17,11 @@ const TYPE: &str = "<SLOW | LARGE-REQUEST | LARGE-REPLY>";
 const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Server, since, COST)
-        .flags(Flags::ADMIN.union(super::ALWAYS))
+        .flags(Flags::ADMIN.union(ANY_STATE))
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("commandlog", -2, super::missing_subcommand)
-        .of(Group::Server, "8.1.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[
+    container("commandlog", Group::Server, "8.1.0")
         .doc(
             "",
             "Shows commands that were slow, or had a large request or reply.",
@@ -34,10 +33,7 @@ pub const SPECS: &[Spec] = &[
                     "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
                     "Returns the newest entries.",
                 ),
-            sub("help", 2, log_help, "8.1.0")
-                .of(Group::Server, "8.1.0", "O(1)")
-                .flags(super::ALWAYS)
-                .doc("", "Explains the subcommands."),
+            help(Group::Server, "8.1.0"),
             sub("len", 3, log_len, "8.1.0")
                 .of(Group::Server, "8.1.0", "O(1)")
                 .tips(&[
@@ -47,11 +43,10 @@ pub const SPECS: &[Spec] = &[
                 ])
                 .doc(TYPE, "Counts the entries."),
             sub("reset", 3, log_reset, "8.1.0")
-                .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+                .tips(ALL_NODES)
                 .doc(TYPE, "Removes all entries."),
         ]),
-    Spec::new("slowlog", -2, super::missing_subcommand)
-        .of(Group::Server, "2.2.12", "Depends on the subcommand")
+    container("slowlog", Group::Server, "2.2.12")
         .doc("", "Shows slow commands.")
         .subcommands(&[
             sub("get", -2, get, "2.2.12")
@@ -61,10 +56,7 @@ pub const SPECS: &[Spec] = &[
                     "[count]",
                     "Returns the newest entries, or all of them for -1.",
                 ),
-            sub("help", 2, help, "6.2.0")
-                .of(Group::Server, "6.2.0", "O(1)")
-                .flags(super::ALWAYS)
-                .doc("", "Explains the subcommands."),
+            help(Group::Server, "6.2.0"),
             sub("len", 2, len, "2.2.12")
                 .of(Group::Server, "2.2.12", "O(1)")
                 .tips(&[
@@ -74,7 +66,7 @@ pub const SPECS: &[Spec] = &[
                 ])
                 .doc("", "Counts the entries."),
             sub("reset", 2, reset, "2.2.12")
-                .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+                .tips(ALL_NODES)
                 .doc("", "Removes all entries."),
             sub("times", -2, times, "8.1.0")
                 .tips(&["request_policy:all_nodes", "nondeterministic_output"])
@@ -90,11 +82,6 @@ fn log_get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = count(args.get(2))?;
     let entries = newest(log(ctx, args.get(3))?, count);
     show(ctx, &entries);
-    Ok(())
-}
-
-fn log_help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "commandlog");
     Ok(())
 }
 
@@ -140,24 +127,12 @@ fn times(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("disk-usec", disk),
             ("replicas-usec", replicas),
         ] {
-            reply.bulk(name.as_bytes());
-            reply.integer(signed(number));
+            reply.field(name).unsigned(number);
         }
-        reply.bulk(b"command");
-        reply_words(reply, &entry);
-        for (name, text) in [
-            ("client", entry.client.as_bytes()),
-            ("client-name", &entry.name),
-        ] {
-            reply.bulk(name.as_bytes());
-            reply.bulk(text);
-        }
+        reply.field("command").bulks(&entry.words);
+        reply.field("client").bulk(entry.client.as_bytes());
+        reply.field("client-name").bulk(&entry.name);
     }
-    Ok(())
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    dovetail_context::command::docs::help(ctx, "slowlog");
     Ok(())
 }
 
@@ -218,22 +193,11 @@ fn show(ctx: &mut Ctx<'_>, entries: &[SlowEntry]) {
     reply.array(entries.len());
     for entry in entries {
         reply.array(6);
-        reply.integer(signed(entry.id));
-        reply.integer(signed(entry.unix_secs));
-        reply.integer(signed(entry.amount));
-        reply_words(reply, entry);
+        reply.unsigned(entry.id);
+        reply.unsigned(entry.unix_secs);
+        reply.unsigned(entry.amount);
+        reply.bulks(&entry.words);
         reply.bulk(entry.client.as_bytes());
         reply.bulk(&entry.name);
     }
-}
-
-fn reply_words(reply: &mut Reply<'_>, entry: &SlowEntry) {
-    reply.array(entry.words.len());
-    for word in &entry.words {
-        reply.bulk(word);
-    }
-}
-
-fn signed(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -1,12 +1,13 @@
 //! Sets: union, intersection and difference.
 
 use super::{limits, set_of};
+use crate::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
 use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
@@ -16,40 +17,36 @@ use std::ops::Range;
 pub(super) const INTER_COST: &str =
     "O(N*M) where N is the size of the smallest set and M the number of sets";
 pub(super) const COST: &str = "O(N) where N is the number of members of all sets";
-const STORED: &[Keys] = &[
-    Keys::first(KeyFlags::OW.union(KeyFlags::UPDATE)),
-    Keys::range(2, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
-];
+const STORED: &[Keys] = &[Keys::first(OVERWRITE), Keys::range(2, -1, 1, READ)];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("sinter", -2, sinter)
         .of(Group::Set, "1.0.0", INTER_COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::all(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::all(READ)])
         .doc("key [key ...]", "Returns the intersection of several sets.")
         .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
+        .tips(UNORDERED),
     Spec::new("sunion", -2, sunion)
         .of(Group::Set, "1.0.0", COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::all(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::all(READ)])
         .doc("key [key ...]", "Returns the union of several sets.")
         .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
+        .tips(UNORDERED),
     Spec::new("sdiff", -2, sdiff)
         .of(Group::Set, "1.0.0", COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::all(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::all(READ)])
         .doc(
             "key [key ...]",
             "Returns the members of the first set that are in no other set.",
         )
         .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
+        .tips(UNORDERED),
     Spec::new("sinterstore", -3, sinterstore)
         .of(Group::Set, "1.0.0", INTER_COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination key [key ...]",
@@ -57,7 +54,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("sunionstore", -3, sunionstore)
         .of(Group::Set, "1.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination key [key ...]",
@@ -65,7 +62,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("sdiffstore", -3, sdiffstore)
         .of(Group::Set, "1.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination key [key ...]",

@@ -1,32 +1,29 @@
 //! Sets: members with deadlines.
 
+use crate::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
 use dovetail_context::command::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};
 use dovetail_context::command::expire::Unit;
 use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of members named";
-const READ: &[Keys] = &[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))];
-const UPDATE: &[Keys] = &[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))];
-const LEFT: &[&str] = &["nondeterministic_output"];
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
     Spec::new(name, -6, run)
         .of(Group::Set, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
     Spec::new(name, -5, run)
         .of(Group::Set, "8.12.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(READ)
+        .flags(FAST_READ)
+        .keys(const { &[Keys::first(READ)] })
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     setter("sexpire", sexpire).doc(
         "key seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in seconds from now.",
@@ -43,11 +40,11 @@ pub const SPECS: &[Spec] = &[
         "key unix-time-milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in milliseconds since the unix epoch.",
     ),
-    getter("sttl", sttl).tips(LEFT).doc(
+    getter("sttl", sttl).tips(VARIES).doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns how many seconds are left until members expire.",
     ),
-    getter("spttl", spttl).tips(LEFT).doc(
+    getter("spttl", spttl).tips(VARIES).doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns how many milliseconds are left until members expire.",
     ),
@@ -61,16 +58,16 @@ pub const SPECS: &[Spec] = &[
     ),
     Spec::new("spersist", -5, spersist)
         .of(Group::Set, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(UPDATE)
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key MEMBERS nummembers member [member ...]",
             "Removes the expire time of members.",
         ),
     Spec::new("saddex", -5, saddex)
         .of(Group::Set, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc(
             "key [MNX | MXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | KEEPTTL] MEMBERS nummembers member [member ...]",

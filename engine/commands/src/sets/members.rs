@@ -1,6 +1,7 @@
 //! Sets: adding, removing, moving and finding members.
 
 use super::{has_len, limits, set_of};
+use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED};
 use dovetail_context::command::collections::{
     has_elements, notify_write, read, read_number, remove_elements, remove_emptied, reply_item,
 };
@@ -11,27 +12,23 @@ use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("sadd", -3, sadd)
         .of(Group::Set, "1.0.0", "O(N) where N is the number of members")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc("key member [member ...]", "Adds members to a set.")
         .history(&[("2.4.0", "Several members.")]),
     Spec::new("srem", -3, srem)
         .of(Group::Set, "1.0.0", "O(N) where N is the number of members")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
         .doc("key member [member ...]", "Removes members of a set.")
         .history(&[("2.4.0", "Several members.")]),
     Spec::new("smove", 4, smove)
         .of(Group::Set, "1.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[
-            Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-            Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT)),
-        ])
+        .flags(FAST_WRITE)
+        .keys(MOVED)
         .doc(
             "source destination member",
             "Moves a member from one set to another.",
@@ -39,7 +36,7 @@ pub const SPECS: &[Spec] = &[
     Spec::new("sismember", -3, sismember)
         .may_end_with("XX")
         .of(Group::Set, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key member [XX]", "Checks whether a set has a member.")
         .history(&[("9.2.0", "`XX`.")]),
@@ -49,21 +46,21 @@ pub const SPECS: &[Spec] = &[
             "6.2.0",
             "O(N) where N is the number of members asked for",
         )
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
         .doc("key member [member ...]", "Checks which members a set has."),
     Spec::new("scard", 2, scard)
         .of(Group::Set, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a set has."),
     Spec::new("smembers", 2, smembers)
         .of(Group::Set, "1.0.0", "O(N) where N is the size of the set")
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc("key", "Returns all members of a set.")
         .traits(Traits::LISTS_UNORDERED)
-        .tips(&["nondeterministic_output_order"]),
+        .tips(UNORDERED),
 ];
 
 /// Replies: how many members are new.

@@ -3,17 +3,11 @@
 //! Not here: single members (`members`); SSCAN and random members (`scan`); set operations (`algebra`), and the
 //! sizes of their results (`sizes`); members with deadlines (`expiry`).
 
-mod algebra;
-mod expiry;
-mod members;
-mod scan;
-mod sizes;
-
-pub use algebra::SPECS as ALGEBRA_SPECS;
-pub use expiry::SPECS as EXPIRY_SPECS;
-pub use members::SPECS as MEMBER_SPECS;
-pub use scan::SPECS as SCAN_SPECS;
-pub use sizes::SPECS as SIZE_SPECS;
+pub(crate) mod algebra;
+pub(crate) mod expiry;
+pub(crate) mod members;
+pub(crate) mod scan;
+pub(crate) mod sizes;
 
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Entry;

@@ -1,6 +1,7 @@
 //! Sets: SSCAN, SRANDMEMBER and SPOP.
 
 use super::set_of;
+use crate::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{
     has_elements, non_negative, read, remove_emptied, reply_item,
@@ -9,14 +10,13 @@ use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("sscan", -3, sscan)
         .of(
             Group::Set,
@@ -24,12 +24,12 @@ pub const SPECS: &[Spec] = &[
             "O(1) for a call, O(N) for a walk over all N members",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count]",
             "Iterates over the members of a set, a few at a time.",
         )
-        .tips(&["nondeterministic_output"]),
+        .tips(VARIES),
     Spec::new("srandmember", -2, srandmember)
         .of(
             Group::Set,
@@ -37,9 +37,9 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of members returned",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc("key [count]", "Returns random members of a set.")
-        .tips(&["nondeterministic_output"])
+        .tips(VARIES)
         .history(&[("2.6.0", "`count`.")]),
     Spec::new("spop", -2, spop)
         .of(
@@ -47,15 +47,13 @@ pub const SPECS: &[Spec] = &[
             "1.0.0",
             "O(N) where N is the number of members taken",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(TAKE)])
         .doc(
             "key [count]",
             "Removes and returns random members of a set.",
         )
-        .tips(&["nondeterministic_output"])
+        .tips(VARIES)
         .history(&[("3.2.0", "`count`.")]),
 ];
 

@@ -2,11 +2,10 @@
 
 use super::algebra::{COST, INTER_COST, intersect, notify_key_misses, sets_at, subtract, unite};
 use super::limits;
+use crate::rows::READ;
 use dovetail_context::command::collections::{count_limit, key_count};
 use dovetail_context::command::options::is;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::with_text;
@@ -14,12 +13,11 @@ use dovetail_resp::Args;
 use std::cmp::Reverse;
 use std::ops::Range;
 
-const COUNTED: &[Keys] = &[Keys::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
+const COUNTED: &[Keys] = &[Keys::counted(1, READ)];
 /// Up to this number of sets, SUNIONCARD looks each member up in the other sets. The union of more sets is built.
 const COMPARED_SETS_MAX: usize = 8;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("sintercard", -3, sintercard)
         .of(Group::Set, "7.0.0", INTER_COST)
         .flags(Flags::READONLY)
@@ -48,7 +46,7 @@ pub const SPECS: &[Spec] = &[
 
 /// The arguments of the commands in this file.
 #[derive(Clone, Debug)]
-struct Request {
+struct SizeQuery {
     /// The words that are keys.
     keys: Range<usize>,
     /// How many members to count at most; 0 for all.
@@ -64,7 +62,7 @@ enum Estimates {
     Refused,
 }
 
-impl Request {
+impl SizeQuery {
     fn read(args: &Args<'_>, estimates: Estimates) -> Result<Self, CmdError> {
         let keys = key_count(args, 1)?;
         if keys > args.len() - 2 {
@@ -114,7 +112,7 @@ impl Counter {
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    request: Request,
+    request: SizeQuery,
     count: impl FnOnce(&Ctx<'_>, &[Option<SetRef<'_>>], &mut Counter),
 ) -> Outcome {
     notify_key_misses(ctx, args, request.keys.clone());
@@ -124,14 +122,13 @@ fn reply_count(
         limit: request.limit,
     };
     count(ctx, &sets, &mut counter);
-    ctx.reply
-        .integer(i64::try_from(counter.count).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(counter.count);
     Ok(())
 }
 
 /// Replies: how many members are in all sets, at most the limit.
 fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args, Estimates::Refused)?;
+    let request = SizeQuery::read(args, Estimates::Refused)?;
     reply_count(ctx, args, request, |_, sets, counter| {
         intersect(sets, |_| counter.add(1));
     })
@@ -140,7 +137,7 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args, Estimates::Allowed)?;
+    let request = SizeQuery::read(args, Estimates::Allowed)?;
     let approximates = request.approximates;
     reply_count(ctx, args, request, |ctx, sets, counter| {
         if approximates {
@@ -187,7 +184,7 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
 
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args, Estimates::Refused)?;
+    let request = SizeQuery::read(args, Estimates::Refused)?;
     reply_count(ctx, args, request, |ctx, sets, counter| {
         let Some((Some(first), others)) = sets.split_first() else {
             return;

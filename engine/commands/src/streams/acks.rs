@@ -3,37 +3,40 @@
 use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
 use super::removal::{DELETED, MISSING, NEEDED, Removed};
-use super::{edit, edit_group, find, id};
+use super::{edit, edit_group, find_group, id};
+use crate::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_context::command::options::is;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, StreamId};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("xack", -4, xack)
-        .of(Group::Stream, "5.0.0", "O(log P) for each id, with P pending entries")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, arity, run)
+        .of(
+            Group::Stream,
+            since,
+            "O(log P) for each id, with P pending entries",
+        )
+        .flags(FAST_WRITE)
+}
+
+pub(crate) const SPECS: &[Spec] = &[
+    row("xack", -4, xack, "5.0.0")
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group id [id ...]",
             "Acknowledges entries: they are no longer pending in the group.",
         ),
-    Spec::new("xackdel", -6, xackdel)
-        .of(Group::Stream, "8.2.0", "O(log P) for each id, with P pending entries")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+    row("xackdel", -6, xackdel, "8.2.0")
+        .keys(&[Keys::first(DELETE)])
         .doc(
             "key group [<KEEPREF|DELREF|ACKED>] IDS numids id [id ...]",
             "Acknowledges entries and deletes them.",
         ),
-    Spec::new("xnack", -7, xnack)
-        .of(Group::Stream, "8.8.0", "O(log P) for each id, with P pending entries")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+    row("xnack", -7, xnack, "8.8.0")
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group <SILENT|FAIL|FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
             "Releases pending entries, so that other consumers of the group can take them over at once.",
@@ -48,10 +51,7 @@ const XNACK_ERRORS: CountErrors = CountErrors {
 /// Replies: how many entries were pending.
 fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, group) = (ctx.key(args.get(1)), args.get(2));
-    if find(ctx, &key)?
-        .and_then(|stream| stream.groups().get(group))
-        .is_none()
-    {
+    if find_group(ctx, &key, group)?.is_none() {
         ctx.reply.integer(0);
         return Ok(());
     }
@@ -74,8 +74,7 @@ fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, name) = (ctx.key(args.get(1)), args.get(2));
     let mut results = vec![MISSING; words.len()];
     let mut removed = Removed::default();
-    let has_group = find(ctx, &key)?.is_some_and(|stream| stream.groups().get(name).is_some());
-    if has_group {
+    if find_group(ctx, &key, name)?.is_some() {
         let ids = ids_at(args, words)?;
         edit(ctx, &key, |stream| {
             for (result, id) in results.iter_mut().zip(&ids) {

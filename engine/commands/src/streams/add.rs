@@ -4,12 +4,11 @@ use super::idempotent::{Origin, is_addition};
 use super::removal::{MISSING, Removed};
 use super::trim::{References, TrimOptions, Trimmed};
 use super::{INVALID_ID, find, id, node_limits, reply_id, stream_mut, stream_of};
+use crate::rows::{DELETE, FAST_GROW, FAST_WRITE, UPDATE, VARIES};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
@@ -17,17 +16,16 @@ use dovetail_memory::{Lookup, NewBody};
 use dovetail_resp::Args;
 use std::ops::Range;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("xadd", -5, xadd)
         .of(
             Group::Stream,
             "5.0.0",
             "O(1) to add an entry, O(N) to trim N entries",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
-        .tips(&["nondeterministic_output"])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
+        .tips(VARIES)
         .doc(
             "key [NOMKSTREAM] [<KEEPREF|DELREF|ACKED>] [<IDMPAUTO pid|IDMP pid iid>] \
              [<MAXLEN|MINID> [<=|~>] threshold \
@@ -47,8 +45,8 @@ pub const SPECS: &[Spec] = &[
             "O(N) where N is the number of removed entries",
         )
         .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
-        .tips(&["nondeterministic_output"])
+        .keys(&[Keys::first(DELETE)])
+        .tips(VARIES)
         .doc(
             "key <MAXLEN|MINID> [<=|~>] threshold [LIMIT count] [<KEEPREF|DELREF|ACKED>]",
             "Removes the oldest entries of a stream.",
@@ -59,8 +57,8 @@ pub const SPECS: &[Spec] = &[
         ]),
     Spec::new("xdel", -3, xdel)
         .of(Group::Stream, "5.0.0", "O(1) for each entry")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
         .doc("key id [id ...]", "Deletes entries of a stream."),
     Spec::new("xdelex", -5, xdelex)
         .of(
@@ -68,16 +66,16 @@ pub const SPECS: &[Spec] = &[
             "8.2.0",
             "O(G) for each entry, where G is the number of groups",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
         .doc(
             "key [<KEEPREF|DELREF|ACKED>] IDS numids id [id ...]",
             "Deletes entries of a stream, and decides what happens to references of groups.",
         ),
     Spec::new("xsetid", -3, xsetid)
         .of(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
             "Sets the last id of a stream. Replicas and the log need it.",
@@ -255,8 +253,7 @@ fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         trimmed.removed.record(ctx, key.bytes);
         ctx.notify(EventClasses::STREAM, "xtrim", key.bytes);
     }
-    ctx.reply
-        .integer(i64::try_from(trimmed.count).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(trimmed.count);
     Ok(())
 }
 

@@ -2,28 +2,27 @@
 
 use super::read_group::Claimed;
 use super::{
-    edit, edit_group, find, id, no_group, note_seen, peek, range_start, reply_entry, reply_id,
+    edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
+    reply_entry, reply_id,
 };
-use dovetail_base::number::{Digits, parse_i64};
+use crate::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
+use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("xclaim", -6, xclaim)
         .of(
             Group::Stream,
             "5.0.0",
             "O(log P) for each id, with P pending entries",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
-        .tips(&["nondeterministic_output"])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(UPDATE)])
+        .tips(VARIES)
         .doc(
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] \
              [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
@@ -31,9 +30,9 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("xautoclaim", -6, xautoclaim)
         .of(Group::Stream, "6.2.0", "O(N) where N is the count")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
-        .tips(&["nondeterministic_output"])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
+        .tips(VARIES)
         .doc(
             "key group consumer min-idle-time start [COUNT count] [JUSTID]",
             "Gives entries that are pending for long to another consumer of the group.",
@@ -138,8 +137,7 @@ impl<'a> Claimer<'a> {
 
     /// Returns an error unless the group exists.
     pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
-        let group = find(ctx, &self.key)?.and_then(|stream| stream.groups().get(self.group));
-        match group {
+        match find_group(ctx, &self.key, self.group)? {
             Some(_) => Ok(()),
             None => Err(no_group(self.key.bytes, self.group, "")),
         }
@@ -330,16 +328,7 @@ impl Claimer<'_> {
         });
         if let Some(read) = raised.flatten() {
             ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
-            let (last, read) = (last.text(), read.map_or(Digits::of(-1), Digits::of_u64));
-            let words = [
-                b"XGROUP",
-                &b"SETID"[..],
-                self.key.bytes,
-                self.group,
-                last.as_bytes(),
-            ];
-            let read = [&b"ENTRIESREAD"[..], read.as_bytes()];
-            ctx.propagate_as(&[&words[..], &read].concat());
+            record_progress(ctx, self.key.bytes, self.group, (last, read));
         }
     }
 }
@@ -372,7 +361,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     claimer.check(ctx)?;
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
-    let group = find(ctx, &claimer.key)?.and_then(|stream| stream.groups().get(claimer.group));
+    let group = find_group(ctx, &claimer.key, claimer.group)?;
     let pending = group
         .into_iter()
         .flat_map(|group| group.pending().range(start..=StreamId::MAX));

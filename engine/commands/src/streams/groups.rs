@@ -1,12 +1,11 @@
 //! XGROUP: creating and removing consumer groups and their consumers.
 
 use super::{edit, edit_group, find, id};
+use crate::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
 use dovetail_context::command::collections::notify_write;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, docs,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
@@ -19,17 +18,15 @@ const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) 
         .flags(Flags::WRITE)
 }
 
-const INSERTS: &[Keys] = &[Keys::at(2, KeyFlags::RW.union(KeyFlags::INSERT))];
-const UPDATES: &[Keys] = &[Keys::at(2, KeyFlags::RW.union(KeyFlags::UPDATE))];
-const DELETES: &[Keys] = &[Keys::at(2, KeyFlags::RW.union(KeyFlags::DELETE))];
+const INSERTS: &[Keys] = &[Keys::at(2, INSERT)];
+const UPDATES: &[Keys] = &[Keys::at(2, UPDATE)];
+const DELETES: &[Keys] = &[Keys::at(2, DELETE)];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("xgroup", -2, missing_subcommand)
-    .of(Group::Stream, "5.0.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("xgroup", Group::Stream, "5.0.0")
     .doc("", "Manages consumer groups.")
     .subcommands(&[
         sub("create", -5, create, "5.0.0")
-            .flags(Flags::WRITE.union(Flags::DENYOOM))
+            .flags(GROW)
             .keys(INSERTS)
             .doc(
                 "key group <id|$> [MKSTREAM] [ENTRIESREAD entries-read]",
@@ -37,7 +34,7 @@ pub const SPECS: &[Spec] = &[Spec::new("xgroup", -2, missing_subcommand)
             )
             .history(&[("7.0.0", "`ENTRIESREAD`.")]),
         sub("createconsumer", 5, create_consumer, "6.2.0")
-            .flags(Flags::WRITE.union(Flags::DENYOOM))
+            .flags(GROW)
             .keys(INSERTS)
             .doc("key group consumer", "Creates a consumer in a group."),
         sub("delconsumer", 5, delete_consumer, "5.0.0")
@@ -54,10 +51,7 @@ pub const SPECS: &[Spec] = &[Spec::new("xgroup", -2, missing_subcommand)
             )
             .keys(DELETES)
             .doc("key group", "Deletes a consumer group."),
-        Spec::new("help", 2, help)
-            .of(Group::Stream, "5.0.0", "O(1)")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Stream, "5.0.0"),
         sub("setid", -5, set_id, "5.0.0")
             .keys(UPDATES)
             .doc(
@@ -66,15 +60,6 @@ pub const SPECS: &[Spec] = &[Spec::new("xgroup", -2, missing_subcommand)
             )
             .history(&[("7.0.0", "`ENTRIESREAD`.")]),
     ])];
-
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("xgroup".into()))
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    docs::help(ctx, "xgroup");
-    Ok(())
-}
 
 const NEEDS_KEY: CmdError = CmdError::fixed(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the \
@@ -125,9 +110,7 @@ impl GroupOptions {
         }
         Ok(parsed)
     }
-}
 
-impl GroupOptions {
     /// How many entries the group has read: at most those that were ever added. A recorded number stays as it is, so
     /// that a replica has the same.
     fn read_of(&self, ctx: &Ctx<'_>, stream: Option<&Stream>) -> Option<u64> {
@@ -187,10 +170,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, false)?;
     let (key, name) = (ctx.key(args.get(2)), args.get(3));
-    let stream = existing(ctx, &key)?;
-    if stream.groups().get(name).is_none() {
-        return Err(no_such_group(name, key.bytes));
-    }
+    let stream = check_group(ctx, &key, name)?;
     check_words(ctx, args)?;
     let last = match args.get(4) {
         b"-" => StreamId::MIN,
@@ -222,10 +202,11 @@ fn destroy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Returns an error unless the group at words 2 and 3 exists.
-fn check_group(ctx: &Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Outcome {
-    match existing(ctx, key)?.groups().get(name) {
-        Some(_) => Ok(()),
+/// The stream at `key`, which must have the group `name`.
+fn check_group<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Result<&'c Stream, CmdError> {
+    let stream = existing(ctx, key)?;
+    match stream.groups().get(name) {
+        Some(_) => Ok(stream),
         None => Err(no_such_group(name, key.bytes)),
     }
 }

@@ -4,35 +4,33 @@
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
 use super::{Stream, find, id, stream_mut};
+use crate::rows::{FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_base::number::Digits;
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{Producers, Retention, StreamId};
 use dovetail_resp::Args;
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("xcfgset", -2, xcfgset)
         .of(
             Group::Stream,
             "8.6.0",
             "O(N) where N is the number of forgotten idempotent ids",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [IDMP-DURATION duration] [IDMP-MAXSIZE maxsize]",
             "Sets for how long a stream remembers idempotent ids, and how many.",
         ),
     Spec::new("xidmprecord", 5, xidmprecord)
         .of(Group::Stream, "8.6.2", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key pid iid stream-id",
             "Makes a stream remember the idempotent id of an entry. The log needs it.",

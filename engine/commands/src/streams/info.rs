@@ -3,16 +3,17 @@
 use super::groups::no_such_group;
 use super::idempotent::retention;
 use super::{reply_entries, reply_entry, reply_id, stream_of};
+use crate::rows::{READ, VARIES, container, help};
 use dovetail_base::DbIndex;
 use dovetail_config::ClaimedVersion;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Key, Keyspace};
 use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
-const KEY: &[Keys] = &[Keys::at(2, KeyFlags::RO.union(KeyFlags::ACCESS))];
+const KEY: &[Keys] = &[Keys::at(2, READ)];
 
 const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
     Spec::new(name, arity, run)
@@ -21,22 +22,17 @@ const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
         .keys(KEY)
 }
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("xinfo", -2, missing_subcommand)
-    .of(Group::Stream, "5.0.0", "Depends on the subcommand")
+pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
     .doc("", "Inspects streams.")
     .subcommands(&[
         sub("consumers", 4, consumers)
-            .tips(&["nondeterministic_output"])
+            .tips(VARIES)
             .doc("key group", "Lists the consumers of a group.")
             .history(&[("7.2.0", "`inactive`.")]),
         sub("groups", 3, groups)
             .doc("key", "Lists the consumer groups of a stream.")
             .history(&[("7.0.0", "`entries-read` and `lag`.")]),
-        Spec::new("help", 2, help)
-            .of(Group::Stream, "5.0.0", "O(1)")
-            .flags(Flags::LOADING.union(Flags::STALE))
-            .doc("", "Explains the subcommands."),
+        help(Group::Stream, "5.0.0"),
         sub("stream", -3, stream_info)
             .doc(
                 "key [FULL [COUNT count]]",
@@ -54,38 +50,11 @@ pub const SPECS: &[Spec] = &[Spec::new("xinfo", -2, missing_subcommand)
             ]),
     ])];
 
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity("xinfo".into()))
-}
-
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    docs::help(ctx, "xinfo");
-    Ok(())
-}
-
-/// Writes the name of a field.
-fn name(reply: &mut Reply<'_>, name: &str) {
-    reply.bulk(name.as_bytes());
-}
-
-fn number(reply: &mut Reply<'_>, field: &str, value: u64) {
-    name(reply, field);
-    reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
-}
-
-fn optional(reply: &mut Reply<'_>, field: &str, value: Option<u64>) {
+fn optional(reply: &mut Reply<'_>, value: Option<u64>) {
     match value {
-        Some(value) => number(reply, field, value),
-        None => {
-            name(reply, field);
-            reply.null();
-        }
+        Some(value) => reply.unsigned(value),
+        None => reply.null(),
     }
-}
-
-fn id(reply: &mut Reply<'_>, field: &str, value: StreamId) {
-    name(reply, field);
-    reply_id(reply, value);
 }
 
 /// The inner nodes of the tree in which Redis keeps the nodes of a stream. Here it is an estimate that is right for
@@ -129,32 +98,35 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let reply = &mut ctx.reply;
     let fields = if full.is_some() { 9 } else { 10 };
     reply.map(fields + if has_producers { PRODUCER_FIELDS } else { 0 });
-    number(reply, "length", stream.len());
-    number(reply, "radix-tree-keys", stream.nodes() as u64);
-    number(reply, "radix-tree-nodes", inner_nodes(stream));
-    id(reply, "last-generated-id", stream.last_id());
-    id(reply, "max-deleted-entry-id", stream.max_deleted_id());
-    number(reply, "entries-added", stream.entries_added());
-    id(reply, "recorded-first-entry-id", stream.first_id());
+    reply.field("length").unsigned(stream.len());
+    reply.field("radix-tree-keys").count(stream.nodes());
+    reply
+        .field("radix-tree-nodes")
+        .unsigned(inner_nodes(stream));
+    reply_id(reply.field("last-generated-id"), stream.last_id());
+    reply_id(reply.field("max-deleted-entry-id"), stream.max_deleted_id());
+    reply
+        .field("entries-added")
+        .unsigned(stream.entries_added());
+    reply_id(reply.field("recorded-first-entry-id"), stream.first_id());
     if has_producers {
         reply_producers(reply, stream, retention);
     }
     if let Some(count) = full {
-        name(reply, "entries");
+        reply.bulk(b"entries");
         reply_entries(reply, stream.range(StreamId::MIN, StreamId::MAX), count);
-        name(reply, "groups");
-        reply.array(stream.groups().len());
+        reply.field("groups").array(stream.groups().len());
         for (group_name, group) in stream.groups().iter() {
             reply_full_group(reply, stream, (group_name, group), count, version);
         }
         return Ok(());
     }
-    number(reply, "groups", stream.groups().len() as u64);
+    reply.field("groups").count(stream.groups().len());
     for (field, entry) in [
         ("first-entry", stream.first()),
         ("last-entry", stream.last()),
     ] {
-        name(reply, field);
+        reply.bulk(field.as_bytes());
         match entry {
             Some(entry) => reply_entry(reply, &entry),
             None => reply.null(),
@@ -179,7 +151,7 @@ fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention)
         ("iids-added", producers.added),
         ("iids-duplicates", producers.duplicates),
     ] {
-        number(reply, field, value);
+        reply.field(field).unsigned(value);
     }
 }
 
@@ -196,39 +168,33 @@ fn reply_full_group(
     let (pending, all) = (group.pending(), StreamId::MIN..=StreamId::MAX);
     let has_released = version.has(8, 8);
     reply.map(7 + usize::from(has_released));
-    name(reply, "name");
-    reply.bulk(group_name);
-    id(reply, "last-delivered-id", group.last_delivered);
-    optional(reply, "entries-read", group.entries_read);
-    optional(reply, "lag", stream.lag(group));
-    number(reply, "pel-count", pending.len() as u64);
+    reply.field("name").bulk(group_name);
+    reply_id(reply.field("last-delivered-id"), group.last_delivered);
+    optional(reply.field("entries-read"), group.entries_read);
+    optional(reply.field("lag"), stream.lag(group));
+    reply.field("pel-count").count(pending.len());
     if has_released {
-        number(reply, "nacked-count", group.released() as u64);
+        reply.field("nacked-count").count(group.released());
     }
-    name(reply, "pending");
-    reply.array(pending.len().min(count));
+    reply.field("pending").array(pending.len().min(count));
     for entry in pending.range(all.clone()).take(count) {
         reply.array(4);
         reply_id(reply, entry.id);
         reply.bulk(group.owner(entry.delivery));
         reply_delivery(reply, entry.delivery);
     }
-    name(reply, "consumers");
-    reply.array(group.consumers().len());
+    reply.field("consumers").array(group.consumers().len());
     for (number_of, consumer) in group.consumers() {
         reply.map(5);
-        name(reply, "name");
-        reply.bulk(&consumer.name);
-        number(reply, "seen-time", consumer.seen_ms);
-        name(reply, "active-time");
-        reply.integer(
+        reply.field("name").bulk(&consumer.name);
+        reply.field("seen-time").unsigned(consumer.seen_ms);
+        reply.field("active-time").integer(
             consumer
                 .active_ms
                 .map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)),
         );
-        number(reply, "pel-count", consumer.pending as u64);
-        name(reply, "pending");
-        reply.array(consumer.pending.min(count));
+        reply.field("pel-count").count(consumer.pending);
+        reply.field("pending").array(consumer.pending.min(count));
         for entry in group.pending_of(number_of, all.clone()).take(count) {
             reply.array(3);
             reply_id(reply, entry.id);
@@ -239,9 +205,8 @@ fn reply_full_group(
 
 /// Writes when and how often an entry was delivered.
 fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
-    for value in [delivery.time_ms, delivery.count] {
-        reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
-    }
+    reply.unsigned(delivery.time_ms);
+    reply.unsigned(delivery.count);
 }
 
 fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -251,13 +216,12 @@ fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.array(stream.groups().len());
     for (group_name, group) in stream.groups().iter() {
         reply.map(6);
-        name(reply, "name");
-        reply.bulk(group_name);
-        number(reply, "consumers", group.consumers().len() as u64);
-        number(reply, "pending", group.pending().len() as u64);
-        id(reply, "last-delivered-id", group.last_delivered);
-        optional(reply, "entries-read", group.entries_read);
-        optional(reply, "lag", stream.lag(group));
+        reply.field("name").bulk(group_name);
+        reply.field("consumers").count(group.consumers().len());
+        reply.field("pending").count(group.pending().len());
+        reply_id(reply.field("last-delivered-id"), group.last_delivered);
+        optional(reply.field("entries-read"), group.entries_read);
+        optional(reply.field("lag"), stream.lag(group));
     }
     Ok(())
 }
@@ -272,11 +236,12 @@ fn consumers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.array(group.consumers().len());
     for (_, consumer) in group.consumers() {
         reply.map(4);
-        name(reply, "name");
-        reply.bulk(&consumer.name);
-        number(reply, "pending", consumer.pending as u64);
-        number(reply, "idle", now_ms.saturating_sub(consumer.seen_ms));
-        name(reply, "inactive");
+        reply.field("name").bulk(&consumer.name);
+        reply.field("pending").count(consumer.pending);
+        reply
+            .field("idle")
+            .unsigned(now_ms.saturating_sub(consumer.seen_ms));
+        reply.bulk(b"inactive");
         let inactive = consumer
             .active_ms
             .map(|active_ms| now_ms.saturating_sub(active_ms));

@@ -5,30 +5,21 @@
 //! them (`read_group`), acknowledging or releasing what was read (`acks`); pending entries (`pending`), and taking them
 //! over (`claim`); XINFO (`info`).
 
-mod acks;
-mod add;
-mod claim;
-mod groups;
-mod idempotent;
-mod info;
-mod pending;
-mod read;
-mod read_group;
+pub(crate) mod acks;
+pub(crate) mod add;
+pub(crate) mod claim;
+pub(crate) mod groups;
+pub(crate) mod idempotent;
+pub(crate) mod info;
+pub(crate) mod pending;
+pub(crate) mod read;
+pub(crate) mod read_group;
 mod removal;
 mod request;
 mod trim;
 
-pub use acks::SPECS as ACK_SPECS;
-pub use add::SPECS as ADD_SPECS;
-pub use claim::SPECS as CLAIM_SPECS;
-pub use groups::SPECS as GROUP_SPECS;
-pub use idempotent::SPECS as IDEMPOTENT_SPECS;
-pub use info::SPECS as INFO_SPECS;
-pub use pending::SPECS as PENDING_SPECS;
-pub use read::SPECS as READ_SPECS;
-pub use read_group::SPECS as READ_GROUP_SPECS;
-
 use dovetail_base::DbIndex;
+use dovetail_base::number::Digits;
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
@@ -62,6 +53,15 @@ fn stream_mut<'a>(entry: &'a mut Edited<'_>) -> Result<&'a mut Stream, CmdError>
 fn find<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Result<Option<&'c Stream>, CmdError> {
     let entry = ctx.keyspace.peek_db(ctx.db).find(key);
     entry.map(stream_of).transpose()
+}
+
+/// The group `name` of the stream at `key`, if both exist.
+fn find_group<'c>(
+    ctx: &'c Ctx<'_>,
+    key: &Key<'_>,
+    name: &[u8],
+) -> Result<Option<&'c Group>, CmdError> {
+    Ok(find(ctx, key)?.and_then(|stream| stream.groups().get(name)))
 }
 
 /// The stream at `key`, which an earlier step of the command has found.
@@ -105,6 +105,18 @@ fn report_new_consumer(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer:
     ctx.keyspace.db(ctx.db).count_change(key.bytes);
     ctx.notify(EventClasses::STREAM, "xgroup-createconsumer", key.bytes);
     ctx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key.bytes, group, consumer]);
+}
+
+/// Records the last id that a group has delivered, and how many entries the group has read.
+fn record_progress(
+    ctx: &mut Ctx<'_>,
+    key: &[u8],
+    group: &[u8],
+    (last, read): (StreamId, Option<u64>),
+) {
+    let (last, read) = (last.text(), read.map_or(Digits::of(-1), Digits::of_u64));
+    let (last, read) = (last.as_bytes(), read.as_bytes());
+    ctx.propagate_as(&[b"XGROUP", b"SETID", key, group, last, b"ENTRIESREAD", read]);
 }
 
 /// The error for a key or a group that does not exist; `suffix` names the command in some of them.

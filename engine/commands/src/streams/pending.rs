@@ -1,23 +1,21 @@
 //! Streams: XPENDING, the entries of a consumer group that no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, stream_of};
+use crate::rows::{READ, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{self, Delivery, Pending, StreamId};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("xpending", -3, xpending)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("xpending", -3, xpending)
     .of(
         Group::Stream,
         "5.0.0",
         "O(N) for N entries, O(C) for C consumers without a range",
     )
     .flags(Flags::READONLY)
-    .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-    .tips(&["nondeterministic_output"])
+    .keys(&[Keys::first(READ)])
+    .tips(VARIES)
     .doc(
         "key group [[IDLE min-idle-time] start end count [consumer]]",
         "Returns the entries that a group has delivered and no consumer has acknowledged.",
@@ -116,7 +114,7 @@ impl<'a> PendingRange<'a> {
             } = pending.delivery;
             let idle_ms = i64::try_from(now_ms.saturating_sub(time_ms)).unwrap_or(i64::MAX);
             reply.integer(if consumer.is_some() { idle_ms } else { -1 });
-            reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+            reply.unsigned(count);
             written += 1;
         };
         let until_ms = now_ms.saturating_sub(self.min_idle_ms);

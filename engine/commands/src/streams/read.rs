@@ -2,9 +2,11 @@
 
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, stream_of};
+use crate::rows::{FAST_READ, READ};
 use dovetail_context::command::collections::{read, read_number};
 use dovetail_context::command::ctx::WakeOn;
 use dovetail_context::command::options::is;
+use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
@@ -12,39 +14,32 @@ use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_resp::{Args, OwnedArgs, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const fn range_reader(name: &'static str, run: Handler) -> Spec {
+    Spec::new(name, -4, run)
+        .of(
+            Group::Stream,
+            "5.0.0",
+            "O(log S + N) for N entries of a stream of S",
+        )
+        .flags(Flags::READONLY)
+        .keys(const { &[Keys::first(READ)] })
+        .history(&[("6.2.0", "Exclusive ranges.")])
+}
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("xlen", 2, xlen)
         .of(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns the number of entries of a stream."),
-    Spec::new("xrange", -4, xrange)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(log S + N) for N entries of a stream of S",
-        )
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .doc(
-            "key start end [COUNT count]",
-            "Returns the entries of a stream with ids in a range.",
-        )
-        .history(&[("6.2.0", "Exclusive ranges.")]),
-    Spec::new("xrevrange", -4, xrevrange)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(log S + N) for N entries of a stream of S",
-        )
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .doc(
-            "key end start [COUNT count]",
-            "Returns the entries of a stream with ids in a range, highest first.",
-        )
-        .history(&[("6.2.0", "Exclusive ranges.")]),
+    range_reader("xrange", xrange).doc(
+        "key start end [COUNT count]",
+        "Returns the entries of a stream with ids in a range.",
+    ),
+    range_reader("xrevrange", xrevrange).doc(
+        "key end start [COUNT count]",
+        "Returns the entries of a stream with ids in a range, highest first.",
+    ),
     Spec::new("xread", -4, xread)
         .of(Group::Stream, "5.0.0", "O(N) for N entries")
         .flags(Flags::READONLY.union(Flags::BLOCKING))

@@ -2,7 +2,8 @@
 
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
-    find, id, no_group, reply_entry, reply_id, reply_id_and_fields, report_new_consumer, stream_mut,
+    find_group, id, no_group, record_progress, reply_entry, reply_id, reply_id_and_fields,
+    report_new_consumer, stream_mut,
 };
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
@@ -12,22 +13,23 @@ use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("xreadgroup", -7, xreadgroup)
-        .of(Group::Stream, "5.0.0", "O(log P) for each entry, with P pending entries")
-        .flags(Flags::WRITE.union(Flags::BLOCKING))
-        .keys(&[stream_keys(4)])
-        .doc(
-            "GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] \
+pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
+    .of(
+        Group::Stream,
+        "5.0.0",
+        "O(log P) for each entry, with P pending entries",
+    )
+    .flags(Flags::WRITE.union(Flags::BLOCKING))
+    .keys(&[stream_keys(4)])
+    .doc(
+        "GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] \
              [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
-            "Returns entries that no other consumer of the group has got, or those that are pending for this one.",
-        )
-        .history(&[
-            ("8.4.0", "`CLAIM`."),
-            ("8.10.0", "`MAXCOUNT` and `MAXSIZE`."),
-        ]),
-];
+        "Returns entries that no other consumer of the group has got, or those that are pending for this one.",
+    )
+    .history(&[
+        ("8.4.0", "`CLAIM`."),
+        ("8.10.0", "`MAXCOUNT` and `MAXSIZE`."),
+    ])];
 
 /// How many times CLAIM searches for entries if it only finds deleted ones. The next call goes on.
 const SEARCHES_MAX: usize = 10;
@@ -139,7 +141,7 @@ impl Reader<'_> {
 
     /// Returns an error if [`Self::read`] would.
     fn check(&self, ctx: &Ctx<'_>, key: &Key<'_>, word: &[u8]) -> Outcome {
-        let group = find(ctx, key)?.and_then(|stream| stream.groups().get(self.group));
+        let group = find_group(ctx, key, self.group)?;
         group.ok_or_else(|| self.no_group(key))?;
         Wanted::parse(word)?;
         Ok(())
@@ -364,17 +366,8 @@ impl Reader<'_> {
             };
             claimed.record(ctx);
         }
-        if let Some((last, read)) = reading.progress {
-            let (last, read) = (last.text(), read.map_or(Digits::of(-1), Digits::of_u64));
-            ctx.propagate_as(&[
-                b"XGROUP",
-                b"SETID",
-                key.bytes,
-                self.group,
-                last.as_bytes(),
-                b"ENTRIESREAD",
-                read.as_bytes(),
-            ]);
+        if let Some(progress) = reading.progress {
+            record_progress(ctx, key.bytes, self.group, progress);
         }
     }
 }
@@ -383,9 +376,8 @@ impl Reader<'_> {
 fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u64, count: u64) {
     reply.array(4);
     reply_id_and_fields(reply, entry);
-    for value in [idle_ms, count] {
-        reply.integer(i64::try_from(value).unwrap_or(i64::MAX));
-    }
+    reply.unsigned(idle_ms);
+    reply.unsigned(count);
 }
 
 /// A delivery for replicas and the log, as an XCLAIM that always succeeds.

@@ -1,18 +1,20 @@
 //! Streams: what XREAD and XREADGROUP have in common: their arguments, and the limits of their replies.
 
+use crate::common::timeout_deadline;
+use crate::rows::READ;
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::{Begin, Find};
-use dovetail_context::command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome};
+use dovetail_context::command::{CmdError, Ctx, Keys, Options, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 /// The keys after STREAMS. They are the first half of the words there; the ids follow.
 pub(super) const fn stream_keys(from: i16) -> Keys {
     Keys {
-        flags: KeyFlags::RO.union(KeyFlags::ACCESS),
+        flags: READ,
         begin: Begin::Keyword("STREAMS", from),
         find: Find::Range {
             last: -1,
@@ -100,7 +102,7 @@ impl<'a> ReadRequest<'a> {
         };
         let has_value = options.left() > 0;
         if is(word, "block") && has_value {
-            self.block = Some(wait_deadline(ctx, options.value()?)?);
+            self.block = Some(timeout_deadline(ctx, options.value()?)?);
         } else if is(word, "count") && has_value {
             let count = usize::try_from(options.integer()?).unwrap_or(0);
             self.count = if count == 0 { usize::MAX } else { count };
@@ -169,17 +171,6 @@ fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
     ))?;
     let negative = CmdError::fixed("ERR min-idle-time must be a positive integer");
     u64::try_from(millis).map_err(|_| negative)
-}
-
-/// The deadline for a timeout in milliseconds; `None` for 0: no timeout.
-fn wait_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    const OUT_OF_RANGE: CmdError = CmdError::fixed("ERR timeout is not an integer or out of range");
-    let millis = parse_i64(word).ok_or(OUT_OF_RANGE)?;
-    let millis = u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))?;
-    if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return Err(CmdError::fixed("ERR timeout is out of range"));
-    }
-    Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
 }
 
 /// What MAXCOUNT and MAXSIZE still allow, over all streams of a reply.

@@ -3,13 +3,14 @@
 //! A digest is XXH3 with 64 bits and the seed 0, as 16 hexadecimal digits. With it, a client can compare a long
 //! string without sending it.
 
-use super::{READ, delete, notify_key_miss, text_of};
+use super::{delete, text_of};
+use crate::rows::{FAST_READ, FAST_WRITE, READ};
+use dovetail_context::command::collections::read;
 use dovetail_context::command::options::is;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::Args;
+use dovetail_resp::Reply;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The length of a digest in a request and in a reply.
@@ -18,15 +19,14 @@ const DIGEST_DIGITS: usize = 16;
 /// The reply tells whether the string is the expected one.
 const COMPARED: KeyFlags = KeyFlags::RM.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("digest", 2, digest)
         .of(
             Group::String,
             "8.4.0",
             "O(N) where N is the length of the string",
         )
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(READ)])
         .doc(
             "key",
@@ -38,7 +38,7 @@ pub const SPECS: &[Spec] = &[
             "8.4.0",
             "O(1), or O(N) for the digest of a string of N bytes",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(&[Keys::first(COMPARED.union(KeyFlags::VARIABLE_FLAGS))
             .note("ACCESS because of the conditions")])
         .doc(
@@ -47,27 +47,23 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("delifeq", 3, delifeq)
         .of(Group::String, "9.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(&[Keys::first(COMPARED)])
         .doc("key value", "Removes a key if it holds this string."),
 ];
 
 fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let key = ctx.key(args.get(1));
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
-        ctx.reply.null();
-        notify_key_miss(ctx, &key);
-        return Ok(());
-    };
-    let digest = xxh3_64(text_of(entry)?.as_bytes());
-    let text = format!("{digest:0DIGEST_DIGITS$x}");
-    debug_assert_eq!(
-        parse_digest(text.as_bytes()),
-        Ok(digest),
-        "clients could not use the digest in a condition"
-    );
-    ctx.reply.bulk(text.as_bytes());
-    Ok(())
+    read(ctx, args, Reply::null, |entry, reply| {
+        let digest = xxh3_64(text_of(entry)?.as_bytes());
+        let text = format!("{digest:0DIGEST_DIGITS$x}");
+        debug_assert_eq!(
+            parse_digest(text.as_bytes()),
+            Ok(digest),
+            "clients could not use the digest in a condition"
+        );
+        reply.bulk(text.as_bytes());
+        Ok(())
+    })
 }
 
 /// Replies: 1 when it was removed, 0 when the key does not exist or the condition does not hold.
@@ -101,9 +97,7 @@ fn delete_if(ctx: &mut Ctx<'_>, args: &Args<'_>, comparison: Option<Comparison<'
         (found, Some(comparison)) => comparison.holds(found)?,
     };
     if is_removed {
-        delete(ctx, &key);
-        let is_lazy = ctx.config.memory.lazyfree_lazy_user_del;
-        ctx.propagate_removal(key.bytes, is_lazy);
+        delete(ctx, &key, ctx.config.memory.lazyfree_lazy_user_del);
     }
     ctx.reply.integer(i64::from(is_removed));
     Ok(())

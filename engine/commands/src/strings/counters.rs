@@ -1,58 +1,45 @@
 //! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT.
 
-use super::{CHANGE, GROW, notify_write, propagate_set, text_of};
+use super::{notify_write, propagate_set, text_of};
+use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_context::command::options::integer;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::Args;
 
-const FLAGS: Flags = GROW.union(Flags::FAST);
+const fn counter(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, arity, run)
+        .of(Group::String, since, "O(1)")
+        .flags(FAST_GROW)
+        .keys(const { &[Keys::first(CHANGE)] })
+}
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("incr", 2, incr)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FLAGS)
-        .keys(&[Keys::first(CHANGE)])
-        .doc(
-            "key",
-            "Adds one to the integer at a key; a missing key counts as 0.",
-        ),
-    Spec::new("decr", 2, decr)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FLAGS)
-        .keys(&[Keys::first(CHANGE)])
-        .doc(
-            "key",
-            "Subtracts one from the integer at a key; a missing key counts as 0.",
-        ),
-    Spec::new("incrby", 3, incrby)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FLAGS)
-        .keys(&[Keys::first(CHANGE)])
-        .doc(
-            "key increment",
-            "Adds to the integer at a key; a missing key counts as 0.",
-        ),
-    Spec::new("decrby", 3, decrby)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FLAGS)
-        .keys(&[Keys::first(CHANGE)])
-        .doc(
-            "key decrement",
-            "Subtracts from the integer at a key; a missing key counts as 0.",
-        ),
-    Spec::new("incrbyfloat", 3, incrbyfloat)
-        .of(Group::String, "2.6.0", "O(1)")
-        .flags(FLAGS)
-        .keys(&[Keys::first(CHANGE)])
-        .doc(
-            "key increment",
-            "Adds to the number at a key; a missing key counts as 0.",
-        ),
+pub(crate) const SPECS: &[Spec] = &[
+    counter("incr", 2, incr, "1.0.0").doc(
+        "key",
+        "Adds one to the integer at a key; a missing key counts as 0.",
+    ),
+    counter("decr", 2, decr, "1.0.0").doc(
+        "key",
+        "Subtracts one from the integer at a key; a missing key counts as 0.",
+    ),
+    counter("incrby", 3, incrby, "1.0.0").doc(
+        "key increment",
+        "Adds to the integer at a key; a missing key counts as 0.",
+    ),
+    counter("decrby", 3, decrby, "1.0.0").doc(
+        "key decrement",
+        "Subtracts from the integer at a key; a missing key counts as 0.",
+    ),
+    counter("incrbyfloat", 3, incrbyfloat, "2.6.0").doc(
+        "key increment",
+        "Adds to the number at a key; a missing key counts as 0.",
+    ),
 ];
 
 fn incr(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -100,7 +87,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     };
     if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, "incrbyfloat");
+        notify_write(ctx, &key, stored, EventClasses::STRING, "incrbyfloat");
     }
     debug_assert!(
         LongDouble::parse(&text).is_some(),
@@ -137,7 +124,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
         }
     };
     if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, "incrby");
+        notify_write(ctx, &key, stored, EventClasses::STRING, "incrby");
     }
     ctx.reply.integer(sum);
     Ok(())

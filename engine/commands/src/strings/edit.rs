@@ -1,25 +1,44 @@
 //! APPEND, SETRANGE, GETRANGE and STRLEN.
 
-use super::{GROW, READ, body_of_word, notify_key_miss, notify_write, text_of};
+use super::{body_of_word, notify_write, text_of};
+use crate::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
+use dovetail_context::command::collections::{read, read_number};
 use dovetail_context::command::options::integer;
+use dovetail_context::command::spec::Handler;
 use dovetail_context::command::string_edits::{LengthLimit, clip, create_padded, is_reversed};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, append as append_to, edit};
 use dovetail_memory::EntryMut;
 use dovetail_resp::Args;
+use dovetail_resp::Reply;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const fn part_reader(name: &'static str, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, 4, run)
+        .of(
+            Group::String,
+            since,
+            "O(N) where N is the length of the part",
+        )
+        .flags(Flags::READONLY)
+        .keys(const { &[Keys::first(READ)] })
+        .doc(
+            "key start end",
+            "Returns the part of a string between two positions.",
+        )
+}
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("append", 3, append)
         .of(
             Group::String,
             "2.0.0",
             "O(1), amortised: a string that grows makes room to grow further",
         )
-        .flags(GROW.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::INSERT))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(INSERT)])
         .doc(
             "key value",
             "Appends to the string at a key; a missing key counts as empty.",
@@ -31,39 +50,16 @@ pub const SPECS: &[Spec] = &[
             "O(1), or O(M) for a value of M bytes",
         )
         .flags(GROW)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key offset value",
             "Overwrites part of the string at a key, and pads it with zero bytes if necessary.",
         ),
-    Spec::new("getrange", 4, getrange)
-        .of(
-            Group::String,
-            "2.4.0",
-            "O(N) where N is the length of the part",
-        )
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key start end",
-            "Returns the part of a string between two positions.",
-        ),
-    Spec::new("substr", 4, getrange)
-        .of(
-            Group::String,
-            "1.0.0",
-            "O(N) where N is the length of the part",
-        )
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key start end",
-            "Returns the part of a string between two positions.",
-        )
-        .deprecated("2.0.0", "`GETRANGE`"),
+    part_reader("getrange", getrange, "2.4.0"),
+    part_reader("substr", getrange, "1.0.0").deprecated("2.0.0", "`GETRANGE`"),
     Spec::new("strlen", 2, strlen)
         .of(Group::String, "2.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key",
@@ -93,7 +89,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     };
     if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, "append");
+        notify_write(ctx, &key, stored, EventClasses::STRING, "append");
     }
     ctx.reply.count(len);
     Ok(())
@@ -133,7 +129,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     };
     if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, "setrange");
+        notify_write(ctx, &key, stored, EventClasses::STRING, "setrange");
     }
     ctx.reply.count(len);
     Ok(())
@@ -141,35 +137,23 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, end) = (integer(args.get(2))?, integer(args.get(3))?);
-    let key = ctx.key(args.get(1));
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
-        ctx.reply.bulk(b"");
-        notify_key_miss(ctx, &key);
-        return Ok(());
-    };
-    let text = text_of(entry)?;
-    let part = match is_reversed(start, end) {
-        true => 0..0,
-        false => clip(start, end, text.as_bytes().len()),
-    };
-    match text {
-        StringRef::Shared(bytes) => ctx.reply.bulk_shared(&bytes.slice(part)),
-        _ => ctx.reply.bulk(&text.as_bytes()[part]),
-    }
-    Ok(())
+    let missing = |reply: &mut Reply<'_>| reply.bulk(b"");
+    read(ctx, args, missing, |entry, reply| {
+        let text = text_of(entry)?;
+        let part = match is_reversed(start, end) {
+            true => 0..0,
+            false => clip(start, end, text.as_bytes().len()),
+        };
+        match text {
+            StringRef::Shared(bytes) => reply.bulk_shared(&bytes.slice(part)),
+            _ => reply.bulk(&text.as_bytes()[part]),
+        }
+        Ok(())
+    })
 }
 
 fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let key = ctx.key(args.get(1));
-    let len = match ctx.keyspace.peek_db(ctx.db).read(&key) {
-        None => {
-            notify_key_miss(ctx, &key);
-            0
-        }
-        Some(entry) => text_of(entry)?.as_bytes().len(),
-    };
-    ctx.reply.count(len);
-    Ok(())
+    read_number(ctx, args, |entry| Ok(text_of(entry)?.as_bytes().len()))
 }
 
 /// Whether `entry` has a string of `len` bytes.

@@ -1,22 +1,22 @@
 //! INCREX: a counter with bounds and an expire time. One command is a rate limiter.
 
 use super::options::Timing;
-use super::{CHANGE, GROW, delete, notify_write, propagate_set, text_of};
+use super::{delete, notify_write, propagate_set, text_of};
+use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_double};
 use dovetail_context::command::expire::{Unit, add_jitter, deadline};
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::{Args, Reply};
 use std::cmp::Ordering;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
     .of(Group::String, "8.8.0", "O(1)")
-    .flags(GROW.union(Flags::FAST))
+    .flags(FAST_GROW)
     .keys(&[Keys::first(CHANGE)])
     .doc(
         "key [BYINT increment | BYFLOAT increment] [LBOUND lower-bound] [UBOUND upper-bound] [SATURATE] \
@@ -29,7 +29,7 @@ pub const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
 /// hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire`, `persist`, or `del` if the
 /// expire time is in the past.
 fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(args)?;
+    let request = IncrexOptions::read(args)?;
     let counter = request.counter()?;
     let at = match request.timing {
         Timing::Set(unit, word) => {
@@ -79,12 +79,10 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, deadline: Deadline, had_
     let over = matches!(deadline, Deadline::At(at) if ctx.keyspace.is_past(at));
     let kept = if over { Deadline::Keep } else { deadline };
     let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, kept);
-    notify_write(ctx, key, stored, event);
+    notify_write(ctx, key, stored, EventClasses::STRING, event);
     match deadline {
         _ if over => {
-            delete(ctx, key);
-            let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
-            return ctx.propagate_removal(key.bytes, is_lazy);
+            return delete(ctx, key, ctx.config.memory.lazyfree_lazy_expire);
         }
         Deadline::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
         Deadline::Clear if had_deadline => {
@@ -104,9 +102,9 @@ enum Increment<'a> {
     Float(&'a [u8]),
 }
 
-/// The options.
+/// The options of INCREX.
 #[derive(Clone, Copy, Debug)]
-struct Request<'a> {
+struct IncrexOptions<'a> {
     increment: Option<Increment<'a>>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
@@ -118,7 +116,7 @@ struct Request<'a> {
     only_first_deadline: bool,
 }
 
-impl<'a> Request<'a> {
+impl<'a> IncrexOptions<'a> {
     /// Reads the words from 2 on. No option may be repeated.
     fn read(args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self {

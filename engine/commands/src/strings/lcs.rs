@@ -4,15 +4,15 @@
 //! bit for each pair that says which string to shorten when walking back.
 //! Cost: O(n m) time, and one bit of memory for each pair; no bits if only the length is needed.
 
-use super::{READ, notify_key_miss};
+use super::notify_key_miss;
+use crate::rows::READ;
 use dovetail_context::command::options::integer;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
     .of(
         Group::String,
         "7.0.0",
@@ -131,8 +131,9 @@ fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
     let is_long = |run: &&Run| i64::try_from(run.len).is_ok_and(|len| len >= request.length_min);
     let reply = &mut ctx.reply;
     reply.map(2);
-    reply.bulk(b"matches");
-    reply.array(common.runs.iter().filter(is_long).count());
+    reply
+        .field("matches")
+        .array(common.runs.iter().filter(is_long).count());
     for run in common.runs.iter().filter(is_long) {
         reply.array(if request.with_lengths { 3 } else { 2 });
         for end in [run.a_end, run.b_end] {
@@ -144,8 +145,7 @@ fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
             reply.count(run.len);
         }
     }
-    reply.bulk(b"len");
-    reply.count(common.len);
+    reply.field("len").count(common.len);
 }
 
 /// How much to compute.

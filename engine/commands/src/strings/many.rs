@@ -1,22 +1,21 @@
 //! MGET, MSET, MSETNX and MSETEX.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{GROW, INSERT, OVERWRITE, READ, notify_key_miss, propagate_set, reply_text, store};
+use super::reply_missing;
+use super::{propagate_set, reply_text, store};
+use crate::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::batch::each_key;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 use std::ops::Range;
 
-const MANY: &str = "O(N) where N is the number of keys";
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("mget", -2, mget)
-        .of(Group::String, "1.0.0", MANY)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .of(Group::String, "1.0.0", PER_KEY)
+        .flags(FAST_READ)
         .keys(&[Keys::all(READ)])
         .tips(&["request_policy:multi_shard"])
         .doc(
@@ -24,7 +23,7 @@ pub const SPECS: &[Spec] = &[
             "Returns the strings at several keys at once.",
         ),
     Spec::new("mset", -3, mset)
-        .of(Group::String, "1.0.1", MANY)
+        .of(Group::String, "1.0.1", PER_KEY)
         .flags(GROW)
         .keys(&[Keys::range(1, -1, 2, OVERWRITE)])
         .tips(&[
@@ -36,15 +35,15 @@ pub const SPECS: &[Spec] = &[
             "Stores several strings at once.",
         ),
     Spec::new("msetnx", -3, msetnx)
-        .of(Group::String, "1.0.1", MANY)
+        .of(Group::String, "1.0.1", PER_KEY)
         .flags(GROW)
-        .keys(&[Keys::range(1, -1, 2, INSERT)])
+        .keys(&[Keys::range(1, -1, 2, CREATE)])
         .doc(
             "key value [key value ...]",
             "Stores several strings if none of the keys exists.",
         ),
     Spec::new("msetex", -4, msetex)
-        .of(Group::String, "9.1.0", MANY)
+        .of(Group::String, "9.1.0", PER_KEY)
         .flags(GROW)
         .keys(&[Keys::counted_step(1, 2, OVERWRITE)])
         .tips(&[
@@ -65,10 +64,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
         shown += 1;
         match ctx.keyspace.peek_db(ctx.db).read(key) {
-            None => {
-                ctx.reply.null();
-                notify_key_miss(ctx, key);
-            }
+            None => reply_missing(ctx, key),
             Some(entry) => match StringRef::of(entry) {
                 None => ctx.reply.null(),
                 Some(text) => reply_text(&mut ctx.reply, &text),

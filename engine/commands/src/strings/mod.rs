@@ -3,29 +3,23 @@
 //! Not here: SET and its variants (`set`); several keys at once (`many`); counters (`counters`), and those with
 //! bounds (`increx`); APPEND and ranges (`edit`); LCS (`lcs`); digests and conditions on the old string (`compare`).
 
-mod compare;
-mod counters;
-mod edit;
-mod increx;
-mod lcs;
-mod many;
+pub(crate) mod compare;
+pub(crate) mod counters;
+pub(crate) mod edit;
+pub(crate) mod increx;
+pub(crate) mod lcs;
+pub(crate) mod many;
 mod options;
-mod set;
+pub(crate) mod set;
 
-pub use compare::SPECS as COMPARE_SPECS;
-pub use counters::SPECS as COUNTER_SPECS;
-pub use edit::SPECS as EDIT_SPECS;
-pub use increx::SPECS as INCREX_SPECS;
-pub use lcs::SPECS as LCS_SPECS;
-pub use many::SPECS as MANY_SPECS;
-pub use set::SPECS as SET_SPECS;
-
+use crate::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_base::number::Digits;
 use dovetail_context::command::collections::notify_key_miss;
+use dovetail_context::command::collections::{notify_write, remove_key};
 use dovetail_context::command::expire::{add_jitter, deadline};
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};
@@ -33,30 +27,21 @@ use dovetail_memory::NewBody;
 use dovetail_resp::{Args, Reply};
 use options::{Accepts, SetOptions, Timing};
 
-const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-const CHANGE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
-const OVERWRITE: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
-const INSERT: KeyFlags = KeyFlags::OW.union(KeyFlags::INSERT);
-const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
-
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("get", 2, get)
         .of(Group::String, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns the string at a key."),
     Spec::new("getdel", 2, getdel)
         .of(Group::String, "6.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(TAKE)])
         .doc("key", "Returns the string at a key and removes the key."),
     Spec::new("getex", -2, getex)
         .traits(Traits::MAY_ONLY_READ)
         .of(Group::String, "6.2.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(&[Keys::first(CHANGE).note("RW and UPDATE because the deadline may change")])
         .doc(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
@@ -75,9 +60,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     if reply_read(ctx, &key)? == Found::Yes {
-        delete(ctx, &key);
-        let is_lazy = ctx.config.memory.lazyfree_lazy_user_del;
-        ctx.propagate_removal(key.bytes, is_lazy);
+        delete(ctx, &key, ctx.config.memory.lazyfree_lazy_user_del);
     }
     Ok(())
 }
@@ -100,9 +83,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_text(&mut ctx.reply, &text);
     match (wanted, options.timing) {
         (Some(at), _) if ctx.keyspace.is_past(at) => {
-            delete(ctx, &key);
-            let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
-            ctx.propagate_removal(key.bytes, is_lazy);
+            delete(ctx, &key, ctx.config.memory.lazyfree_lazy_expire);
         }
         (Some(at), Timing::Set(unit, _)) => {
             let at = add_jitter(ctx, at, unit);
@@ -163,14 +144,10 @@ fn reply_text(reply: &mut Reply<'_>, text: &StringRef<'_>) {
     }
 }
 
-/// Removes an existing key and adds the notification `del`.
-fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>) {
-    let was_there = ctx.keyspace.db(ctx.db).remove(key);
-    debug_assert!(
-        was_there,
-        "subscribers would hear of a key that was not there"
-    );
-    ctx.notify(EventClasses::GENERIC, "del", key.bytes);
+/// Removes an existing key, and propagates that as UNLINK if `is_lazy`, else as DEL.
+fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
+    remove_key(ctx, key);
+    ctx.propagate_removal(key.bytes, is_lazy);
 }
 
 /// The body of a record that stores word `index`.
@@ -195,7 +172,7 @@ fn store(
     let body = body_of_word(args, index);
     let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, deadline);
     if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, key, stored, "set");
+        notify_write(ctx, key, stored, EventClasses::STRING, "set");
         if matches!(deadline, Deadline::At(_)) {
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
         }
@@ -216,12 +193,4 @@ fn propagate_set(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], deadline: Deadline
             ctx.propagate_as(&[b"SET", key, value, b"PXAT", at.as_bytes()]);
         }
     }
-}
-
-/// Adds the notifications for a string that was written.
-fn notify_write(ctx: &mut Ctx<'_>, key: &Key<'_>, stored: Stored, event: &'static str) {
-    if stored == Stored::Created {
-        ctx.notify(EventClasses::NEW, "new", key.bytes);
-    }
-    ctx.notify(EventClasses::STRING, event, key.bytes);
 }

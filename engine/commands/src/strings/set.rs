@@ -1,17 +1,15 @@
 //! SET and its variants, and GETSET.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{
-    CHANGE, GROW, INSERT, OVERWRITE, notify_key_miss, propagate_set, reply_read, reply_text, store,
-    text_of,
-};
+use super::reply_missing;
+use super::{propagate_set, reply_read, reply_text, store, text_of};
+use crate::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
 use dovetail_context::command::expire::{Unit, add_jitter, deadline};
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_resp::Args;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("set", -3, set)
         .of(Group::String, "1.0.0", "O(1)")
         .flags(GROW)
@@ -33,8 +31,8 @@ pub const SPECS: &[Spec] = &[
         ]),
     Spec::new("setnx", 3, setnx)
         .of(Group::String, "1.0.0", "O(1)")
-        .flags(GROW.union(Flags::FAST))
-        .keys(&[Keys::first(INSERT)])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(CREATE)])
         .doc(
             "key value",
             "Stores a string at a key that does not exist yet.",
@@ -60,7 +58,7 @@ pub const SPECS: &[Spec] = &[
         .deprecated("2.6.12", "`SET` with `PX`"),
     Spec::new("getset", 3, getset)
         .of(Group::String, "1.0.0", "O(1)")
-        .flags(GROW.union(Flags::FAST))
+        .flags(FAST_GROW)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key value",
@@ -94,10 +92,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     if options.returns_old {
         match old {
-            None => {
-                ctx.reply.null();
-                notify_key_miss(ctx, &key);
-            }
+            None => reply_missing(ctx, &key),
             Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
         }
     }

@@ -1,12 +1,12 @@
 //! Sorted sets: union, intersection and difference. The inputs may also be sets.
 
-use super::{Scores, propagate_add, reply_head, reply_member, score_at, store_result};
+use super::{Scores, reply_head, reply_member, score_at, store_result};
+use crate::common::propagate_zadd;
+use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::DbIndex;
 use dovetail_context::command::collections::{count_limit, notify_key_miss};
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
@@ -19,17 +19,13 @@ const COST: &str =
     "O(N)+O(M*log(M)) where N is the number of members of all inputs and M that of the result";
 const INTER_COST: &str = "O(N*K)+O(M*log(M)) where N is the size of the smallest input, K the \
                           number of inputs and M the size of the result";
-const STORED: &[Keys] = &[
-    Keys::first(KeyFlags::OW.union(KeyFlags::UPDATE)),
-    Keys::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
-];
+const STORED: &[Keys] = &[Keys::first(OVERWRITE), Keys::counted(2, READ)];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zunion", -3, zunion)
         .of(Group::SortedSet, "6.2.0", COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::counted(1, READ)])
         .doc(
             "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
              [WITHSCORES]",
@@ -38,7 +34,7 @@ pub const SPECS: &[Spec] = &[
     Spec::new("zinter", -3, zinter)
         .of(Group::SortedSet, "6.2.0", INTER_COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::counted(1, READ)])
         .doc(
             "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
              [WITHSCORES]",
@@ -47,14 +43,14 @@ pub const SPECS: &[Spec] = &[
     Spec::new("zdiff", -3, zdiff)
         .of(Group::SortedSet, "6.2.0", COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::counted(1, READ)])
         .doc(
             "numkeys key [key ...] [WITHSCORES]",
             "Returns the members of the first sorted set that are in no other.",
         ),
     Spec::new("zunionstore", -4, zunionstore)
         .of(Group::SortedSet, "2.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
@@ -63,7 +59,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("zinterstore", -4, zinterstore)
         .of(Group::SortedSet, "2.0.0", INTER_COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
@@ -72,7 +68,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("zdiffstore", -4, zdiffstore)
         .of(Group::SortedSet, "6.2.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(GROW)
         .keys(STORED)
         .doc(
             "destination numkeys key [key ...]",
@@ -85,7 +81,7 @@ pub const SPECS: &[Spec] = &[
             "O(N*K) where N is the size of the smallest input and K the number of inputs",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::counted(1, READ)])
         .doc(
             "numkeys key [key ...] [LIMIT limit]",
             "Returns the size of the intersection of several sorted sets.",
@@ -106,7 +102,7 @@ fn zdiff(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: an array of members in the order of their scores, with the scores if WITHSCORES is given.
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
-    let request = Request::read(ctx, args, op, Form::Reply)?;
+    let request = Combination::read(ctx, args, op, Form::Reply)?;
     let result = request.combine(ctx, args);
     let (reply, len) = (&mut ctx.reply, result.len());
     reply_head(reply, len, request.scores);
@@ -133,7 +129,7 @@ fn zdiffstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: how many members the destination has. An empty result removes the destination.
 fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static str) -> Outcome {
-    let request = Request::read(ctx, args, op, Form::Store)?;
+    let request = Combination::read(ctx, args, op, Form::Store)?;
     let result = request.combine(ctx, args);
     let target = ctx.key(args.get(1));
     let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
@@ -145,7 +141,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
         ctx.propagate_as(&[b"DEL", target.bytes]);
         let members: Vec<(&[u8], f64)> = result.iter_from(0).collect();
         if !members.is_empty() {
-            propagate_add(ctx, target.bytes, &members);
+            propagate_zadd(ctx, target.bytes, None, &members);
         }
     }
     store_result(ctx, &target, result, event);
@@ -154,7 +150,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
 
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Request::read(ctx, args, Op::Inter, Form::Count)?;
+    let request = Combination::read(ctx, args, Op::Inter, Form::Count)?;
     let inputs = request.inputs(ctx.keyspace, ctx.db, args);
     let mut count = 0;
     intersect(&inputs, Aggregate::Sum, &mut |_, _| {
@@ -166,7 +162,7 @@ fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         "{count} members were counted, at most {} were wanted",
         request.limit
     );
-    ctx.reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+    ctx.reply.unsigned(count);
     Ok(())
 }
 
@@ -234,8 +230,8 @@ const fn number_or_0(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// The arguments of a command.
-struct Request {
+/// Which sorted sets a command combines, and how.
+struct Combination {
     op: Op,
     /// The words that are keys.
     keys: Range<usize>,
@@ -254,7 +250,7 @@ struct Input<'a> {
     weight: f64,
 }
 
-impl Request {
+impl Combination {
     /// Reads all words. The types of the keys are checked before the options, as Redis does.
     fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
         let at = if form == Form::Store { 2 } else { 1 };

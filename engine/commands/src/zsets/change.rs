@@ -2,12 +2,14 @@
 
 use super::bounds::{LexRange, ScoreRange};
 use super::{score_at, zset_of};
+use crate::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_context::command::collections::{
     has_elements, range_of, remove_elements, remove_emptied,
 };
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::sorted_sets::{AddOptions, add_members};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
@@ -16,16 +18,22 @@ use std::ops::Range;
 const RANGE_COST: &str =
     "O(log(N)+M) where N is the size of the sorted set and M the number of members removed";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const fn remover(name: &'static str, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, 4, run)
+        .of(Group::SortedSet, since, RANGE_COST)
+        .flags(Flags::WRITE)
+        .keys(const { &[Keys::first(DELETE)] })
+}
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zadd", -4, zadd)
         .of(
             Group::SortedSet,
             "1.2.0",
             "O(log(N)) for each member, where N is the size of the sorted set",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]",
             "Adds members to a sorted set, or changes their scores.",
@@ -41,10 +49,8 @@ pub const SPECS: &[Spec] = &[
             "1.2.0",
             "O(log(N)) where N is the size of the sorted set",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
-        .keys(&[Keys::first(
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
-        )])
+        .flags(FAST_GROW)
+        .keys(&[Keys::first(CHANGE)])
         .doc(
             "key increment member",
             "Increments the score of a member of a sorted set.",
@@ -55,37 +61,25 @@ pub const SPECS: &[Spec] = &[
             "1.2.0",
             "O(M*log(N)) where N is the size of the sorted set and M the number of members",
         )
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
+        .flags(FAST_WRITE)
+        .keys(&[Keys::first(DELETE)])
         .doc(
             "key member [member ...]",
             "Removes members of a sorted set.",
         )
         .history(&[("2.4.0", "Several members.")]),
-    Spec::new("zremrangebyrank", 4, zremrangebyrank)
-        .of(Group::SortedSet, "2.0.0", RANGE_COST)
-        .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
-        .doc(
-            "key start stop",
-            "Removes the members within a range of ranks.",
-        ),
-    Spec::new("zremrangebyscore", 4, zremrangebyscore)
-        .of(Group::SortedSet, "1.2.0", RANGE_COST)
-        .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
-        .doc(
-            "key min max",
-            "Removes the members whose scores are within a range.",
-        ),
-    Spec::new("zremrangebylex", 4, zremrangebylex)
-        .of(Group::SortedSet, "2.8.9", RANGE_COST)
-        .flags(Flags::WRITE)
-        .keys(&[Keys::first(KeyFlags::RW.union(KeyFlags::DELETE))])
-        .doc(
-            "key min max",
-            "Removes the members within a range of names.",
-        ),
+    remover("zremrangebyrank", zremrangebyrank, "2.0.0").doc(
+        "key start stop",
+        "Removes the members within a range of ranks.",
+    ),
+    remover("zremrangebyscore", zremrangebyscore, "1.2.0").doc(
+        "key min max",
+        "Removes the members whose scores are within a range.",
+    ),
+    remover("zremrangebylex", zremrangebylex, "2.8.9").doc(
+        "key min max",
+        "Removes the members within a range of names.",
+    ),
 ];
 
 /// Replies: how many members are new; with CH how many are new or changed; with INCR the new score, or

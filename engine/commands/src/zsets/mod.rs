@@ -5,27 +5,19 @@
 //! their bounds (`bounds`); set operations (`algebra`); popping, including blocking commands (`pops`); moving
 //! members to another sorted set (`transfer`); ZSCAN and random members (`scan`).
 
-mod algebra;
+pub(crate) mod algebra;
 mod bounds;
-mod change;
-mod pops;
-mod ranges;
-mod read;
-mod scan;
-mod transfer;
+pub(crate) mod change;
+pub(crate) mod pops;
+pub(crate) mod ranges;
+pub(crate) mod read;
+pub(crate) mod scan;
+pub(crate) mod transfer;
 
-pub use algebra::SPECS as ALGEBRA_SPECS;
-pub use change::SPECS as CHANGE_SPECS;
-pub use pops::SPECS as POP_SPECS;
-pub use ranges::SPECS as RANGE_SPECS;
-pub use read::SPECS as READ_SPECS;
-pub use scan::SPECS as SCAN_SPECS;
-pub use transfer::SPECS as TRANSFER_SPECS;
-
-use dovetail_base::double::{DoubleText, parse_score};
+use dovetail_base::double::parse_score;
+use dovetail_context::command::CmdError;
 use dovetail_context::command::collections::reply_item;
 use dovetail_context::command::sorted_sets::{rules, store_result, zset_of};
-use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::value::Item;
 use dovetail_resp::Reply;
 
@@ -59,20 +51,4 @@ fn reply_member(reply: &mut Reply<'_>, member: Item<'_>, score: f64, scores: Sco
     if scores == Scores::Shown {
         reply.double(score);
     }
-}
-
-/// Propagates that members have these scores in the sorted set at `key`.
-fn propagate_add(ctx: &mut Ctx<'_>, key: &[u8], members: &[(&[u8], f64)]) {
-    debug_assert!(!members.is_empty(), "replicas refuse a ZADD of nothing");
-    if !ctx.propagation.is_recording() {
-        return;
-    }
-    let scores: Vec<DoubleText> = (members.iter())
-        .map(|(_, score)| DoubleText::of(*score))
-        .collect();
-    let mut words: Vec<&[u8]> = vec![b"ZADD", key];
-    for ((member, _), score) in members.iter().zip(&scores) {
-        words.extend([score.as_bytes(), member]);
-    }
-    ctx.propagate_as(&words);
 }

@@ -1,13 +1,14 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
 use super::{Scores, reply_head, reply_member, zset_of};
+use crate::rows::{FAST_WRITE, TAKE};
 use dovetail_base::number::Digits;
 use dovetail_context::command::collections::{
     MultiPop, first_existing, has_elements, non_negative, remove_emptied, reply_item, wait_deadline,
 };
 use dovetail_context::command::ctx::{NullReply, WakeOn};
 use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
@@ -18,21 +19,13 @@ const COST: &str =
 const MPOP_COST: &str = "O(K)+O(M*log(N)) where K is the number of keys, N the size of the sorted \
                          set and M the number of members taken";
 const BPOP_COST: &str = "O(log(N)) where N is the size of the sorted set";
-const ONE: &[Keys] = &[Keys::first(
-    KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-)];
-const SEVERAL: &[Keys] = &[Keys::range(
-    1,
-    -2,
-    1,
-    KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-)];
+const ONE: &[Keys] = &[Keys::first(TAKE)];
+const SEVERAL: &[Keys] = &[Keys::range(1, -2, 1, TAKE)];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zpopmin", -2, zpopmin)
         .of(Group::SortedSet, "5.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(ONE)
         .doc(
             "key [count]",
@@ -40,7 +33,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("zpopmax", -2, zpopmax)
         .of(Group::SortedSet, "5.0.0", COST)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(FAST_WRITE)
         .keys(ONE)
         .doc(
             "key [count]",
@@ -48,7 +41,7 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("bzpopmin", -3, bzpopmin)
         .of(Group::SortedSet, "5.0.0", BPOP_COST)
-        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::FAST))
+        .flags(FAST_WRITE.union(Flags::BLOCKING))
         .keys(SEVERAL)
         .doc(
             "key [key ...] timeout",
@@ -58,7 +51,7 @@ pub const SPECS: &[Spec] = &[
         .history(&[("6.0.0", "The timeout may be a fraction.")]),
     Spec::new("bzpopmax", -3, bzpopmax)
         .of(Group::SortedSet, "5.0.0", BPOP_COST)
-        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::FAST))
+        .flags(FAST_WRITE.union(Flags::BLOCKING))
         .keys(SEVERAL)
         .doc(
             "key [key ...] timeout",
@@ -69,10 +62,7 @@ pub const SPECS: &[Spec] = &[
     Spec::new("zmpop", -4, zmpop)
         .of(Group::SortedSet, "7.0.0", MPOP_COST)
         .flags(Flags::WRITE)
-        .keys(&[Keys::counted(
-            1,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::counted(1, TAKE)])
         .doc(
             "numkeys key [key ...] <MIN|MAX> [COUNT count]",
             "Pops members from the first sorted set that is not empty.",
@@ -80,10 +70,7 @@ pub const SPECS: &[Spec] = &[
     Spec::new("bzmpop", -5, bzmpop)
         .of(Group::SortedSet, "7.0.0", MPOP_COST)
         .flags(Flags::WRITE.union(Flags::BLOCKING))
-        .keys(&[Keys::counted(
-            2,
-            KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE),
-        )])
+        .keys(&[Keys::counted(2, TAKE)])
         .doc(
             "timeout numkeys key [key ...] <MIN|MAX> [COUNT count]",
             "Pops members from the first sorted set that is not empty; blocks until there is one.",

@@ -2,25 +2,30 @@
 
 use super::bounds::{LexRange, ScoreRange};
 use super::{Scores, reply_head, reply_member, rules, store_result, zset_of};
+use crate::rows::{GROW, OVERWRITE, READ};
+use dovetail_context::command::collections::read;
 use dovetail_context::command::collections::{notify_key_miss, range_of};
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::Args;
+use dovetail_resp::Reply;
 use std::ops::Range;
 
 const COST: &str =
     "O(log(N)+M) where N is the size of the sorted set and M the number of members returned";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
-    Spec::new("zrange", -4, zrange)
-        .of(Group::SortedSet, "1.2.0", COST)
+const fn reader(name: &'static str, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, -4, run)
+        .of(Group::SortedSet, since, COST)
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(const { &[Keys::first(READ)] })
+}
+
+pub(crate) const SPECS: &[Spec] = &[
+    reader("zrange", zrange, "1.2.0")
         .doc(
             "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
             "Returns the members within a range of ranks, scores or names.",
@@ -35,57 +40,39 @@ pub const SPECS: &[Spec] = &[
             "6.2.0",
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(&[
-            Keys::first(KeyFlags::OW.union(KeyFlags::UPDATE)),
-            Keys::at(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
-        ])
+        .flags(GROW)
+        .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
         .doc(
             "dst src min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]",
             "Stores the members within a range of ranks, scores or names.",
         ),
-    Spec::new("zrevrange", -4, zrevrange)
-        .of(Group::SortedSet, "1.2.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    reader("zrevrange", zrevrange, "1.2.0")
         .doc(
             "key start stop [WITHSCORES] [XX]",
             "Returns the members within a range of ranks, highest score first.",
         )
         .deprecated("6.2.0", "`ZRANGE` with `REV`"),
-    Spec::new("zrangebyscore", -4, zrangebyscore)
-        .of(Group::SortedSet, "1.0.5", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    reader("zrangebyscore", zrangebyscore, "1.0.5")
         .doc(
             "key min max [WITHSCORES] [LIMIT offset count] [XX]",
             "Returns the members whose scores are within a range.",
         )
         .history(&[("2.0.0", "`WITHSCORES`.")])
         .deprecated("6.2.0", "`ZRANGE` with `BYSCORE`"),
-    Spec::new("zrevrangebyscore", -4, zrevrangebyscore)
-        .of(Group::SortedSet, "2.2.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    reader("zrevrangebyscore", zrevrangebyscore, "2.2.0")
         .doc(
             "key max min [WITHSCORES] [LIMIT offset count] [XX]",
             "Returns the members whose scores are within a range, highest first.",
         )
         .history(&[("2.1.6", "`min` and `max` may be exclusive.")])
         .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYSCORE`"),
-    Spec::new("zrangebylex", -4, zrangebylex)
-        .of(Group::SortedSet, "2.8.9", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    reader("zrangebylex", zrangebylex, "2.8.9")
         .doc(
             "key min max [LIMIT offset count] [XX]",
             "Returns the members within a range of names.",
         )
         .deprecated("6.2.0", "`ZRANGE` with `BYLEX`"),
-    Spec::new("zrevrangebylex", -4, zrevrangebylex)
-        .of(Group::SortedSet, "2.8.9", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    reader("zrevrangebylex", zrevrangebylex, "2.8.9")
         .doc(
             "key max min [LIMIT offset count] [XX]",
             "Returns the members within a range of names, last first.",
@@ -104,39 +91,34 @@ fn zrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn zrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(
-        ctx,
-        args,
-        CommandForm::fixed(By::Rank, Direction::Descending),
-    )
+    reply_fixed(ctx, args, By::Rank, Direction::Descending)
 }
 
 fn zrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(
-        ctx,
-        args,
-        CommandForm::fixed(By::Score, Direction::Ascending),
-    )
+    reply_fixed(ctx, args, By::Score, Direction::Ascending)
 }
 
 fn zrevrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(
-        ctx,
-        args,
-        CommandForm::fixed(By::Score, Direction::Descending),
-    )
+    reply_fixed(ctx, args, By::Score, Direction::Descending)
 }
 
 fn zrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(ctx, args, CommandForm::fixed(By::Lex, Direction::Ascending))
+    reply_fixed(ctx, args, By::Lex, Direction::Ascending)
 }
 
 fn zrevrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(
-        ctx,
-        args,
-        CommandForm::fixed(By::Lex, Direction::Descending),
-    )
+    reply_fixed(ctx, args, By::Lex, Direction::Descending)
+}
+
+/// Runs a command whose name says what the bounds are, and the order of the members.
+fn reply_fixed(ctx: &mut Ctx<'_>, args: &Args<'_>, by: By, direction: Direction) -> Outcome {
+    let form = CommandForm {
+        key: 1,
+        by: Some(by),
+        direction: Some(direction),
+        store: Store::Replied,
+    };
+    reply_range(ctx, args, form)
 }
 
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -190,17 +172,6 @@ struct CommandForm {
     /// The order of the members; `None`: REV decides.
     direction: Option<Direction>,
     store: Store,
-}
-
-impl CommandForm {
-    const fn fixed(by: By, direction: Direction) -> Self {
-        Self {
-            key: 1,
-            by: Some(by),
-            direction: Some(direction),
-            store: Store::Replied,
-        }
-    }
 }
 
 /// The bounds.
@@ -317,23 +288,20 @@ impl<'a> RangeRequest<'a> {
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, form: CommandForm) -> Outcome {
     let request = RangeRequest::read(args, form)?;
-    let key = ctx.key(args.get(form.key));
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
-        match request.tells_missing {
-            true => ctx.reply.null_array(),
-            false => ctx.reply.array(0),
-        }
-        notify_key_miss(ctx, &key);
-        return Ok(());
+    let missing = |reply: &mut Reply<'_>| match request.tells_missing {
+        true => reply.null_array(),
+        false => reply.array(0),
     };
-    let zset = zset_of(entry)?;
-    let ranks = request.ranks(zset);
-    let (reply, count, mut shown) = (&mut ctx.reply, ranks.len(), 0);
-    reply_head(reply, count, request.scores);
-    zset.range(ranks, request.direction, |member, score| {
-        reply_member(reply, member, score, request.scores);
-        shown += 1;
-    });
-    debug_assert_eq!(shown, count, "the members in the reply");
-    Ok(())
+    read(ctx, args, missing, |entry, reply| {
+        let zset = zset_of(entry)?;
+        let ranks = request.ranks(zset);
+        let (count, mut shown) = (ranks.len(), 0);
+        reply_head(reply, count, request.scores);
+        zset.range(ranks, request.direction, |member, score| {
+            reply_member(reply, member, score, request.scores);
+            shown += 1;
+        });
+        debug_assert_eq!(shown, count, "the members in the reply");
+        Ok(())
+    })
 }

@@ -2,20 +2,28 @@
 
 use super::bounds::{LexRange, ScoreRange};
 use super::zset_of;
+use crate::rows::{FAST_READ, READ};
 use dovetail_context::command::collections::{read, read_number};
 use dovetail_context::command::ctx::NullReply;
 use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(log(N)) where N is the size of the sorted set";
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const fn ranker(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, arity, run)
+        .of(Group::SortedSet, since, COST)
+        .flags(FAST_READ)
+        .keys(const { &[Keys::first(READ)] })
+}
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zscore", 3, zscore)
         .of(Group::SortedSet, "1.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
         .doc(
             "key member",
             "Returns the score of a member of a sorted set.",
@@ -26,46 +34,32 @@ pub const SPECS: &[Spec] = &[
             "6.2.0",
             "O(N) where N is the number of members",
         )
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
         .doc(
             "key member [member ...]",
             "Returns the scores of members of a sorted set.",
         ),
     Spec::new("zcard", 2, zcard)
         .of(Group::SortedSet, "1.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a sorted set has."),
-    Spec::new("zcount", 4, zcount)
-        .of(Group::SortedSet, "2.0.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .doc(
-            "key min max",
-            "Returns how many members have scores within a range.",
-        ),
-    Spec::new("zlexcount", 4, zlexcount)
-        .of(Group::SortedSet, "2.8.9", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
-        .doc(
-            "key min max",
-            "Returns how many members are within a range of names.",
-        ),
-    Spec::new("zrank", -3, zrank)
-        .of(Group::SortedSet, "2.0.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    ranker("zcount", 4, zcount, "2.0.0").doc(
+        "key min max",
+        "Returns how many members have scores within a range.",
+    ),
+    ranker("zlexcount", 4, zlexcount, "2.8.9").doc(
+        "key min max",
+        "Returns how many members are within a range of names.",
+    ),
+    ranker("zrank", -3, zrank, "2.0.0")
         .doc(
             "key member [WITHSCORE]",
             "Returns the rank of a member, lowest score first.",
         )
         .history(&[("7.2.0", "`WITHSCORE`.")]),
-    Spec::new("zrevrank", -3, zrevrank)
-        .of(Group::SortedSet, "2.0.0", COST)
-        .flags(Flags::READONLY.union(Flags::FAST))
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+    ranker("zrevrank", -3, zrevrank, "2.0.0")
         .doc(
             "key member [WITHSCORE]",
             "Returns the rank of a member, highest score first.",

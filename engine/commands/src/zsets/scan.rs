@@ -1,6 +1,7 @@
 //! Sorted sets: ZSCAN, and random members.
 
 use super::{Scores, reply_member, zset_of};
+use crate::rows::{READ, VARIES};
 use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
@@ -9,14 +10,13 @@ use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::command::{Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zrandmember", -2, zrandmember)
         .of(
             Group::SortedSet,
@@ -25,12 +25,12 @@ pub const SPECS: &[Spec] = &[
              set",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key [count [WITHSCORES]]",
             "Returns random members of a sorted set.",
         )
-        .tips(&["nondeterministic_output"]),
+        .tips(VARIES),
     Spec::new("zscan", -3, zscan)
         .of(
             Group::SortedSet,
@@ -38,12 +38,12 @@ pub const SPECS: &[Spec] = &[
             "O(1) for a call, O(N) for a walk over all N members",
         )
         .flags(Flags::READONLY)
-        .keys(&[Keys::first(KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
             "Iterates over the members of a sorted set, a few at a time.",
         )
-        .tips(&["nondeterministic_output"]),
+        .tips(VARIES),
 ];
 
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.

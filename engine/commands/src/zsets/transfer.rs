@@ -2,15 +2,15 @@
 
 use super::bounds::ScoreRange;
 use super::pops::end_of;
-use super::{propagate_add, rules, zset_of};
+use super::{rules, zset_of};
+use crate::common::propagate_zadd;
+use crate::rows::{GROW, TAKE, UPDATE};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::{
     has_elements, non_negative, notify_write, remove_emptied, wait_deadline,
 };
 use dovetail_context::command::ctx::{NullReply, WakeOn};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
 use dovetail_dataset::value::{Kind, with_text};
@@ -19,25 +19,22 @@ use dovetail_resp::Args;
 
 const COST: &str =
     "O(M*log(N)) where N is the size of the larger sorted set and M the number of members moved";
-const MOVED: &[Keys] = &[
-    Keys::first(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE)),
-    Keys::at(2, KeyFlags::RW.union(KeyFlags::UPDATE)),
-];
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[
+const MOVED_MEMBERS: &[Keys] = &[Keys::first(TAKE), Keys::at(2, UPDATE)];
+
+pub(crate) const SPECS: &[Spec] = &[
     Spec::new("zmove", -4, zmove)
         .of(Group::SortedSet, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(MOVED)
+        .flags(GROW)
+        .keys(MOVED_MEMBERS)
         .doc(
             "src dst <MIN|MAX|BYSCORE min max> [COUNT count]",
             "Moves the members with the lowest, the highest or some scores to another sorted set.",
         ),
     Spec::new("bzmove", -5, bzmove)
         .of(Group::SortedSet, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING))
-        .keys(MOVED)
+        .flags(GROW.union(Flags::BLOCKING))
+        .keys(MOVED_MEMBERS)
         .doc(
             "src dst <MIN|MAX> timeout [COUNT count]",
             "Moves the members with the lowest or highest scores to another sorted set; blocks \
@@ -45,8 +42,8 @@ pub const SPECS: &[Spec] = &[
         ),
     Spec::new("zmovemember", -6, zmovemember)
         .of(Group::SortedSet, "8.12.0", COST)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
-        .keys(MOVED)
+        .flags(GROW)
+        .keys(MOVED_MEMBERS)
         .doc(
             "src dst [NX|XX] MEMBERS nummembers member [member ...]",
             "Moves members by their names from one sorted set to another.",
@@ -240,7 +237,7 @@ fn finish_move(
         let names = moved.iter().map(|(name, _)| *name);
         let words: Vec<&[u8]> = head.into_iter().chain(names).collect();
         ctx.propagate_as(&words);
-        propagate_add(ctx, to.bytes, moved);
+        propagate_zadd(ctx, to.bytes, None, moved);
     }
     ctx.reply.array(moved.len());
     for (name, score) in moved {

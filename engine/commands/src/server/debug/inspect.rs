@@ -1,10 +1,10 @@
 //! DEBUG OBJECT, HTSTATS and HTSTATS-KEY: how values and hash tables are stored.
 
+use crate::common::compression;
 use dovetail_base::DbIndex;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::serialized_length;
 use dovetail_dataset::value::list::{List, ListRef, StoredNode};
 use dovetail_dataset::value::{bucket_fill_of, encoding_of};
@@ -21,15 +21,12 @@ pub(super) fn object(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(_) => return Err(ctx.usage_error(args)),
     };
     let entry = stored_entry(ctx, args.get(2))?;
-    let compression = match ctx.config.persistence.rdbcompression {
-        true => Compression::On,
-        false => Compression::Off,
-    };
+
     let length = match is_fast {
         true => String::new(),
         false => format!(
             " serializedlength:{}",
-            serialized_length(entry, compression)
+            serialized_length(entry, compression(ctx))
         ),
     };
     let line = format!(

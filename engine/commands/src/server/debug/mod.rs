@@ -10,6 +10,7 @@ mod protocol;
 mod switches;
 
 use super::digest;
+use crate::rows::ADMIN;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::number::{parse_double, parse_i64};
@@ -24,10 +25,9 @@ use dovetail_resp::Args;
 use dovetail_seam::log_event;
 use std::ops::RangeInclusive;
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("debug", -2, debug)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("debug", -2, debug)
     .of(Group::Server, "1.0.0", "Depends on the subcommand")
-    .flags(super::ADMIN)
+    .flags(ADMIN)
     .doc("subcommand [argument [argument ...]]", "Tools for tests.")];
 
 /// A subcommand of DEBUG.

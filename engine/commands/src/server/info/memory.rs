@@ -1,6 +1,6 @@
 //! The section memory.
 
-use super::{InfoFields, View, difference, human, ratio};
+use super::{InfoFields, View, human, ratio};
 use crate::server::memory::Usage;
 
 /// Memory use by purpose, and the figures of the allocator.
@@ -16,12 +16,9 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let facts = &view.facts;
     let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * ratio(part, whole));
     let beyond_start = facts.used_memory.saturating_sub(usage.startup);
-    out.put("used_memory", facts.used_memory);
-    out.put("used_memory_human", human(facts.used_memory));
-    out.put("used_memory_rss", facts.rss);
-    out.put("used_memory_rss_human", human(facts.rss));
-    out.put("used_memory_peak", usage.peak);
-    out.put("used_memory_peak_human", human(usage.peak));
+    out.put_size("used_memory", facts.used_memory);
+    out.put_size("used_memory_rss", facts.rss);
+    out.put_size("used_memory_peak", usage.peak);
     out.put(
         "used_memory_peak_perc",
         percent(facts.used_memory, usage.peak),
@@ -33,11 +30,7 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         "used_memory_dataset_perc",
         percent(usage.dataset(), beyond_start),
     );
-    out.put("total_system_memory", facts.total_system_memory);
-    out.put(
-        "total_system_memory_human",
-        human(facts.total_system_memory),
-    );
+    out.put_size("total_system_memory", facts.total_system_memory);
 }
 
 /// Memory of scripts and functions.
@@ -56,38 +49,31 @@ fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("number_of_functions", functions.count());
     out.put("number_of_libraries", functions.libraries().len());
     out.put("used_memory_vm_functions", functions.vm_memory());
-    out.put("used_memory_vm_total", machines);
-    out.put("used_memory_vm_total_human", human(machines));
+    out.put_size("used_memory_vm_total", machines);
     out.put("used_memory_functions", libraries);
-    out.put("used_memory_scripts", cache + libraries);
-    out.put("used_memory_scripts_human", human(cache + libraries));
+    out.put_size("used_memory_scripts", cache + libraries);
 }
 
 fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let (facts, memory) = (&view.facts, &view.ctx.config.memory);
     let [allocated, active, resident, muzzy] = usage.allocator;
-    let two = |value: f64| format!("{value:.2}");
-    out.put("maxmemory", memory.maxmemory.bytes);
-    out.put("maxmemory_human", human(memory.maxmemory.bytes));
+
+    out.put_size("maxmemory", memory.maxmemory.bytes);
     out.put("maxmemory_policy", memory.maxmemory_policy.word());
     out.put("allocator_allocated", allocated);
     out.put("allocator_active", active);
     out.put("allocator_resident", resident);
     out.put("allocator_muzzy", muzzy);
-    out.put("allocator_frag_ratio", two(ratio(active, allocated)));
-    out.put("allocator_frag_bytes", difference(active, allocated));
-    out.put("allocator_rss_ratio", two(ratio(resident, active)));
-    out.put("allocator_rss_bytes", difference(resident, active));
-    out.put("rss_overhead_ratio", two(ratio(facts.rss, resident)));
-    out.put("rss_overhead_bytes", difference(facts.rss, resident));
-    out.put(
-        "mem_fragmentation_ratio",
-        two(ratio(facts.rss, facts.used_memory)),
-    );
-    out.put(
-        "mem_fragmentation_bytes",
-        difference(facts.rss, facts.used_memory),
-    );
+    let names = [
+        "allocator_frag",
+        "allocator_rss",
+        "rss_overhead",
+        "mem_fragmentation",
+    ];
+    for (name, (ratio, bytes)) in names.iter().zip(usage.excesses(facts.rss)) {
+        out.put(format_args!("{name}_ratio"), format_args!("{ratio:.2}"));
+        out.put(format_args!("{name}_bytes"), bytes);
+    }
 }
 
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {

@@ -11,21 +11,18 @@ mod replication;
 mod server;
 mod stats;
 
+use crate::common::db_indexes;
+use crate::rows::{ANY_STATE, PER_SHARD};
 use dovetail_context::command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_context::command::{Ctx, Group, Outcome, Spec};
 use dovetail_resp::Args;
 use std::fmt::{Display, Write};
 
-/// The commands of this file.
-pub const SPECS: &[Spec] = &[Spec::new("info", -1, info)
+pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
     .of(Group::Server, "1.0.0", "O(1)")
-    .flags(super::ALWAYS)
+    .flags(ANY_STATE)
     .categories(dovetail_context::command::Categories::DANGEROUS)
-    .tips(&[
-        "nondeterministic_output",
-        "request_policy:all_shards",
-        "response_policy:special",
-    ])
+    .tips(PER_SHARD)
     .history(&[("7.0.0", "Several sections in one call.")])
     .doc(
         "[section [section ...]]",
@@ -68,6 +65,12 @@ impl InfoFields {
         // Writing to a string cannot fail.
         let _ = write!(self.0, "{name}:{value}\r\n");
     }
+
+    /// Adds a number of bytes, and the same for humans as `name_human`.
+    fn put_size(&mut self, name: &str, bytes: u64) {
+        self.put(name, bytes);
+        self.put(format_args!("{name}_human"), human(bytes));
+    }
 }
 
 /// When a section is included.
@@ -83,81 +86,40 @@ enum Shown {
 
 /// One section.
 struct Section {
-    /// The argument that selects it.
-    name: &'static str,
-    /// The title of the section in the reply.
+    /// The title of the section in the reply. In any case of letters, it is also the argument that selects the section.
     title: &'static str,
     shown: Shown,
     put: fn(&View<'_, '_>, &mut InfoFields),
 }
 
 const fn section(
-    name: &'static str,
     title: &'static str,
     shown: Shown,
     put: fn(&View<'_, '_>, &mut InfoFields),
 ) -> Section {
-    let mut at = 0;
-    while at < name.len() {
-        assert!(
-            !name.as_bytes()[at].is_ascii_uppercase(),
-            "arguments are compared in lower case"
-        );
-        at += 1;
-    }
-    Section {
-        name,
-        title,
-        shown,
-        put,
-    }
+    Section { title, shown, put }
 }
 
 /// All sections, in the order of the reply.
 const SECTIONS: &[Section] = &[
-    section("server", "Server", Shown::ByDefault, server::server),
-    section("clients", "Clients", Shown::ByDefault, clients::clients),
-    section("memory", "Memory", Shown::ByDefault, memory::memory),
-    section(
-        "persistence",
-        "Persistence",
-        Shown::ByDefault,
-        persistence::persistence,
-    ),
-    section("threads", "Threads", Shown::ByDefault, server::threads),
-    section("stats", "Stats", Shown::ByDefault, stats::stats),
-    section(
-        "replication",
-        "Replication",
-        Shown::ByDefault,
-        replication::replication,
-    ),
-    section("cpu", "CPU", Shown::ByDefault, server::cpu),
-    section("modules", "Modules", Shown::ByDefault, |_, _| {}),
-    section(
-        "commandstats",
-        "Commandstats",
-        Shown::WithAll,
-        stats::commandstats,
-    ),
-    section(
-        "errorstats",
-        "Errorstats",
-        Shown::ByDefault,
-        stats::errorstats,
-    ),
-    section(
-        "latencystats",
-        "Latencystats",
-        Shown::WithAll,
-        stats::latencystats,
-    ),
-    section("cluster", "Cluster", Shown::ByDefault, cluster),
-    section("keyspace", "Keyspace", Shown::ByDefault, stats::keyspace),
-    section("hotkeys", "Hotkeys", Shown::ByDefault, stats::hotkeys),
-    section("tls", "TLS", Shown::WithAll, server::tls),
-    section("conditions", "Conditions", Shown::WithAll, conditions),
-    section("debug", "Debug", Shown::ByName, stats::debug),
+    section("Server", Shown::ByDefault, server::server),
+    section("Clients", Shown::ByDefault, clients::clients),
+    section("Memory", Shown::ByDefault, memory::memory),
+    section("Persistence", Shown::ByDefault, persistence::persistence),
+    section("Threads", Shown::ByDefault, server::threads),
+    section("Stats", Shown::ByDefault, stats::stats),
+    section("Replication", Shown::ByDefault, replication::replication),
+    section("CPU", Shown::ByDefault, server::cpu),
+    section("Modules", Shown::ByDefault, |_, _| {}),
+    section("Commandstats", Shown::WithAll, stats::commandstats),
+    section("Errorstats", Shown::ByDefault, stats::errorstats),
+    section("Latencystats", Shown::WithAll, stats::latencystats),
+    section("Cluster", Shown::ByDefault, cluster),
+    section("Keyspace", Shown::ByDefault, stats::keyspace),
+    section("Hotkeys", Shown::ByDefault, stats::hotkeys),
+    section("TLS", Shown::WithAll, server::tls),
+    section("Conditions", Shown::WithAll, conditions),
+    section("Debug", Shown::ByName, stats::debug),
 ];
 
 /// Replies: verbatim text; empty when none of the given sections exists.
@@ -224,14 +186,13 @@ fn is_wanted(section: &Section, args: &Args<'_>) -> bool {
         .any(|word| match word.to_ascii_lowercase().as_slice() {
             b"default" => by_default,
             b"all" | b"everything" => section.shown != Shown::ByName,
-            name => name == section.name.as_bytes(),
+            name => name.eq_ignore_ascii_case(section.title.as_bytes()),
         })
 }
 
 /// Adds the lookup counters of all databases to the statistics of the keyspace.
 pub(super) fn collect_lookup_counts(ctx: &mut Ctx<'_>) {
-    for db in 0..ctx.keyspace.count() {
-        let index = dovetail_base::DbIndex(u32::try_from(db).unwrap_or(0));
+    for index in db_indexes(ctx.keyspace) {
         let (hits, misses) = ctx.keyspace.db(index).take_lookups();
         ctx.keyspace.stats.hits += hits;
         ctx.keyspace.stats.misses += misses;

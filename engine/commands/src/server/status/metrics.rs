@@ -8,16 +8,22 @@ use super::names;
 use super::readiness;
 use crate::server::info::{View, counters};
 use crate::server::memory::Usage;
+use dovetail_base::Micros;
 use dovetail_context::command::Ctx;
 use dovetail_context::command::conditions;
 use dovetail_context::command::roles::replica_address;
 use dovetail_context::observe::histogram::Histogram;
 use dovetail_context::observe::stats::CommandStats;
+use dovetail_context::replication::Replica;
 use std::fmt::{Display, Write as _};
 
 /// The text that is being written.
 #[derive(Debug, Default)]
-struct MetricText(String);
+struct MetricText {
+    text: String,
+    /// The name of the metric that the next samples belong to.
+    name: String,
+}
 
 /// The name and the value of a label.
 type Label<'a> = (&'a str, &'a str);
@@ -26,36 +32,42 @@ impl MetricText {
     /// Begins a metric. All its samples follow.
     fn metric(&mut self, name: &str, kind: &str, help: &str) {
         for (start, text) in [("# HELP ", help), ("# TYPE ", kind)] {
-            self.0.extend([start, name, " ", text, "\n"]);
+            self.text.extend([start, name, " ", text, "\n"]);
         }
+        name.clone_into(&mut self.name);
     }
 
-    fn sample(&mut self, name: &str, labels: &[Label<'_>], value: impl Display) {
-        self.0.push_str(name);
+    fn sample(&mut self, labels: &[Label<'_>], value: impl Display) {
+        self.part("", labels, value);
+    }
+
+    /// A sample of a summary or a histogram, whose name ends with `suffix`.
+    fn part(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
+        self.text.extend([&self.name, suffix]);
         for (at, (label, text)) in labels.iter().enumerate() {
-            self.0.push(if at == 0 { '{' } else { ',' });
-            self.0.push_str(label);
-            self.0.push_str("=\"");
+            self.text.push(if at == 0 { '{' } else { ',' });
+            self.text.push_str(label);
+            self.text.push_str("=\"");
             self.escaped(text);
-            self.0.push('"');
+            self.text.push('"');
         }
         if !labels.is_empty() {
-            self.0.push('}');
+            self.text.push('}');
         }
         // Writing to a string cannot fail.
-        let _ = writeln!(self.0, " {value}");
+        let _ = writeln!(self.text, " {value}");
     }
 
     fn escaped(&mut self, text: &str) {
         if !text.contains(['\n', '"', '\\']) {
-            self.0.push_str(text);
+            self.text.push_str(text);
             return;
         }
         for letter in text.chars() {
             match letter {
-                '\n' => self.0.push_str("\\n"),
-                '"' | '\\' => self.0.extend(['\\', letter]),
-                _ => self.0.push(letter),
+                '\n' => self.text.push_str("\\n"),
+                '"' | '\\' => self.text.extend(['\\', letter]),
+                _ => self.text.push(letter),
             }
         }
     }
@@ -63,13 +75,13 @@ impl MetricText {
     /// A gauge with one sample.
     fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "gauge", help);
-        self.sample(name, &[], value);
+        self.sample(&[], value);
     }
 
     /// A counter with one sample.
     fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "counter", help);
-        self.sample(name, &[], value);
+        self.sample(&[], value);
     }
 }
 
@@ -82,7 +94,8 @@ type Fields<'i> = [(&'i str, &'i str)];
 /// The whole document.
 pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     let view = View::of(ctx);
-    let mut out = MetricText(String::with_capacity(USUAL_BYTES));
+    let mut out = MetricText::default();
+    out.text.reserve(USUAL_BYTES);
     out.gauge("redis_up", "Whether the server answers.", 1);
     let info = counters(&view);
     let info = info.lines().filter_map(|line| line.split_once(':'));
@@ -96,7 +109,7 @@ pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     replicas(&view, &mut out);
     primary(&view, &info, &mut out);
     own(&view, &mut out);
-    out.0
+    out.text
 }
 
 /// The fields of INFO that are numbers.
@@ -117,7 +130,7 @@ fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
             value.parse::<f64>().is_ok(),
             "{field} is no number: {value}"
         );
-        out.sample(&name, &[], value);
+        out.sample(&[], value);
     }
 }
 
@@ -146,7 +159,7 @@ fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
         "gauge",
         "The version, the role and the process of this server.",
     );
-    out.sample("redis_instance_info", &labels, 1);
+    out.sample(&labels, 1);
     let started = ctx.observed.stats.started_unix_secs;
     out.gauge(
         "redis_start_time_seconds",
@@ -192,22 +205,18 @@ fn databases(view: &View<'_, '_>, out: &mut MetricText) {
         .collect();
     out.metric("redis_db_keys", "gauge", "Number of keys.");
     for (name, db) in &shown {
-        out.sample("redis_db_keys", &[("db", name)], db.len());
+        out.sample(&[("db", name)], db.len());
     }
     let help = "Number of keys with an expire time.";
     out.metric("redis_db_keys_expiring", "gauge", help);
     for (name, db) in &shown {
-        out.sample(
-            "redis_db_keys_expiring",
-            &[("db", name)],
-            db.with_deadline(),
-        );
+        out.sample(&[("db", name)], db.with_deadline());
     }
     let help = "The average time to live of the keys that expire.";
     out.metric("redis_db_avg_ttl_seconds", "gauge", help);
     for (name, db) in shown.iter().filter(|(_, db)| !db.is_empty()) {
         let ttl = seconds(db.mean_ttl_ms() * 1000);
-        out.sample("redis_db_avg_ttl_seconds", &[("db", name)], ttl);
+        out.sample(&[("db", name)], ttl);
     }
 }
 
@@ -250,7 +259,7 @@ fn commands(view: &View<'_, '_>, out: &mut MetricText) {
     for metric in PER_COMMAND {
         out.metric(metric.name, "counter", metric.help);
         for (command, stats) in &used {
-            out.sample(metric.name, &[("cmd", command)], (metric.value)(stats));
+            out.sample(&[("cmd", command)], (metric.value)(stats));
         }
     }
     let timed = used.iter();
@@ -265,28 +274,19 @@ type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
 
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
-    const NAME: &str = "redis_latency_percentiles_usec";
     let wanted = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
     let wanted: Vec<_> = wanted.iter().map(|it| (*it, it.to_string())).collect();
     let help =
         "Durations of the calls in microseconds, since the start or the last CONFIG RESETSTAT.";
-    out.metric(NAME, "summary", help);
+    out.metric("redis_latency_percentiles_usec", "summary", help);
     for (command, stats, times) in timed {
         for (percent, text) in &wanted {
             let micros = times.quantile(*percent) as f64 / 1000.0;
-            out.sample(NAME, &[("cmd", command), ("quantile", text)], micros);
+            out.sample(&[("cmd", command), ("quantile", text)], micros);
         }
         let labels = [("cmd", *command)];
-        out.sample(
-            "redis_latency_percentiles_usec_sum",
-            &labels,
-            stats.nanos / 1000,
-        );
-        out.sample(
-            "redis_latency_percentiles_usec_count",
-            &labels,
-            times.total(),
-        );
+        out.part("_sum", &labels, stats.nanos / 1000);
+        out.part("_count", &labels, times.total());
     }
 }
 
@@ -303,23 +303,15 @@ fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
     for (command, stats, times) in timed {
         let mut bucket = |limit: &str, count: u64| {
             let labels = [("cmd", *command), ("le", limit)];
-            out.sample("redis_commands_latencies_usec_bucket", &labels, count);
+            out.part("_bucket", &labels, count);
         };
         for (text, count) in texts.iter().zip(times.counts_up_to(&limits)) {
             bucket(text, count);
         }
         bucket("+Inf", times.total());
         let labels = [("cmd", *command)];
-        out.sample(
-            "redis_commands_latencies_usec_sum",
-            &labels,
-            stats.nanos / 1000,
-        );
-        out.sample(
-            "redis_commands_latencies_usec_count",
-            &labels,
-            times.total(),
-        );
+        out.part("_sum", &labels, stats.nanos / 1000);
+        out.part("_count", &labels, times.total());
     }
 }
 
@@ -365,12 +357,12 @@ fn errors(view: &View<'_, '_>, out: &mut MetricText) {
     let mut others = 0;
     for (prefix, count) in &view.ctx.observed.stats.errors_by_prefix {
         match ERROR_CODES.binary_search(&&**prefix) {
-            Ok(_) => out.sample("redis_errors_total", &[("err", prefix)], count),
+            Ok(_) => out.sample(&[("err", prefix)], count),
             Err(_) => others += count,
         }
     }
     if others > 0 {
-        out.sample("redis_errors_total", &[("err", "other")], others);
+        out.sample(&[("err", "other")], others);
     }
 }
 
@@ -399,55 +391,44 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "When the latency monitor last recorded this event, in unix time.";
     out.metric("redis_latency_spike_last", "gauge", help);
     for (event, (second, _)) in &events {
-        out.sample("redis_latency_spike_last", &[("event_name", event)], second);
+        out.sample(&[("event_name", event)], second);
     }
     let help = "How long the event took when it was last recorded.";
     out.metric("redis_latency_spike_duration_seconds", "gauge", help);
     for (event, (_, millis)) in &events {
         let duration = seconds(u64::from(*millis) * 1000);
-        out.sample(
-            "redis_latency_spike_duration_seconds",
-            &[("event_name", event)],
-            duration,
-        );
+        out.sample(&[("event_name", event)], duration);
     }
 }
 
 fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
-    let rows = ctx.replication.replicas.servers().map(|replica| {
-        let address = replica_address(replica, ctx.clients).unwrap_or_default();
-        let state = replica.stage.word().unwrap_or_default();
-        (address, replica.port.to_string(), state, replica)
-    });
-    let rows: Vec<_> = rows.collect();
-    let help = "Time since the last acknowledgement of a replica.";
-    out.metric("redis_connected_slave_lag_seconds", "gauge", help);
-    for (ip, port, state, replica) in &rows {
-        let labels = [
-            ("slave_ip", &**ip),
-            ("slave_port", port),
-            ("slave_state", state),
-        ];
-        out.sample(
+    type Figure = fn(&Replica, Micros) -> u64;
+    let metrics: [(&str, &str, Figure); 2] = [
+        (
             "redis_connected_slave_lag_seconds",
-            &labels,
-            replica.lag_secs(now),
-        );
-    }
-    let help = "The offset that a replica has acknowledged.";
-    out.metric("redis_connected_slave_offset_bytes", "gauge", help);
-    for (ip, port, state, replica) in &rows {
-        let labels = [
-            ("slave_ip", &**ip),
-            ("slave_port", port),
-            ("slave_state", state),
-        ];
-        out.sample(
+            "Time since the last acknowledgement of a replica.",
+            Replica::lag_secs,
+        ),
+        (
             "redis_connected_slave_offset_bytes",
-            &labels,
-            replica.acked_offset,
-        );
+            "The offset that a replica has acknowledged.",
+            |replica, _| replica.acked_offset,
+        ),
+    ];
+    for (name, help, figure) in metrics {
+        out.metric(name, "gauge", help);
+        for replica in ctx.replication.replicas.servers() {
+            let ip = replica_address(replica, ctx.clients).unwrap_or_default();
+            let port = replica.port.to_string();
+            let state = replica.stage.word().unwrap_or_default();
+            let labels = [
+                ("slave_ip", &*ip),
+                ("slave_port", &port),
+                ("slave_state", state),
+            ];
+            out.sample(&labels, figure(replica, now));
+        }
     }
 }
 
@@ -482,12 +463,12 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     ];
     for (name, help, value) in samples {
         out.metric(name, "gauge", help);
-        out.sample(name, &labels, value);
+        out.sample(&labels, value);
     }
     let [host, port] = labels;
     let read_only = ("read_only", field(info, "slave_read_only"));
     out.metric("redis_slave_info", "gauge", "The primary of this replica.");
-    out.sample("redis_slave_info", &[host, port, read_only], 1);
+    out.sample(&[host, port, read_only], 1);
 }
 
 /// What only this server has.
@@ -502,7 +483,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         "gauge",
         "The version, and how the server waits for sockets.",
     );
-    out.sample("dovetail_info", &labels, 1);
+    out.sample(&labels, 1);
     let is_ready = readiness::obstacle(ctx).is_none();
     out.gauge(
         "dovetail_ready",
@@ -514,7 +495,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let present = ctx.observed.conditions.present();
     for name in conditions::names() {
         let holds = present.iter().any(|it| it.name == name);
-        out.sample("dovetail_condition", &[("name", name)], u8::from(holds));
+        out.sample(&[("name", name)], u8::from(holds));
     }
     out.metric(
         "dovetail_memory_bytes",
@@ -522,7 +503,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         "Used memory by its purpose.",
     );
     for (purpose, bytes) in Usage::of(ctx, &view.facts).purposes() {
-        out.sample("dovetail_memory_bytes", &[("purpose", purpose)], bytes);
+        out.sample(&[("purpose", purpose)], bytes);
     }
     let help = "Keys that have expired and still take memory.";
     out.gauge(
@@ -534,27 +515,17 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
     out.gauge("dovetail_hottest_key_ratio", help, ratio);
-    let loop_counters = &stats.counters;
-    let counters = [
-        (
-            "dovetail_poller_waits_total",
-            "How many times the event loop has waited.",
-            loop_counters.waits,
-        ),
-        (
-            "dovetail_poller_events_total",
-            "Events that the event loop has handled.",
-            loop_counters.events,
-        ),
-        (
-            "dovetail_poller_syscalls_total",
-            "System calls that the event loop has made for sockets.",
-            loop_counters.calls.syscalls,
-        ),
-    ];
-    for (name, help, value) in counters {
-        out.counter(name, help, value);
-    }
+    let counters = &stats.counters;
+    let help = "How many times the event loop has waited.";
+    out.counter("dovetail_poller_waits_total", help, counters.waits);
+    let help = "Events that the event loop has handled.";
+    out.counter("dovetail_poller_events_total", help, counters.events);
+    let help = "System calls that the event loop has made for sockets.";
+    out.counter(
+        "dovetail_poller_syscalls_total",
+        help,
+        counters.calls.syscalls,
+    );
     let help = "Time that the event loop has worked, without waiting.";
     out.counter(
         "dovetail_loop_busy_seconds_total",
@@ -565,7 +536,6 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
 }
 
 fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
-    const NAME: &str = "dovetail_certificate_expires_timestamp_seconds";
     let all = &view.certificates;
     let all = [
         ("server", &all.server),
@@ -573,17 +543,13 @@ fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
         ("ca", &all.authority),
     ];
     out.metric(
-        NAME,
+        "dovetail_certificate_expires_timestamp_seconds",
         "gauge",
         "When a TLS certificate expires, in unix time.",
     );
     for (name, certificate) in all {
         if let Some(certificate) = certificate {
-            out.sample(
-                NAME,
-                &[("certificate", name)],
-                certificate.expires_unix_secs,
-            );
+            out.sample(&[("certificate", name)], certificate.expires_unix_secs);
         }
     }
 }
@@ -595,8 +561,8 @@ mod tests {
     #[test]
     fn labels_are_escaped() {
         let mut out = MetricText::default();
-        out.sample("a", &[("b", "x\"\\\ny"), ("c", "")], 1);
-        out.sample("a", &[], seconds(1_000_002));
-        assert_eq!(out.0, "a{b=\"x\\\"\\\\\\ny\",c=\"\"} 1\na 1.000002\n");
+        out.sample(&[("b", "x\"\\\ny"), ("c", "")], 1);
+        out.sample(&[], seconds(1_000_002));
+        assert_eq!(out.text, "a{b=\"x\\\"\\\\\\ny\",c=\"\"} 1\na 1.000002\n");
     }
 }

@@ -17,7 +17,7 @@ use dovetail_context::command::document::{Content, Document};
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// All documents. The browser loads the first four together.
-pub const DOCUMENTS: &[Document] = &[
+pub(crate) const DOCUMENTS: &[Document] = &[
     Document {
         path: "/",
         media_type: "text/html; charset=utf-8",
