@@ -52,15 +52,13 @@ const RUN_ID_BYTES: usize = 20;
 /// Everything that is needed to create a server.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The configuration.
     pub(crate) config: Config,
     /// The configuration file, if there is one.
     pub(crate) config_file: Option<PathBuf>,
-    /// The log.
     pub(crate) log: Rc<Log>,
     /// Where requests to stop come from.
     pub(crate) stop_source: StopSource,
-    /// Is notified when the server accepts clients.
+    /// The supervisor to notify when the server accepts clients.
     pub(crate) supervisor: Option<Supervisor>,
     /// How to start this program again.
     pub(crate) invoked: Option<Invoked>,

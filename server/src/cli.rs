@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
-/// What the program should do.
+/// The task that the command line gives the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Invocation {
     /// Print the version.
@@ -24,7 +24,7 @@ pub(crate) enum Invocation {
     Other(Vec<OsString>),
 }
 
-/// What a health check asks the server.
+/// The question of a health check to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     /// Whether the server serves its data.
@@ -46,7 +46,7 @@ pub(crate) enum Defaults {
 /// Where the configuration comes from. Later sources override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sources {
-    /// What applies without any of the following.
+    /// The values of the directives that no other source sets.
     pub(crate) defaults: Defaults,
     /// The configuration file.
     pub(crate) file: Option<PathBuf>,
@@ -59,10 +59,10 @@ pub(crate) struct Sources {
 /// Whether to read configuration from standard input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum StandardInput {
-    /// Do not read it.
+    /// The server does not read standard input.
     #[default]
     Unused,
-    /// Read it.
+    /// The server reads standard input.
     Read,
 }
 

@@ -30,28 +30,29 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 /// compete with the replies that have waited for the journal, and of several changes in a row it writes only some.
 const REPLACEMENT_DELAY: Micros = Micros::from_millis(2);
 
-/// What the cluster bus needs from this process.
+/// The log and the files of this process, for the cluster bus.
 #[derive(Debug)]
 struct NodeHost {
     log: Rc<Log>,
-    /// Its thread writes only the journal, so that waits for no other job.
+    /// The thread of this disk writes only the journal, so the journal waits for no other job.
     journal_disk: Box<dyn Disk + Send>,
-    /// Its thread replaces `nodes.conf`.
+    /// The thread of this disk replaces `nodes.conf`.
     node_disk: Box<dyn Disk + Send>,
     path: PathBuf,
     files: Arc<Files>,
     journal: Journal,
-    /// What the threads have done. Without a version, it is a replacement of `nodes.conf` that follows the journal.
+    /// The results of both threads. A result without a version is from a replacement of `nodes.conf`.
     results: (Sender<Finished>, Receiver<Finished>),
     /// The bus waits for a result.
     is_saving: bool,
-    /// Why `nodes.conf` could not be replaced, until the bus knows it.
+    /// Why `nodes.conf` could not be replaced. The reason is kept until the bus has asked for it.
     failure: Option<HostError>,
-    /// That has failed. Until it succeeds, a version counts as saved only when `nodes.conf` has it.
+    /// The last replacement of `nodes.conf` has failed. Until one succeeds, a version counts as saved only when that file has
+    /// it.
     is_failing: bool,
 }
 
-/// The version that the bus has saved, and what was done.
+/// The version that the bus has saved, and the result of the job.
 type Finished = (Option<Arc<Version>>, Done);
 
 impl NodeHost {
@@ -131,7 +132,7 @@ impl ClusterHost for NodeHost {
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         self.journal_disk.finish_jobs();
         self.node_disk.finish_jobs();
-        // The version of this call replaces what they have written.
+        // The version of this call replaces the versions that the threads have written.
         let _ignored = self.finished_save();
         (self.is_saving, self.failure) = (false, None);
         let version = self.journal.next(text);

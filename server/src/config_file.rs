@@ -19,7 +19,6 @@ use std::path::{Component, Path, PathBuf};
 /// A configuration and its file.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    /// The configuration.
     pub(crate) config: Config,
     /// Absolute path of the configuration file.
     pub(crate) file: Option<PathBuf>,
@@ -264,7 +263,7 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     // An error means that the temporary file was not created.
     let _ignored = fs::remove_file(&temporary);
     match is_irreplaceable(&error) {
-        // If this fails too, its reason is the one that the operator can remove.
+        // If writing in place fails too, report that error: it is the one that the operator can fix.
         true => write_in_place(&path, &old, &new),
         false => Err(error),
     }
@@ -317,7 +316,7 @@ pub(crate) fn replace(
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    // Only then does the new file survive a power loss.
+    // The new name survives a power loss only after the folder is synced.
     sync_folder(path)
 }
 

@@ -14,7 +14,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// What the arguments of a container ask for.
+/// The program that the arguments of a container ask for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// The server or a sentinel, with these arguments. The first one is the name of the program.
@@ -28,7 +28,7 @@ pub(crate) fn is_entrypoint(program: &OsStr) -> bool {
     program.as_bytes().ends_with(b"dovetail-entrypoint")
 }
 
-/// What `arguments` ask for; without the name of this program.
+/// The program that `arguments` ask for. They do not include the name of this program.
 pub(crate) fn wanted(arguments: Vec<OsString>) -> Wanted {
     let with_name = |name: &str, rest: &[OsString]| {
         let words = [&[OsString::from(name)], rest].concat();

@@ -41,7 +41,7 @@ pub(crate) fn check(question: Question, server: Invocation) -> Result<()> {
     let answer = ask(&config)?;
     match obstacle(&answer) {
         Some(why) if question == Question::IsReady => bail!("not ready: {why}"),
-        // Also an error shows that the server works, for example that it wants a password.
+        // An error reply, such as a demand for a password, also shows that the server works.
         _ => Ok(()),
     }
 }
@@ -59,7 +59,7 @@ fn obstacle(answer: &Answer) -> Option<&str> {
         .then_some("the replica does not have the data of its primary yet")
 }
 
-/// What the server says.
+/// The replies of the server to a health check.
 #[derive(Debug)]
 struct Answer {
     /// The reply to PING.
@@ -78,7 +78,7 @@ fn first_process() -> Option<Invocation> {
     is_ours.then(|| cli::parse(words).ok()).flatten()
 }
 
-/// Asks the server on the first way that it offers.
+/// Asks the server over TCP, or else over TLS, or else over its unix socket.
 fn ask(config: &Config) -> Result<Answer> {
     let unix = &config.network.unixsocket;
     let (port, tls_port) = (config.network.port, config.tls.tls_port);

@@ -1,5 +1,5 @@
-//! What the engine and the event loop need from the process: clock, log, signals, listeners, child processes,
-//! and the configuration file.
+//! The process as the engine and the event loop see it: clock, log, signals, listeners, child processes, and the
+//! configuration file.
 
 use crate::config_file;
 use crate::listeners::Listeners;
@@ -60,7 +60,6 @@ pub(crate) enum StopSource {
 /// The process, as the engine sees it.
 #[derive(Debug)]
 pub(crate) struct ServerHost {
-    /// The log.
     pub(crate) log: Rc<Log>,
     /// The listening sockets.
     pub(crate) listeners: Rc<RefCell<Listeners>>,
@@ -86,11 +85,11 @@ pub(crate) struct ServerHost {
     pub(crate) lazyfree: Lazyfree,
     /// Looks up host names.
     pub(crate) resolver: Resolver,
-    /// Is notified when the server accepts clients.
+    /// The supervisor to notify when the server accepts clients.
     pub(crate) supervisor: Option<Supervisor>,
     /// Tells the supervisor how far loading has come.
     pub(crate) loading_reports: LoadingReports,
-    /// What the process may use.
+    /// The memory and processor time that the process may use.
     pub(crate) resources: Resources,
     /// How to start this program again; `None` if that is not possible.
     pub(crate) invoked: Option<Invoked>,
@@ -343,7 +342,7 @@ impl Host for ServerHost {
         self.raise_descriptors(config)?;
         let maxmemory = config.memory.maxmemory;
         if maxmemory.is_auto && maxmemory.bytes == 0 {
-            // It was set just now. The limits of a container may have changed since the start.
+            // `maxmemory auto` was set just now. The limits of a container may have changed since the start.
             self.resources = Resources::now();
         }
         self.resources.choose(config);
@@ -580,7 +579,6 @@ pub(crate) fn resolve(resolver: &mut Resolver, name: &str, port: u16) -> Lookup 
 pub(crate) struct ServerLoopHost {
     /// Shows that the event loop is not blocked.
     pub(crate) heartbeat: Heartbeat,
-    /// The log.
     pub(crate) log: Rc<Log>,
     /// The listening sockets.
     pub(crate) listeners: Rc<RefCell<Listeners>>,

@@ -35,7 +35,6 @@ const GROUPS: &str = "/etc/group";
 pub(crate) enum ListenError {
     /// An address of the directive `bind` cannot be used with this port. The log has the reason.
     Tcp {
-        /// The port.
         port: u16,
     },
     /// The unix socket cannot be opened.
@@ -140,7 +139,7 @@ struct Listener {
 #[derive(Debug)]
 struct UnixListener {
     id: ListenerId,
-    /// Removed together with the listener. Without it, clients see at once that nobody listens.
+    /// The file is removed together with the listener, so that clients see at once that no server listens.
     _file: SocketFile,
     /// A duplicate of the poller's descriptor.
     socket: Fd,
@@ -184,7 +183,7 @@ struct ListenerChange {
 /// A port to listen on.
 #[derive(Clone, Copy, Debug)]
 struct Port<'a> {
-    /// The directive that sets it.
+    /// The directive that sets the port.
     directive: &'static str,
     /// 0: the server does not listen.
     number: u16,

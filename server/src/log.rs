@@ -24,7 +24,7 @@ pub(crate) const MONTHS: [&str; 12] = [
 /// The role of the process. Lines in the format of Redis show it as a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Reading its configuration; `C`.
+    /// The process reads its configuration; `C`.
     Starting,
     /// A primary; `M`.
     Primary,
@@ -67,14 +67,13 @@ struct Entry<'a> {
     fields: &'a [LogField<'a>],
 }
 
-/// The format of lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LineFormat {
     format: LogFormat,
     timestamp: LogTimestamp,
 }
 
-/// What may change while the process runs. The logs of all its threads share it.
+/// The settings of the log that may change while the process runs. All threads share them.
 #[derive(Clone, Copy, Debug)]
 struct Present {
     level: dovetail_config::LogLevel,
@@ -87,7 +86,7 @@ struct Present {
 pub(crate) struct Log {
     /// Path from the directive `logfile`; `None` is standard output.
     path: Option<PathBuf>,
-    /// The logs of all threads share it, so that none of them keeps a deleted file open.
+    /// The open file. All threads share it, so that no thread keeps a deleted file open.
     file: Arc<Mutex<Option<Arc<LogFile>>>>,
     /// The log of the system, which gets all lines, too.
     syslog: Option<Arc<Syslog>>,

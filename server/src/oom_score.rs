@@ -11,9 +11,7 @@ const LIMITS: (i32, i32) = (-1000, 1000);
 /// The processes that have a score of their own, in the order of `oom-score-adj-values`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Process {
-    /// A primary.
     Primary = 0,
-    /// A replica.
     Replica = 1,
     /// A child process that saves the dataset.
     Child = 2,

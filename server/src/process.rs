@@ -167,7 +167,7 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
         let tried = sets.len();
         sets.retain(|(other, _)| *other != part);
         if sets.len() == tried {
-            // The system does not even tell which ones the process may use.
+            // The system cannot even report which CPUs the process may use.
             sets.clear();
         }
         let name = lists.iter().find(|(_, other, _)| *other == part);

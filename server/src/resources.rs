@@ -16,7 +16,7 @@ const SAVED_PERCENT: u64 = 60;
 const UNSAVED_PERCENT: u64 = 80;
 const MIB: u64 = 1 << 20;
 
-/// What this process may use.
+/// The memory and processor time that this process may use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resources {
     allowance: Allowance,
@@ -53,7 +53,7 @@ impl Resources {
         self.allowance.cpu_percent.unwrap_or(0)
     }
 
-    /// Replaces what the operator has left to the server.
+    /// Chooses the values of the directives that the operator has set to `auto`.
     pub(crate) fn choose(&self, config: &mut Config) {
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
@@ -70,7 +70,7 @@ impl Resources {
         }
     }
 
-    /// The lines for the log: what the server may use, and what follows.
+    /// The lines for the log: the resources of the server, and the limits that follow from them.
     pub(crate) fn report(&self, config: &Config) -> Vec<(LogEvent, String)> {
         let memory = memory_text(self.memory_bytes() / MIB * MIB);
         let source = match self.limit() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The environment variable with the milliseconds that the new program waits first. Meanwhile nothing listens.
 const PAUSE: &str = "DOVETAIL_RESTART_PAUSE_MS";
 
-/// Waits if the program before this one has asked for it.
+/// Waits for the pause that DEBUG RESTART has asked for, if this start is such a restart.
 pub(crate) fn pause() {
     let millis = std::env::var(PAUSE).ok().and_then(|text| text.parse().ok());
     if let Some(millis) = millis {
@@ -30,7 +30,7 @@ pub(crate) struct Invoked {
 }
 
 impl Invoked {
-    /// Call it before the working directory changes. `None` if the program cannot be started in the same way again:
+    /// Call this before the working directory changes. `None` if the program cannot be started in the same way again:
     /// configuration from standard input can be read once.
     pub(crate) fn with(words: &[OsString]) -> Option<Self> {
         if words.iter().skip(1).any(|word| word == "-") {

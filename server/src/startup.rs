@@ -135,7 +135,7 @@ fn prepare(loaded: Loaded) -> Result<Prepared> {
     } else {
         Launcher::default()
     };
-    // Without it, the report is in the log of the server only.
+    // If syslog cannot be opened, the report of a panic is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
     panic::install(log.path().map(PathBuf::from), syslog);
     Ok(Prepared {
@@ -301,7 +301,7 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     }
 }
 
-/// What lets clients on other machines connect, if they cannot yet.
+/// The setting that would let clients on other machines connect, if they cannot yet.
 fn remedy_for_others(config: &Config) -> Option<&'static str> {
     let this_machine = Config::default().network.bind;
     if config.network.port == 0 {

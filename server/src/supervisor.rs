@@ -32,7 +32,6 @@ pub(crate) enum Supervisor {
     Unsupervised,
     /// systemd, with its notification socket.
     Systemd(OsString),
-    /// upstart.
     Upstart,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Syslog {
 }
 
 impl Syslog {
-    /// Opens it, if `config` asks for it.
+    /// Opens the connection to syslog, if `config` asks for it.
     ///
     /// # Errors
     /// When descriptors have run out.

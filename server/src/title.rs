@@ -4,7 +4,7 @@ use dovetail_backends::sys::title::ProcessTitle;
 use dovetail_config::{Config, Text};
 use std::path::Path;
 
-/// The title, and what stands for `{title}` in its template.
+/// The title of the process, and the text for `{title}` in its template.
 #[derive(Debug)]
 pub(crate) struct Title {
     place: ProcessTitle,
@@ -26,7 +26,7 @@ impl Title {
         })
     }
 
-    /// Shows what `config` says. `mode` is `[cluster]`, `[sentinel]` or empty.
+    /// Sets the title from the template in `config`. `mode` is `[cluster]`, `[sentinel]` or empty.
     pub(crate) fn show(&mut self, config: &Config, file: Option<&Path>, mode: &str) {
         self.place.set(&render(config, &self.program, file, mode));
     }

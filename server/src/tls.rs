@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// the log otherwise.
 const FAILURES_EVERY: Micros = Micros::from_secs(1);
 
-/// Who logs that an outgoing connection has failed.
+/// The part that logs the failure of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutgoingFailures {
     /// The machine does.

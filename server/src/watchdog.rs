@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(crate) struct Heartbeat(Arc<AtomicU64>);
 
 impl Heartbeat {
-    /// Only the event loop calls it.
+    /// Notes that the event loop is running. Only the event loop calls this.
     pub(crate) fn beat(&self) {
         let count = self.0.load(Ordering::Relaxed);
         self.0.store(count.wrapping_add(1), Ordering::Relaxed);
@@ -36,7 +36,7 @@ pub(crate) struct Watchdog {
     heartbeat: Heartbeat,
     waker: Arc<Waker>,
     period_ms: u32,
-    /// Drop it to end the thread.
+    /// Dropping this sender ends the thread.
     thread: Option<Sender<()>>,
 }
 
@@ -51,7 +51,7 @@ impl Watchdog {
         }
     }
 
-    /// Watches with this period from now on; 0 ends it.
+    /// Watches with this period from now on; 0 stops the watchdog.
     ///
     /// # Errors
     /// When the system starts no thread.

@@ -1,4 +1,4 @@
-//! What rules need to know about the commands: their names, their subcommands and their categories.
+//! The names, subcommands and categories of all commands, for the rules of users.
 
 use super::categories::Categories;
 use super::rules::RuleError;
@@ -14,7 +14,7 @@ pub struct CommandFacts<'a> {
     pub container: Option<u16>,
     /// The categories of the command.
     pub categories: Categories,
-    /// Whether clients may run it before they have logged in. Then no rule can forbid it.
+    /// Whether clients may run the command before they log in. No rule can forbid such a command.
     pub needs_no_login: bool,
 }
 
@@ -56,7 +56,7 @@ impl CommandSet {
     }
 }
 
-/// What the name in a `+` or `-` rule stands for.
+/// The command or category that a `+` or `-` rule names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target<'n> {
     /// A command with all its subcommands, or a single subcommand.
@@ -88,7 +88,7 @@ impl Catalog {
     pub fn new(commands: &[CommandFacts<'_>], is_missing: fn(&[u8]) -> bool) -> Self {
         let empty = CommandSet::empty(commands.len());
         let mut catalog = Self {
-            // The names are known, so nobody can choose some that collide.
+            // The names are fixed, so an attacker cannot choose names that collide.
             by_name: map(0),
             subcommands: vec![Vec::new(); commands.len()],
             categories: Vec::new(),

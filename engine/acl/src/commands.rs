@@ -1,4 +1,4 @@
-//! The rules for commands, such as `+@read -get`, and what they add up to.
+//! The rules for commands, such as `+@read -get`, and the set of commands that they allow.
 
 use super::catalog::{Catalog, CommandSet, Target};
 use super::rules::RuleError;

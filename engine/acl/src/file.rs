@@ -6,7 +6,7 @@ use super::{User, Users, parse_user};
 use dovetail_config::{PubsubDefault, text};
 use std::rc::Rc;
 
-/// What the errors of a file end with.
+/// The last sentence of each error about an ACL file.
 const NOTHING_CHANGED: &str =
     "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
 

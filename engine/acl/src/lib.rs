@@ -131,7 +131,7 @@ impl Acl {
         self.catalog.command(name)
     }
 
-    /// The user that every client is before it logs in.
+    /// The user of every client that has not logged in.
     ///
     /// # Panics
     /// Never: this user cannot be removed.
@@ -141,8 +141,8 @@ impl Acl {
         user.expect("the default user cannot be removed")
     }
 
-    /// The user that a client becomes with this name and password. `None` if the password is wrong, or nobody can
-    /// log in with this name.
+    /// The user that a client becomes with this name and password. `None` if the password is wrong, or the user is missing or
+    /// disabled.
     #[must_use]
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&Rc<User>> {
         // Compute the digest in any case: the time must not show which names exist.

@@ -62,7 +62,7 @@ impl DeniedIn {
     }
 }
 
-/// What one entry is about.
+/// A denied request or login: the subject of one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
     /// The kind of thing that the server has denied.
@@ -71,7 +71,7 @@ pub struct Denied {
     pub context: DeniedIn,
     /// The command, key, channel or database.
     pub object: Box<[u8]>,
-    /// The user; for a login, the one that the client has tried to be.
+    /// The name of the user; for a login, the name that the client has sent.
     pub user: Box<[u8]>,
 }
 
@@ -80,9 +80,9 @@ pub struct Denied {
 pub struct LogEntry {
     /// A number that grows with each entry.
     pub id: u64,
-    /// What was denied.
+    /// The denied request or login.
     pub denied: Denied,
-    /// How many times it has happened.
+    /// How many times the same denial has happened.
     pub count: u64,
     /// The client that was denied last, as CLIENT LIST shows it.
     pub client: String,
@@ -99,7 +99,7 @@ const TEXT_MAX: usize = 1024;
 /// The newest denials.
 #[derive(Debug, Default)]
 pub struct AccessLog {
-    /// The one that has changed last comes first.
+    /// The entries, the most recently changed one first.
     entries: VecDeque<LogEntry>,
     next_id: u64,
 }

@@ -1,4 +1,4 @@
-//! What the subcommands of ACL reply, on servers and on sentinels.
+//! The replies of the subcommands of ACL, on servers and on sentinels.
 
 use super::{AccessLog, Categories, DeniedFor, Selector, User, UserError};
 use dovetail_base::Now;
@@ -13,15 +13,15 @@ pub const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use 
 /// The error of ACL DELUSER for the default user.
 pub const DEFAULT_USER_STAYS: &str = "ERR The 'default' user cannot be removed";
 
-/// The error of ACL GENPASS for a length that it cannot make.
+/// The error of ACL GENPASS for an invalid number of bits.
 pub const WRONG_PASSWORD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, \
     a positive number up to 4096";
 
 /// The maximum number of bits of a password that ACL GENPASS makes, and the usual number.
 const PASSWORD_BITS: (i64, i64) = (4096, 256);
 
-/// Makes a password for ACL GENPASS, in hexadecimal digits; `None` if it cannot have this many bits. `draw` fills a
-/// buffer with bytes that nobody can guess.
+/// Makes a password for ACL GENPASS, in hexadecimal digits; `None` if it cannot have this many bits. `draw` fills a buffer
+/// with secret random bytes.
 ///
 /// # Errors
 /// Those of `draw`.
@@ -122,7 +122,7 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
         reply.null();
         return;
     };
-    // Flags, passwords and selectors, beside what each selector has.
+    // The fields are flags, passwords and selectors, and those of the root selector.
     reply.map(3 + fields_of(root).len());
     reply.bulk(b"flags");
     let flags = user.flags();
@@ -145,7 +145,8 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
     }
 }
 
-/// What ACL GETUSER says about a selector. Databases are named only if a rule limits them, which Redis cannot do.
+/// The fields of a selector in the reply of ACL GETUSER. Databases are named only if a rule limits them, which Redis cannot
+/// do.
 fn fields_of(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
     let databases = selector.databases_text();
     let databases = databases.map(|text| ("databases", text.into_bytes()));

@@ -9,7 +9,7 @@ use super::rules::RuleError;
 use dovetail_base::DbIndex;
 use dovetail_config::PubsubDefault;
 
-/// What a request does with a key, as far as permissions are concerned.
+/// The permissions that a request needs for a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyAccess {
     /// The client learns what the key contains.
@@ -46,7 +46,7 @@ impl KeyAccess {
     }
 }
 
-/// Keys, and what may be done with them.
+/// A pattern of keys, with the permissions for these keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyRule {
     pattern: Pattern,

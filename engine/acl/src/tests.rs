@@ -320,7 +320,7 @@ fn requirepass_is_the_only_password_of_the_default_user() {
     );
 }
 
-/// Otherwise a password in the configuration would protect nothing.
+/// Without this rule, a password in the configuration would protect nothing.
 #[test]
 fn a_file_without_the_default_user_leaves_it_its_password() {
     let mut config = Config::default();

@@ -7,7 +7,7 @@ use dovetail_base::DbIndex;
 use dovetail_config::PubsubDefault;
 use sha2::{Digest, Sha256};
 
-/// The name of the user that every client is before it logs in.
+/// The name of the user of every client that has not logged in.
 pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The SHA-256 digest of a password.
@@ -58,7 +58,7 @@ impl User {
         user
     }
 
-    /// Makes `password` the only one; with an empty one, none is needed.
+    /// Replaces all passwords by `password`. If `password` is empty, the user needs none.
     pub(super) fn set_only_password(&mut self, password: &[u8]) {
         self.passwords.clear();
         self.has_no_password = password.is_empty();
@@ -85,7 +85,7 @@ impl User {
         self.has_no_password
     }
 
-    /// Whether a client must log in before it is this user.
+    /// Whether a client must log in to become this user.
     #[must_use]
     pub const fn needs_login(&self) -> bool {
         !self.is_on || !self.has_no_password

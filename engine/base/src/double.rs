@@ -335,7 +335,7 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
         Some(mark) => (&text[..mark], power_of(&text[mark + 1..])?),
         None => (text, 0),
     };
-    // Keep as many digits as fit. Of the others it matters only whether one is not zero.
+    // Keep as many digits as fit. Of the remaining digits, note only whether any is not zero.
     let (mut bits, mut exponent, mut count) = (0_u64, 0_i64, 0);
     let mut behind_point = false;
     for &byte in mantissa {

@@ -55,7 +55,7 @@ pub fn tag_of(slot: u16) -> [u8; 3] {
     panic!("a test has found a tag for each of the {SLOTS} slots, but {slot} has none");
 }
 
-/// What decides about the slot: the part between the first braces, if it is not empty, or the whole key.
+/// The bytes that are hashed: the part between the first braces, or the whole key if that part is missing or empty.
 fn hashed_part(key: &[u8]) -> &[u8] {
     let Some(open) = memchr(b'{', key) else {
         return key;

@@ -55,7 +55,7 @@ impl ConnId {
     }
 }
 
-/// Who connects to a listening socket. The machine decides by it what a new connection is.
+/// The kind of peers that connect to a listening socket. The machine treats a new connection according to this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ListenerPurpose {
     /// Clients, and servers that connect like clients: replicas and sentinels.
@@ -71,19 +71,19 @@ pub enum ListenerPurpose {
 }
 
 impl ListenerPurpose {
-    /// Whether its connections are encrypted.
+    /// Whether the listener's connections are encrypted.
     #[must_use]
     pub const fn uses_tls(self) -> bool {
         matches!(self, Self::TlsClients | Self::TlsClusterBus)
     }
 
-    /// Whether its connections come from clients, or from servers that connect like clients.
+    /// Whether the listener's connections come from clients, or from servers that connect like clients.
     #[must_use]
     pub const fn is_for_clients(self) -> bool {
         matches!(self, Self::Clients | Self::TlsClients)
     }
 
-    /// Whether its connections come from other nodes of the cluster.
+    /// Whether the listener's connections come from other nodes of the cluster.
     #[must_use]
     pub const fn is_for_nodes(self) -> bool {
         matches!(self, Self::ClusterBus | Self::TlsClusterBus)
@@ -93,7 +93,7 @@ impl ListenerPurpose {
 /// Identifies a listening socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerId {
-    /// Who connects here.
+    /// The kind of peers that connect to this listener.
     pub purpose: ListenerPurpose,
     /// Distinguishes the listeners of a process.
     pub number: u32,

@@ -268,7 +268,7 @@ mod tests {
             inputs in proptest::collection::vec(proptest::collection::vec(0u8..4, 0..300), 1..6)
         ) {
             let mut compressor = Compressor::new();
-            // As if it had compressed almost 4 GiB already.
+            // As if the compressor had processed almost 4 GiB already.
             compressor.base = u32::MAX - 500;
             let (mut packed, mut plain) = (b"before".to_vec(), b"before".to_vec());
             for input in &inputs {

@@ -1,6 +1,6 @@
 //! Finds the known word that a mistyped one was most likely meant to be.
 
-/// Longer words have no nearest one: comparing them would take too long.
+/// Longer words get no suggestion: comparing them would take too long.
 const LEN_MAX: usize = 64;
 /// Shorter words have too many neighbours.
 const LEN_MIN: usize = 3;

@@ -188,7 +188,7 @@ fn send(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         });
     }
     if let Some(bus) = ctx.cluster.as_deref_mut() {
-        // The bus brings it to the replicas, too.
+        // The bus also brings the message to the replicas.
         bus.publish(&Published {
             channel: args.get(1),
             message: args.get(2),

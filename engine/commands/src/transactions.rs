@@ -133,7 +133,7 @@ struct Condition<'a> {
     wanted: Wanted<'a>,
 }
 
-/// What a key must have.
+/// The state of a key that a condition demands.
 #[derive(Clone, Copy, Debug)]
 enum Wanted<'a> {
     Nothing,

@@ -158,7 +158,7 @@ choices! {
     AppendFsync {
         /// Once per second.
         EverySec = "everysec",
-        /// Before it sends the reply to a write.
+        /// Before the server replies to a write.
         Always = "always",
         /// Never; the operating system writes the data when it chooses to.
         No = "no",
@@ -181,7 +181,7 @@ choices! {
         /// Valkey 9.0.
         Valkey9 = "valkey9",
     }
-    /// Who writes snapshots in the background.
+    /// The process that writes snapshots in the background.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.
         Fork = "fork",
@@ -190,7 +190,7 @@ choices! {
         /// A child process, unless memory or processor cores are scarce or the system refuses to fork.
         Auto = "auto",
     }
-    /// What the server does with snapshots of a newer version.
+    /// The treatment of snapshots of a newer version.
     RdbVersionCheck {
         /// The server refuses such snapshots.
         Strict = "strict",
@@ -218,7 +218,7 @@ choices! {
         /// All copies.
         All = "all",
     }
-    /// What a replica does when a command from its primary fails.
+    /// The reaction of a replica when a command from its primary fails.
     PropagationError {
         /// The replica logs the error and continues.
         Ignore = "ignore",
@@ -298,9 +298,9 @@ choices! {
     }
     /// Whether TLS clients must present a certificate.
     TlsAuthClients {
-        /// The server does not ask for one.
+        /// The server does not ask for a certificate.
         No = "no",
-        /// Clients must present a valid one.
+        /// Clients must present a valid certificate.
         Yes = "yes",
         /// The server verifies one if the client presents it.
         Optional = "optional",

@@ -10,7 +10,7 @@ use super::text::are_unique;
 pub struct Directive {
     /// The name of the directive, in lower case.
     pub name: &'static str,
-    /// Other names for it.
+    /// Other names of the directive.
     pub aliases: &'static [&'static str],
     /// The syntax of the value.
     pub kind: Kind,
@@ -18,7 +18,7 @@ pub struct Directive {
     pub mutability: Mutability,
     /// Where the directive is shown.
     pub visibility: Visibility,
-    /// Whether this version acts on it.
+    /// Whether this version acts on the directive.
     pub effect: Effect,
     /// The description of the directive, line by line.
     pub doc: &'static [&'static str],
@@ -50,7 +50,7 @@ pub enum Visibility {
     Shown,
     /// In CONFIG GET by its exact name only.
     Hidden,
-    /// Only in configuration files; it has no value for CONFIG GET and SET.
+    /// Only in configuration files; CONFIG GET and SET do not know the directive.
     FileOnly,
 }
 

@@ -78,7 +78,7 @@ pub struct Config {
     pub security: Security,
     /// The process: its directory, start, shutdown and system settings.
     pub process: Process,
-    /// What the server logs, where, and in which format.
+    /// The level, destination and format of the log.
     pub logging: Logging,
     /// The slow log, latency monitoring and keyspace notifications.
     pub observe: Observe,
@@ -103,7 +103,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults of the image for containers. `has_memory_limit`: the container has one.
+    /// The defaults of the image for containers. `has_memory_limit`: the container has a memory limit.
     #[must_use]
     pub fn in_container(has_memory_limit: bool) -> Self {
         let mut config = Self {

@@ -268,7 +268,7 @@ impl Setting for Percentiles {
     }
 }
 
-/// The version of Redis that the server says it is: three numbers.
+/// The version of Redis that the server claims to be: three numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimedVersion(pub [u16; 3]);
 

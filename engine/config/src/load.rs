@@ -12,7 +12,7 @@ use std::fmt;
 /// The maximum number of levels of included files.
 const MAX_INCLUDE_DEPTH: usize = 16;
 
-/// What the loader needs from the process: files, the working directory, and the command table.
+/// The loader's access to the process: files, the working directory, and the command table.
 pub trait ConfigSource {
     /// Reads a whole file.
     ///
@@ -116,7 +116,7 @@ fn shown(line: &[u8], reason: &ConfigError) -> String {
     }
 }
 
-/// What the operator can change about a refused line; `None` if the reason says it already.
+/// Advice for the operator about a refused line; `None` if the reason is advice enough.
 fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
     let mut words = line.split(u8::is_ascii_whitespace);
     let word = words.next()?;

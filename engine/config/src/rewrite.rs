@@ -99,8 +99,8 @@ impl Config {
         assemble(old, new)
     }
 
-    /// What to do with an old line of a directive in a file with `include` lines. `is_before`: an `include` line
-    /// follows, which would override a new line here.
+    /// The treatment of an old line of a directive in a file with `include` lines. `is_before`: an `include` line follows,
+    /// which would override a new line here.
     fn beside_includes(&self, name: &'static str, line: &[u8], is_before: bool) -> OldLine {
         match self.change_of_included(name) {
             Some(IncludedChange::None) if is_before => OldLine::Unchanged(line.to_vec()),

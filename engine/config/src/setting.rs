@@ -389,7 +389,7 @@ pub enum MemoryOrPercent {
     Percent(u8),
 }
 
-/// What the operator has written is the same, whatever the server has chosen.
+/// Two values are equal if the operator has written the same, even if the server has chosen different sizes for `auto`.
 impl PartialEq for MemoryOrPercent {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {

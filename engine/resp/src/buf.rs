@@ -17,7 +17,7 @@ pub struct ReplyBuf {
     bytes: Vec<u8>,
     splices: Vec<Splice>,
     spliced: usize,
-    /// How much memory the buffer may take; 0: it has needed more, and is cut.
+    /// How much memory the buffer may take; 0 if the buffer has needed more and is cut.
     most: usize,
 }
 
@@ -60,7 +60,7 @@ impl ReplyBuf {
         self.most
     }
 
-    /// Whether something is missing, because it was over the limit.
+    /// Whether a part of the output is missing, because the buffer has reached its limit.
     #[must_use]
     #[inline]
     pub fn is_cut(&self) -> bool {
@@ -84,7 +84,7 @@ impl ReplyBuf {
             self.most = 0;
             return false;
         }
-        // Twice as much, as any vector, but not more than it may have.
+        // Double the capacity, as any vector does, but stay within the limit.
         let capacity = needed.max(2 * self.bytes.capacity()).min(self.most);
         self.bytes.reserve_exact(capacity - self.bytes.len());
         true

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 /// The keywords that can start a line of a manifest.
 const MANIFEST_KEYS: [&[u8]; 5] = [b"file", b"seq", b"type", b"startoffset", b"endoffset"];
 
-/// Options of a check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckOptions {
     /// How many of the largest keys to report.
@@ -33,7 +32,6 @@ enum Position {
     NotLast,
 }
 
-/// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileType {
     /// A snapshot. Commands may follow it.
@@ -171,7 +169,6 @@ fn check_manifest(path: &Path, manifest: PathBuf, options: &CheckOptions) -> Che
     }
 }
 
-/// Checks one file.
 fn check_file(path: PathBuf, role: Role, position: Position, options: &CheckOptions) -> FileReport {
     let mut report = FileReport::new(path, role, Verdict::Whole);
     let verdict = read_file(&mut report, position, options).unwrap_or_else(|why| match why {

@@ -10,7 +10,6 @@ const ROWS_MAX: usize = 4096;
 /// A number of things, and the sum of their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
-    /// The number.
     pub(crate) number: u64,
     /// The sum of the bytes of these things in the file.
     pub(crate) bytes: u64,

@@ -19,12 +19,10 @@ const BEGINNING_BYTES: usize = 32;
 /// The maximum number of places that are tried as the start of a record.
 const TRIED_MAX: usize = 16;
 
-/// The largest command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Largest {
-    /// The name of the command.
     pub(crate) name: Vec<u8>,
-    /// Offset of its first byte.
+    /// The offset of the command in the file.
     pub(crate) at: u64,
     /// The length of the command in bytes.
     pub(crate) bytes: u64,
@@ -62,7 +60,6 @@ pub(crate) struct Log {
     pub(crate) notes: u64,
     /// Batches with a valid checksum, and their bytes.
     pub(crate) seals: Count,
-    /// The largest command.
     pub(crate) largest: Largest,
     /// Offset up to which the log is intact.
     pub(crate) whole_to: u64,
@@ -74,7 +71,7 @@ pub(crate) struct Log {
 pub(crate) struct EnclosedCommands {
     /// Offset of the incomplete record.
     pub(crate) record: u64,
-    /// Offset of the first complete command inside it.
+    /// Offset of the first complete command inside the incomplete record.
     pub(crate) at: u64,
     /// Number of these commands.
     pub(crate) commands: u64,
@@ -87,7 +84,6 @@ pub(crate) struct Reading {
     pub(crate) from: u64,
     /// Longest allowed argument, in bytes.
     pub(crate) word_bytes: u64,
-    /// The length of the file.
     pub(crate) file_len: u64,
     /// Find the first timestamp after this time.
     pub(crate) until: Option<i64>,

@@ -11,7 +11,7 @@ use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
-/// What the user wants to remove.
+/// The part of a log that the user wants to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CutRequest {
     /// A torn tail.
@@ -32,7 +32,6 @@ pub(crate) enum Consent {
 /// A file that was truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cut {
-    /// The path of the file.
     pub(crate) path: PathBuf,
     /// The old length.
     pub(crate) len: u64,
@@ -72,7 +71,7 @@ pub(crate) enum RepairError {
     Changed(PathBuf),
     /// A manifest in the same folder cannot be read.
     Manifest(PathBuf, Unreadable),
-    /// A system call failed; with what it was for.
+    /// A system call failed. The text names the action.
     Io(&'static str, PathBuf, io::Error),
 }
 

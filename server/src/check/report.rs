@@ -33,7 +33,7 @@ impl Status {
 /// Why a file could not be read, or not to its end.
 #[derive(Debug)]
 pub(crate) enum Unreadable {
-    /// A system call failed; with what it was for.
+    /// A system call failed. The text names the action.
     Io(&'static str, io::Error),
     /// The path is neither a regular file nor a folder.
     NoFile,
@@ -70,7 +70,6 @@ impl fmt::Display for Unreadable {
 
 impl std::error::Error for Unreadable {}
 
-/// The damage of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Damage {
     /// The snapshot is damaged.
@@ -133,7 +132,6 @@ pub(crate) enum Verdict {
         /// Complete commands inside the incomplete record: a sign of other damage.
         enclosed: Option<EnclosedCommands>,
     },
-    /// The file is damaged.
     Damaged(Damage),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
@@ -187,11 +185,10 @@ impl fmt::Display for Verdict {
 pub(crate) enum Role {
     /// The file was named directly.
     Alone,
-    /// The manifest lists it as the base.
+    /// The manifest lists the file as the base.
     Base,
-    /// The manifest lists it as an increment.
+    /// The manifest lists the file as an increment.
     Increment,
-    /// The file is the manifest.
     Manifest,
 }
 
@@ -210,7 +207,6 @@ impl Role {
 /// The results for one file.
 #[derive(Debug)]
 pub(crate) struct FileReport {
-    /// The path of the file.
     pub(crate) path: PathBuf,
     /// The role of the file in the log.
     pub(crate) role: Role,
@@ -225,7 +221,6 @@ pub(crate) struct FileReport {
     /// For a snapshot that could not be read to its end: whether the checksum at the end of the file is right,
     /// which means that the file is unchanged. `None` if there is no checksum to compare.
     pub(crate) is_checksum_right: Option<bool>,
-    /// The verdict.
     pub(crate) verdict: Verdict,
 }
 
@@ -248,7 +243,6 @@ impl FileReport {
 /// The results for one path of the command line.
 #[derive(Debug)]
 pub(crate) struct Checked {
-    /// The path.
     pub(crate) path: PathBuf,
     /// Files that the manifest lists as replaced; they are not loaded.
     pub(crate) history: Vec<String>,

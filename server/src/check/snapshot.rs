@@ -34,7 +34,7 @@ pub(crate) struct Key {
     pub(crate) db: u64,
     /// The type byte of the value in the file.
     pub(crate) kind: u8,
-    /// Number of its elements, for collections.
+    /// The number of elements, if the value is a collection.
     pub(crate) elements: Option<usize>,
 }
 

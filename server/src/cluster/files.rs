@@ -73,11 +73,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What a thread has done.
+/// The result of a thread's job.
 #[derive(Debug)]
 pub(super) struct Done {
     pub(super) result: io::Result<()>,
-    /// What `nodes.conf` contains, if the thread has tried to replace it.
+    /// The version in `nodes.conf`, if the thread has tried to replace the file.
     pub(super) present: Option<VersionId>,
 }
 
@@ -86,9 +86,9 @@ pub(super) struct Done {
 pub(super) struct NodeFile {
     /// Absolute, because the working directory may change.
     path: PathBuf,
-    /// Locked while it is open.
+    /// The open file, which holds the lock.
     locked: File,
-    /// The last version that this process has written to it.
+    /// The last version that this process has written to the file.
     present: VersionId,
 }
 
@@ -116,7 +116,7 @@ impl NodeFile {
                 // Some file systems have no locks.
                 Err(TryLockError::Error(_)) => true,
             };
-            // Its former owner may have replaced the file before it was locked here.
+            // The former owner of the lock may have replaced the file meanwhile.
             if is_locked && is_at(&file, &path).map_err(|error| refuse(&error))? {
                 // If the path is a symbolic link, its target is replaced, not the link.
                 let path = fs::canonicalize(&path).map_err(|error| refuse(&error))?;

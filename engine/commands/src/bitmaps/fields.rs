@@ -154,7 +154,7 @@ struct Operations<'a> {
     limit: LengthLimit,
 }
 
-/// What [`Operations`] need.
+/// The sizes of the reply and of the string that [`Operations`] need.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
     /// The number of operations, and of elements in the reply.
@@ -220,7 +220,7 @@ impl<'a> Operations<'a> {
     }
 }
 
-/// What an operation does with its field.
+/// The effect of an operation on its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Get,
@@ -228,7 +228,7 @@ enum Action {
     Increase(i64),
 }
 
-/// What happens with a value that does not fit into its field.
+/// The treatment of a value that does not fit into its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     /// The lowest bits of the value are stored.

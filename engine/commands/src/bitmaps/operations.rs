@@ -97,7 +97,7 @@ impl Operator {
         }
     }
 
-    /// Whether Redis before 8.2 and Valkey do not know it.
+    /// Whether this operator is unknown to Valkey and to Redis before 8.2.
     const fn is_new(self) -> bool {
         matches!(self, Self::Diff | Self::Diff1 | Self::AndOr | Self::One)
     }
@@ -106,7 +106,7 @@ impl Operator {
 /// The result of BITOP.
 #[derive(Debug)]
 enum Combined {
-    /// So many bytes at the beginning of the caller's buffer.
+    /// The length of a result that is at the beginning of the caller's buffer.
     Short(usize),
     Long(Vec<u8>),
 }
@@ -136,7 +136,7 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    // Where this server keeps expired keys, the replicas would still use them.
+    // If this server keeps expired keys, the replicas would still use these keys as sources.
     let sends_result = long.is_empty() || ctx.keyspace.keeps_expired;
     if operator.is_new() && (sends_result || !propagate_with_old_operators(ctx, operator, args)) {
         let result = if long.is_empty() { result } else { &long };
@@ -167,7 +167,7 @@ fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Ar
     // With A as the first source and B as the union of the others: A without B is A XOR (A AND B), and B without A is
     // A XOR (A OR B).
     if target == first {
-        // The union would replace it.
+        // The union would overwrite the first source.
         return false;
     }
     propagate_bitop(ctx, b"OR", target, args.iter_from(4));
@@ -350,7 +350,7 @@ fn unite<'a>(out: &mut [u8], mut parts: impl Iterator<Item = &'a [u8]>) {
     }
 }
 
-/// Clears the bits in `out` that are not set in `part`, and all after it.
+/// Clears the bits in `out` that are not set in `part`, and all bits after the end of `part`.
 fn and(out: &mut [u8], part: &[u8]) {
     each(out, part, |to, from| *to &= from);
     out[part.len()..].fill(0);

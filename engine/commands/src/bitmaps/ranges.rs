@@ -169,7 +169,7 @@ fn take_part(bits: &mut Range<usize>, bytes: usize) -> Range<usize> {
     start..bits.start
 }
 
-/// What `start` and `end` count.
+/// The unit of the arguments `start` and `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
     Byte,

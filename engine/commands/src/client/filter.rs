@@ -11,9 +11,7 @@ use dovetail_resp::Args;
 /// SKIPME: whether the filter skips the connection that sent the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SkipMe {
-    /// Yes.
     Yes,
-    /// No.
     No,
 }
 

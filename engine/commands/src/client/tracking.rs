@@ -1,4 +1,4 @@
-//! CLIENT TRACKING and its relatives: client-side caching.
+//! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: client-side caching.
 
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::modes::{stop_tracking, update_tracking};

@@ -1,5 +1,5 @@
-//! CLUSTER MIGRATESLOTS and its kin, and CLUSTER MIGRATION: hash slots that move as a whole. The executor carries the moves
-//! out; see `context::slot_migration`.
+//! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands that move whole hash slots. The executor carries the
+//! moves out; see `context::slot_migration`.
 
 use super::{bus, replicas};
 use dovetail_base::number::{parse_i64, parse_u64};
@@ -204,7 +204,7 @@ fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
     names.len()
 }
 
-/// The other words are for the connection on which that was sent; the executor reads them.
+/// Handles SYNCSLOTS ESTABLISH. The executor reads the later steps from the same connection.
 pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.conn == PRIMARY {
         return replicas::hear(ctx, args);
@@ -352,7 +352,7 @@ pub(super) fn migration(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// What CLUSTER MIGRATION STATUS shows of a job.
+/// The fields of a job in the reply of CLUSTER MIGRATION STATUS.
 fn status_fields(job: &Job) -> Vec<(&'static str, String)> {
     let operation = match job.operation {
         Operation::Export => "migrate",

@@ -1,7 +1,7 @@
 //! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, READONLY, READWRITE and ASKING.
 //!
-//! Shape: the handlers read the arguments and call the cluster bus, which decides and remembers. What they change or show is
-//! on disk before the client gets the reply.
+//! Shape: the handlers read the arguments and call the cluster bus, which decides and remembers. The state that they change or
+//! show is on disk before the client gets the reply.
 //! Not here: the errors that send clients to other nodes (`executor::slots`).
 
 mod members;

@@ -1,4 +1,4 @@
-//! What a replica hears from its primary about slots that move, so that it can go on with the moves if it replaces the primary.
+//! The messages of a primary to its replicas about moving slots. A replica that is promoted needs them to continue the moves.
 
 use super::bus;
 use super::migration::{establishment, is_option, view};
@@ -10,7 +10,7 @@ use dovetail_context::slot_migration::SlotEvent;
 use dovetail_context::slot_migration::{Job, Operation, Stage};
 use dovetail_resp::Args;
 
-/// CLUSTER SYNCSLOTS from the primary. A primary of another kind may send more; that concerns nothing here.
+/// CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
 pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if is_option(args, 2, "establish") {
         begin_copy(ctx, args)?;
@@ -27,7 +27,7 @@ pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (source, name, slots) = establishment(args)?;
     if ctx.migrations.find_running(name).is_some() {
-        // The primary has said it again, for another replica.
+        // The primary has repeated the message for another replica.
         return Ok(());
     }
     let target = view(ctx)?.me().id;
@@ -44,7 +44,7 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// They do not arrive any more.
+/// The import of slots at the primary has ended.
 fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let after = |wanted| {
         let at = (3..args.len()).find(|at| is_option(args, *at, wanted));
@@ -71,7 +71,7 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// All that a new replica must know of former moves. It replaces what this one has heard before.
+/// Notes the state of earlier moves, which the primary sends for a new replica. It replaces the state that this node had.
 fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
     let slot = |at| {
@@ -96,7 +96,7 @@ fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let view = view(ctx)?;
     bus(ctx)?.follow_open_slots(&open);
-    // This node may not have heard yet that its primary has lost some of them. Then it follows the new owner's claim.
+    // This node may not know yet that its primary has lost some of these slots. It then follows the claim of the new owner.
     let own = view.slots_of_shard();
     let slots = &mut ctx.migrations.slots;
     slots.forget_foreign();

@@ -74,7 +74,7 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FLUSHSLOT removes so many keys at once. If there are more, the executor does it in slices.
+/// FLUSHSLOT removes up to this many keys at once. The executor removes larger slots in slices.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
@@ -169,7 +169,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let can_follow = (ctx.replication.replicas.servers()).all(|it| it.follows_slot_changes);
     let waits = can_follow && ctx.replication.has_followers() && ctx.may_block();
-    // If this node fails before a replica knows that the slot is its own, nobody would serve the slot.
+    // If this node failed before a replica knew that the slot has arrived, no node would serve the slot.
     let is_late = waits && bus(ctx)?.completes_import(slot, change);
     if !is_late {
         let is_here = |db: &Db| db.count_in_slot(slot) > 0;

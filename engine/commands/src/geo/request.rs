@@ -8,7 +8,7 @@ use dovetail_context::command::{CmdError, Options};
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_resp::Args;
 
-/// Which of the commands it is.
+/// The command that searches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// GEOSEARCH
@@ -60,7 +60,7 @@ pub(super) struct Limit {
     pub(super) is_any: bool,
 }
 
-/// What the reply has besides the members.
+/// The details that the reply shows for each member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Details {
     pub(super) distance: bool,

@@ -18,7 +18,7 @@ use std::ops::RangeInclusive;
 
 const COST: &str = "O(N+log(M)) where N is the number of places in and around the area and M \
                     the size of the sorted set";
-/// In a sorted set with so few members, looking at all of them is faster than searching for some.
+/// In a sorted set with at most this many members, looking at all of them is faster than searching for some.
 const FEW_MEMBERS: usize = 64;
 /// Members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
@@ -256,7 +256,7 @@ fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<Limit>) {
         && count < hits.len()
     {
         debug_assert!(count > 0, "COUNT 0 is refused");
-        // The first ones are the right ones then, in any order.
+        // This moves the `count` best places to the front, in any order.
         hits.select_nth_unstable_by(count - 1, compare);
         hits.truncate(count);
     }

@@ -142,7 +142,7 @@ fn hsetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add_with_deadline(ctx, args, FIELDS)
 }
 
-/// What HGETEX and HGETDEL do with the fields that they return.
+/// The change that HGETEX and HGETDEL make to the fields that they return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AfterRead {
     Keep,

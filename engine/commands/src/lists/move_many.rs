@@ -233,7 +233,7 @@ fn transfer<'w>(
     Ok(())
 }
 
-/// Propagates what has moved, in commands that older servers know.
+/// Propagates the move of the elements, in commands that older servers know.
 fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove, batch: &Batch) {
     let [from, to, from_end, to_end] = [1, 2, 3, 4].map(|word| args.get(word));
     if batch.ends.len() == 1 {

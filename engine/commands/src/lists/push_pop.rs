@@ -148,7 +148,7 @@ fn rpushx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     push_words(ctx, args, End::Tail, Missing::Ignore)
 }
 
-/// What a push does when the key does not exist.
+/// The behaviour of a push when the key does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Missing {
     Create,

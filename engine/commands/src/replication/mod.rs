@@ -375,7 +375,7 @@ fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
     let peer = ctx.session().socket_info.peer.clone();
     if let Some(primary) = ctx.replication.primary.as_deref()
         && !primary.is_online()
-        // It gets back the data that it has lost.
+        // The primary itself may connect, to get back the data that it has lost.
         && !(primary.needs_data() && primary.is_served_by(&peer, port))
     {
         let is_circle = primary.is_served_by(&peer, port);

@@ -104,7 +104,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// What CONFIG INFO says about the syntax of a directive: the type, the words to choose from, and the range.
+/// The syntax of a directive in CONFIG INFO: the type, the words to choose from, and the range.
 fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
     let number = |range: String| ("numeric", String::new(), range);
     match kind {

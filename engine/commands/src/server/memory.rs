@@ -63,7 +63,7 @@ pub(super) struct Usage {
     pub(super) log: u64,
     /// The replication backlog within its configured size; it is part of `transient`.
     pub(super) backlog: u64,
-    /// What the backlog keeps beyond that, because replicas have not received it; it is part of `transient`.
+    /// The part of the backlog beyond its configured size, kept for replicas that lag; it is part of `transient`.
     pub(super) replicas: u64,
     /// The tables of all databases with their indexes by hash slot, records excluded.
     tables: u64,
@@ -136,7 +136,7 @@ impl Usage {
         self.used.saturating_sub(self.overhead())
     }
 
-    /// The used memory by what it is for. The names are labels of metrics.
+    /// The used memory by purpose. The names are labels of metrics.
     pub(super) fn purposes(&self) -> [(&'static str, u64); 10] {
         let replication = self.backlog + self.replicas;
         let clients = self.transient.saturating_sub(self.log + replication);

@@ -43,13 +43,13 @@ pub(crate) const SPECS: &[Spec] = &[
 /// How many times an entry counts as delivered when it was taken over or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deliveries {
-    /// Once more than before.
+    /// One delivery more than before.
     OneMore,
     /// As often as before.
     Same,
-    /// Once less than before.
+    /// One delivery less than before.
     OneLess,
-    /// So often.
+    /// This number of times.
     Exactly(u64),
 }
 
@@ -82,11 +82,11 @@ pub(super) struct Claimer<'a> {
     only_ids: bool,
 }
 
-/// What became of an entry that should be taken over.
+/// The result of an attempt to take over an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
     Taken {
-        /// How many times it counts as delivered now.
+        /// The new delivery count of the entry.
         count: u64,
         /// The last id that the group has delivered.
         last: StreamId,
@@ -333,7 +333,7 @@ impl Claimer<'_> {
     }
 }
 
-/// How many pending entries XAUTOCLAIM looks at for each one that it may take.
+/// How many pending entries XAUTOCLAIM looks at, as a multiple of COUNT.
 const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
 const DEFAULT_COUNT: usize = 100;

@@ -116,7 +116,7 @@ fn derived_id<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
     sum.to_be_bytes()
 }
 
-/// For how long a stream remembers idempotent ids if XCFGSET has not said it.
+/// For how long a stream remembers idempotent ids, unless XCFGSET has set another time.
 pub(super) fn retention(ctx: &Ctx<'_>) -> Retention {
     let encodings = &ctx.config.encodings;
     Retention {
@@ -134,7 +134,7 @@ pub(super) struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// The entry that the stream has already. Counts it as a duplicate.
+    /// Finds the entry in the stream, if the producer has sent it before, and counts the duplicate.
     pub(super) fn find_duplicate(&self, stream: &mut Stream, now_ms: u64) -> Option<StreamId> {
         let found = stream.producers()?.find(self.producer, &self.id, now_ms)?;
         stream.producers_mut(self.retention).duplicates += 1;

@@ -33,12 +33,12 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
 
 /// How many times CLAIM searches for entries if it only finds deleted ones. The next call goes on.
 const SEARCHES_MAX: usize = 10;
-/// How many entries it looks at then, at least.
+/// The least number of entries that each repeated search looks at.
 const SEARCHED: usize = 1000;
 /// While no entry is pending, a blocked client with CLAIM looks again after this time at the earliest.
 const LOOK_AGAIN_MS: u64 = 10;
 
-/// What a consumer asks for.
+/// The entries that a consumer asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     /// `>`: entries that were never delivered.
@@ -80,7 +80,7 @@ struct Reader<'a> {
     look_again_ms: u64,
 }
 
-/// What a consumer has got from a stream.
+/// The result of a consumer's read from one stream.
 #[derive(Debug, Default)]
 struct Reading {
     /// The number of entries in the reply.
@@ -302,7 +302,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Gives the consumer with this number what it has read.
+    /// Makes the entries in `reading` pending for the consumer with this number.
     fn deliver(&self, group: &mut stream::Group, consumer: u32, reading: &Reading) {
         if let Some(progress) = reading.progress {
             (group.last_delivered, group.entries_read) = progress;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 /// The maximum number of ids in one record.
 const RECORD_IDS: usize = 10_000;
 
-/// What XDELEX and XACKDEL reply for an entry.
+/// The replies of XDELEX and XACKDEL for an entry.
 pub(super) const MISSING: i64 = -1;
 pub(super) const DELETED: i64 = 1;
 pub(super) const NEEDED: i64 = 2;
 
-/// What a command has removed from a stream, except for the entries before a threshold.
+/// The entries and references that a command has removed from a stream, except for the entries before a threshold.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removed {
     entries: Vec<StreamId>,
@@ -74,7 +74,7 @@ impl Removed {
         }
     }
 
-    /// Records all of it instead of the running command.
+    /// Records these removals instead of the running command.
     pub(super) fn record(&self, ctx: &mut Ctx<'_>, key: &[u8]) {
         if !ctx.propagation.is_recording() {
             return;

@@ -1,4 +1,4 @@
-//! Streams: what XREAD and XREADGROUP have in common: their arguments, and the limits of their replies.
+//! Streams: the arguments of XREAD and XREADGROUP, and the limits of their replies.
 
 use crate::common::timeout_deadline;
 use crate::rows::READ;
@@ -36,7 +36,7 @@ pub(super) struct ReadRequest<'a> {
     max_size: usize,
     /// Whether to wait for entries, and until when.
     pub(super) block: Option<Option<Micros>>,
-    /// The words that are keys. So many ids follow.
+    /// The words that are keys. The same number of ids follows.
     pub(super) keys: Range<usize>,
     /// The group and the consumer.
     pub(super) group: Option<(&'a [u8], &'a [u8])>,
@@ -173,14 +173,14 @@ fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
     u64::try_from(millis).map_err(|_| negative)
 }
 
-/// What MAXCOUNT and MAXSIZE still allow, over all streams of a reply.
+/// The room that MAXCOUNT and MAXSIZE still leave in a reply, over all its streams.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     /// How many entries may follow.
     entries: usize,
     /// The position in the output after which no further entry begins.
     end: usize,
-    /// The first entry may begin there as well: else the client would never get it.
+    /// No entry was added yet. The first entry may exceed the size, or else the client would never get it.
     is_unused: bool,
 }
 
@@ -200,7 +200,7 @@ impl Room {
     }
 }
 
-/// Inserts at `start` what stands before the entries of `count` streams.
+/// Inserts at `start` the header of a reply with `count` streams.
 pub(super) fn begin_streams(reply: &mut Reply<'_>, start: usize, count: usize) {
     match reply.is_resp3() {
         true => reply.map_since(start, count),

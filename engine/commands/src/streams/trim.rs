@@ -9,7 +9,7 @@ use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 
-/// What happens to the references that consumer groups have to a removed entry.
+/// The treatment of the references that consumer groups have to a removed entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
     /// The references stay.
@@ -166,7 +166,7 @@ impl TrimOptions {
     }
 }
 
-/// What trimming has done.
+/// The result of trimming.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Trimmed {
     /// How many entries were removed.
@@ -188,7 +188,6 @@ impl Trimmed {
 }
 
 impl Trim {
-    /// Trims `stream`.
     pub(super) fn run(&self, stream: &mut Stream) -> Trimmed {
         let mut removed = Removed::default();
         let count = match self.references {
@@ -234,14 +233,14 @@ impl Trim {
         count
     }
 
-    /// Removes entries that no group needs. Those that one needs are left out, and newer ones deleted in their place.
+    /// Removes the entries that no group needs. In place of each entry that a group needs, a newer entry is deleted.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
         let most = match self.accuracy {
             Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),
             _ => usize::MAX,
         };
         let (groups, surplus) = (stream.groups(), self.surplus(stream));
-        // What a group has not read yet is needed, and so is everything after it.
+        // The first entry that a group has not read yet is needed, and so are all later entries.
         let read = groups.read_by_all();
         let candidates = self
             .candidates(stream)

@@ -110,7 +110,7 @@ pub(super) struct Comparison<'a> {
     wants_equal: bool,
 }
 
-/// What the string is compared with.
+/// The value that the string is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operand<'a> {
     Text(&'a [u8]),

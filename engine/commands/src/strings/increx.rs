@@ -221,7 +221,7 @@ impl Number {
     }
 }
 
-/// What a counter has become.
+/// The new value of a counter, and the amount that was added.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     sum: Number,

@@ -27,14 +27,14 @@ pub(super) enum When<'a> {
     Compared(Comparison<'a>),
 }
 
-/// What happens with the expire time.
+/// The option about the expire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timing<'a> {
     /// No option is given.
     Plain,
-    /// KEEPTTL: it stays.
+    /// KEEPTTL: the expire time stays.
     Keep,
-    /// PERSIST: it is removed.
+    /// PERSIST: the expire time is removed.
     Persist,
     /// The expire time is set to this word in this unit. The word has not been checked yet.
     Set(Unit, &'a [u8]),

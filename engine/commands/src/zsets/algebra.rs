@@ -174,7 +174,7 @@ enum Op {
     Diff,
 }
 
-/// What happens with the result.
+/// Whether a command returns, stores or counts its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Reply,
@@ -203,7 +203,7 @@ impl Aggregate {
         }
     }
 
-    /// What a member contributes to the result if it has `score` in an input with this weight.
+    /// The contribution of a member with `score` to the result, for an input with this weight.
     fn weighted(self, score: f64, weight: f64) -> f64 {
         match self {
             Self::Count => weight,

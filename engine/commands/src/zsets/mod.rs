@@ -1,4 +1,4 @@
-//! Sorted sets: code that their commands share. What the geo commands need too is in
+//! Sorted sets: code that their commands share. Code that the geo commands need too is in
 //! `context::command::sorted_sets`.
 //!
 //! Not here: adding and removing (`change`); scores, ranks and counts (`read`); ranges (`ranges`) and

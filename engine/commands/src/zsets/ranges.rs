@@ -147,7 +147,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// What the two bounds are.
+/// The meaning of the two bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -155,7 +155,7 @@ enum By {
     Lex,
 }
 
-/// What happens with the members of the range.
+/// Whether the members of the range are returned or stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Store {
     Replied,
@@ -167,14 +167,13 @@ enum Store {
 struct CommandForm {
     /// The word that is the key; the two bounds follow it.
     key: usize,
-    /// What the bounds are; `None`: BYSCORE or BYLEX decides.
+    /// The meaning of the bounds; `None`: BYSCORE or BYLEX decides.
     by: Option<By>,
     /// The order of the members; `None`: REV decides.
     direction: Option<Direction>,
     store: Store,
 }
 
-/// The bounds.
 #[derive(Clone, Copy, Debug)]
 enum Bounds<'a> {
     Ranks(i64, i64),

@@ -20,7 +20,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What the user wants to be converted.
+/// The input, output and options of a conversion.
 #[derive(Debug)]
 pub(crate) struct Request<'r> {
     /// The snapshot, log, manifest or folder to read.
@@ -46,7 +46,7 @@ pub(crate) enum ConvertError {
     Snapshot(PathBuf, RdbError),
     /// The log cannot be run, for this reason.
     Log(String),
-    /// A system call for the output failed; with what it was for.
+    /// A system call for the output failed. The text names the action.
     Output(&'static str, PathBuf, io::Error),
     /// The format cannot store a part of the data, and the user has not agreed to leave it out.
     Loss(Contents),

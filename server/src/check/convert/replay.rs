@@ -36,7 +36,8 @@ use std::task::Poll;
 
 /// How many databases a log may use.
 const DATABASES: u32 = 1024;
-/// How the log line begins about a function library that the engine cannot keep. It is copied here.
+/// The start of the engine's log line about a function library that it cannot keep. The converter copies such libraries
+/// itself.
 const LIBRARY_SKIPPED: &str = "Skipped a function library";
 
 /// Converts the log at `log`: a manifest, or a single file.
@@ -99,7 +100,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
     config.persistence.dbfilename = text(snapshot)?;
     config.persistence.save = SavePoints(Vec::new());
     config.persistence.aof_load_truncated = request.allows_loss;
-    // It keeps more than the default one.
+    // This format stores more kinds of data than the default format.
     config.persistence.rdb_format = RdbFormat::Redis8;
     config.limits.databases = DATABASES;
     config.limits.proto_max_bulk_len = request.word_bytes;
@@ -224,7 +225,7 @@ fn files_of(log: &Path) -> PersistResult<Vec<StoredFile>> {
     Ok(files)
 }
 
-/// What the engine uses to store its dataset: see [`ReadOnlyLog`]. The name is that for a server without a log.
+/// The persistence of the engine that runs the log: see [`ReadOnlyLog`]. It has the name of the persistence without a log.
 const READ_ONLY: PersistenceEntry = PersistenceEntry {
     name: "rdb",
     open: |_, settings| {

@@ -1,4 +1,4 @@
-//! What a conversion has written and left out, in words.
+//! The report on a conversion: the data that were written, and the data that were left out.
 
 use super::Request;
 use crate::snapshot::Excerpt;
@@ -10,12 +10,12 @@ use std::fmt::Write as _;
 /// The maximum number of keys whose names are kept for the report.
 const KEYS_NAMED_MAX: usize = 100;
 
-/// What a format cannot store, over all keys.
+/// One kind of data that a format cannot store, counted over all keys.
 #[derive(Clone, Debug, Default)]
 struct LeftOut {
     /// The number of elements that were left out: fields, members or consumers.
     elements: u64,
-    /// The keys that have them, and the names of the first ones.
+    /// The number of keys that have such elements, and the names of the first of these keys.
     keys: u64,
     names: Vec<Excerpt>,
 }
@@ -107,9 +107,9 @@ impl Contents {
 const fn is_loss(what: Omission) -> bool {
     match what {
         Omission::FieldDeadlines | Omission::MemberDeadlines | Omission::Functions => true,
-        // They would be forgotten soon.
+        // The stream would forget these ids soon anyway.
         Omission::IdempotentIds => false,
-        // The server computes new ones.
+        // The server that loads the file computes new values for these.
         Omission::ConsumerActivity | Omission::StreamCounters => false,
     }
 }

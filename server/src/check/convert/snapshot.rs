@@ -31,7 +31,7 @@ const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
 
 /// Options for reading a snapshot.
 pub(super) fn read_options(batch: usize) -> ReadOptions {
-    // Someone who knows the seed could choose keys that make the conversion slow.
+    // An attacker who knows the seed could choose keys that make the conversion slow.
     let seed = RandomState::new().hash_one(0);
     ReadOptions {
         limits: Limits::of(&Encodings::default(), &map::hasher(seed)),
@@ -121,7 +121,7 @@ pub(super) fn convert_with(
     })
 }
 
-/// Writes what a snapshot contains in another format.
+/// Writes the contents of a snapshot in another format.
 struct Converter {
     writer: Writer<FileSink>,
     format: Format,

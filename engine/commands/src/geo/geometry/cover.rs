@@ -55,7 +55,7 @@ impl Area {
             [Some(area(west, east)), None]
         };
         match areas {
-            // Together they go around the globe.
+            // The two areas together go around the globe.
             [Some(left), Some(right)] if left.west <= right.east => [Some(whole), None],
             areas => areas,
         }

@@ -1,4 +1,4 @@
-//! Places on the globe, without commands: how a score stores one, and distances.
+//! Places on the globe, without commands: the score of a place, and distances.
 //!
 //! A score is the number of a cell. The world has 2^26 columns of longitudes and 2^26 rows of latitudes. The bits of
 //! column and row alternate, so cells near each other mostly have scores near each other. Not here: what lies in an
@@ -31,12 +31,12 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Whether a score can store it.
+    /// Whether a score can store this place.
     pub(super) fn is_on_map(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The score that stores it.
+    /// The score that stores this place.
     pub(super) fn score(self) -> f64 {
         debug_assert!(self.is_on_map(), "{self:?} has no score");
         let column = cell(self.longitude, LONGITUDE_MAX);

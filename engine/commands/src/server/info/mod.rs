@@ -80,11 +80,10 @@ enum Shown {
     ByDefault,
     /// Only with `all`, `everything` or its own name.
     WithAll,
-    /// Only with its own name.
+    /// Only if the request names the section.
     ByName,
 }
 
-/// One section.
 struct Section {
     /// The title of the section in the reply. In any case of letters, it is also the argument that selects the section.
     title: &'static str,
@@ -161,7 +160,7 @@ pub(super) fn counters(view: &View<'_, '_>) -> String {
     fields.0
 }
 
-/// What an operator should look at, the worst first.
+/// The conditions that need an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
     for condition in view.ctx.observed.conditions.present() {
         out.put(condition.name, &condition.text);

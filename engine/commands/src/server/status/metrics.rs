@@ -1,7 +1,7 @@
 //! `/metrics`: the figures of the server in the text format of Prometheus.
 //!
 //! Metrics with the prefix `redis_` have the names, types and labels of redis_exporter, so that dashboards for it show
-//! this server. What that program does not know has the prefix `dovetail_`.
+//! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
 use super::names;
@@ -471,7 +471,7 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     out.sample(&[host, port, read_only], 1);
 }
 
-/// What only this server has.
+/// The metrics with the prefix `dovetail_`, which Redis does not have.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let (ctx, stats) = (view.ctx, &view.ctx.observed.stats);
     let labels = [

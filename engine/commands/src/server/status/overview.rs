@@ -55,7 +55,7 @@ fn server(view: &View<'_, '_>, json: &mut JsonText) {
     }
 }
 
-/// What an operator should look at, the worst first.
+/// The conditions that need an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, json: &mut JsonText) {
     json.name("conditions").open('[');
     for condition in view.ctx.observed.conditions.present() {
@@ -140,7 +140,7 @@ fn databases(view: &View<'_, '_>, json: &mut JsonText) {
         json.close('}');
     }
     json.close(']');
-    // Its name is not shown, because visitors need no password.
+    // The name of the hottest key is not shown, because visitors need no password.
     let percent = view.ctx.observed.hot_keys.hottest_percent();
     json.name("hottest_key_percent").value(percent);
 }
