@@ -6,7 +6,7 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::workspace::{Workspace, cargo, output_of};
 
@@ -16,32 +16,21 @@ const GENERATED: &[(&str, &str)] = &[
     ("docs/config.md", "config"),
     ("docs/commands.md", "commands"),
     ("docs/operations/log-events.md", "log-events"),
-    (
-        "server/packaging/generated/dovetail-server.1",
-        "server-manual",
-    ),
-    (
-        "server/packaging/generated/dovetail-server.bash",
-        "server-bash",
-    ),
-    (
-        "server/packaging/generated/dovetail-server.fish",
-        "server-fish",
-    ),
-    ("server/packaging/generated/_dovetail-server", "server-zsh"),
-    (
-        "server/packaging/generated/dovetail-check.1",
-        "check-manual",
-    ),
-    (
-        "server/packaging/generated/dovetail-check.bash",
-        "check-bash",
-    ),
-    (
-        "server/packaging/generated/dovetail-check.fish",
-        "check-fish",
-    ),
-    ("server/packaging/generated/_dovetail-check", "check-zsh"),
+];
+
+/// The folder of the manual pages and the completions for shells. Only packages need them, so git ignores it.
+const PACKAGED_FOLDER: &str = "server/packaging/generated";
+
+/// The files in that folder, and the names of their texts.
+const PACKAGED: &[(&str, &str)] = &[
+    ("dovetail-server.1", "server-manual"),
+    ("dovetail-server.bash", "server-bash"),
+    ("dovetail-server.fish", "server-fish"),
+    ("_dovetail-server", "server-zsh"),
+    ("dovetail-check.1", "check-manual"),
+    ("dovetail-check.bash", "check-bash"),
+    ("dovetail-check.fish", "check-fish"),
+    ("_dovetail-check", "check-zsh"),
 ];
 
 /// Writes every generated file that is not up to date.
@@ -60,10 +49,22 @@ pub(crate) fn write(workspace: &Workspace) -> Result<()> {
         fs::write(&file, text).with_context(|| format!("cannot write {path}"))?;
         println!("{path} written");
     }
+    write_packaged(workspace)
+}
+
+/// Writes the generated files that only packages need.
+pub(crate) fn write_packaged(workspace: &Workspace) -> Result<()> {
+    build(workspace)?;
+    let folder = workspace.root.join(PACKAGED_FOLDER);
+    fs::create_dir_all(&folder)?;
+    for (file, name) in PACKAGED {
+        let written = fs::write(folder.join(file), text(workspace, name)?);
+        written.with_context(|| format!("cannot write {PACKAGED_FOLDER}/{file}"))?;
+    }
     Ok(())
 }
 
-/// Compares every generated file with the text that would be written now.
+/// Compares every generated file in git with the text that would be written now, and checks that the others can be made.
 pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
     build(workspace)?;
     let mut stale = Vec::new();
@@ -74,6 +75,12 @@ pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
             Ok(old) => stale.push(format!("{path}: {}", first_difference(&old, &text))),
             Err(error) => stale.push(format!("{path}: {error}")),
         }
+    }
+    for (file, name) in PACKAGED {
+        ensure!(
+            text(workspace, name)?.contains("dovetail-"),
+            "{file} does not name its program"
+        );
     }
     if !stale.is_empty() {
         bail!("not up to date, run `cargo x docs`:\n{}", stale.join("\n"));

@@ -38,6 +38,7 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
         install.arg(&tools).arg(format!("cargo-deb@{CARGO_DEB}"));
         output_of(&mut install)?;
     }
+    crate::docs::write_packaged(workspace)?;
     let mut deb = Command::new(&cargo_deb);
     deb.args(["--package", "dovetail-server", "--profile", profile]);
     deb.args(["--features", "jetstream"]);
