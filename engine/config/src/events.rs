@@ -6,6 +6,9 @@ use super::text::quote;
 use std::fmt;
 use std::ops::{BitOr, BitOrAssign};
 
+const UNKNOWN_CLASS: ConfigError =
+    ConfigError::Syntax("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+
 /// A set of event classes, together with the kinds of channels (`K`, `E`) to publish them on.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct EventClasses(u32);
@@ -192,7 +195,7 @@ impl Setting for EventClasses {
         let classes = Self::from_letters(single(words)?);
         // A file must not stop the start for them, and the log has a warning. A client gets an error at once.
         let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();
-        classes.filter(is_known).ok_or(ConfigError::EventClass)
+        classes.filter(is_known).ok_or(UNKNOWN_CLASS)
     }
 
     /// Omits `n` after `A`, as Redis does.
@@ -238,7 +241,7 @@ mod tests {
     fn only_files_may_ask_for_subkey_events() {
         let parse = |source| EventClasses::NONE.parse(&Kind::Letters, &[b"KEhSTIV"], source);
         assert_eq!(parse(Source::FirstLine).unwrap().letters(), "hKESTIV");
-        assert_eq!(parse(Source::Client), Err(ConfigError::EventClass));
+        assert_eq!(parse(Source::Client), Err(UNKNOWN_CLASS));
     }
 
     #[test]

@@ -80,14 +80,14 @@ impl Config {
                 })
             };
             if row.mutability == Mutability::StartOnly {
-                return refuse(ConfigError::Immutable);
+                return refuse(ConfigError::Words("can't set immutable config"));
             }
             let open = self.security.enable_protected_configs.allows(locality);
             if row.mutability == Mutability::Protected && !open {
-                return refuse(ConfigError::Protected);
+                return refuse(ConfigError::Words("can't set protected config"));
             }
             if rows.iter().any(|(other, _)| *other == known) {
-                return refuse(ConfigError::Duplicate);
+                return refuse(ConfigError::Words("duplicate parameter"));
             }
             rows.push(found);
         }

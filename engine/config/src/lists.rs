@@ -6,6 +6,9 @@ use super::setting::{EMPTY, Kind, Line, Need, Setting, Source, Text, single};
 use super::text::quote_if_needed;
 use std::fmt::{self, Write as _};
 
+const WRONG_PERCENTILE: ConfigError =
+    ConfigError::Syntax("Invalid latency-tracking-info-percentiles parameters");
+
 /// Saves a snapshot when both numbers are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
@@ -36,7 +39,7 @@ impl Setting for SavePoints {
             Source::Client | Source::FirstLine => Vec::new(),
         };
         for pair in words.chunks(2) {
-            points.push(save_point(pair).ok_or(ConfigError::SavePoints)?);
+            points.push(save_point(pair).ok_or(ConfigError::Syntax("Invalid save parameters"))?);
         }
         Ok(Self(points))
     }
@@ -152,12 +155,18 @@ const _: () = {
 impl Setting for OutputLimits {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         if !words.len().is_multiple_of(4) {
-            return Err(ConfigError::BufferLimitArity);
+            return Err(ConfigError::Syntax(
+                "Wrong number of arguments in buffer limit configuration.",
+            ));
         }
         let mut limits = *self;
         for four in words.chunks_exact(4) {
-            let class = client_class(four[0]).ok_or(ConfigError::BufferLimitClass)?;
-            limits[class as usize] = output_limit(four).ok_or(ConfigError::BufferLimitNumbers)?;
+            let class = client_class(four[0]).ok_or(ConfigError::Syntax(
+                "Invalid client class specified in buffer limit configuration.",
+            ))?;
+            limits[class as usize] = output_limit(four).ok_or(ConfigError::Syntax(
+                "Error in hard, soft or soft_seconds setting in buffer limit configuration.",
+            ))?;
         }
         Ok(limits)
     }
@@ -230,12 +239,14 @@ pub struct Percentiles(pub Vec<f64>);
 impl Setting for Percentiles {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let parse = |word: &&[u8]| {
-            let text = std::str::from_utf8(word).map_err(|_| ConfigError::Percentile)?;
-            let value: f64 = text.parse().map_err(|_| ConfigError::Percentile)?;
+            let text = std::str::from_utf8(word).map_err(|_| WRONG_PERCENTILE)?;
+            let value: f64 = text.parse().map_err(|_| WRONG_PERCENTILE)?;
             match value {
-                _ if value.is_nan() => Err(ConfigError::Percentile),
+                _ if value.is_nan() => Err(WRONG_PERCENTILE),
                 0.0..=100.0 => Ok(value),
-                _ => Err(ConfigError::PercentileRange),
+                _ => Err(ConfigError::Syntax(
+                    "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
+                )),
             }
         };
         words.iter().map(parse).collect::<Result<_, _>>().map(Self)
@@ -311,13 +322,15 @@ impl Setting for OomScores {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let mut scores = [0; 3];
         if words.len() != scores.len() {
-            return Err(ConfigError::WrongArity);
+            return Err(ConfigError::WRONG_ARITY);
         }
         for (score, word) in scores.iter_mut().zip(words) {
             let value = number::c_integer(word, 10).and_then(|value| i32::try_from(value).ok());
             *score = value
                 .filter(|v| (-2000..=2000).contains(v))
-                .ok_or(ConfigError::OomScore)?;
+                .ok_or(ConfigError::Syntax(
+                    "Invalid oom-score-adj-values, elements must be between -2000 and 2000.",
+                ))?;
         }
         Ok(Self(scores))
     }
@@ -355,7 +368,7 @@ impl Addresses {
 impl Setting for Addresses {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         if words.len() > MAX_BIND_ADDRESSES {
-            return Err(ConfigError::TooManyAddresses);
+            return Err(ConfigError::Syntax("Too many bind addresses specified."));
         }
         let words = words.iter().filter(|word| !word.is_empty());
         Ok(Self(words.map(|word| Text::from(*word)).collect()))
@@ -390,7 +403,7 @@ pub struct ReplicaOf(pub Option<(Text, u16)>);
 impl Setting for ReplicaOf {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let [host, port] = words else {
-            return Err(ConfigError::WrongArity);
+            return Err(ConfigError::WRONG_ARITY);
         };
         if host.is_empty() || host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one")
         {
@@ -399,7 +412,7 @@ impl Setting for ReplicaOf {
         let port = number::c_integer(port, 10).and_then(|port| u16::try_from(port).ok());
         Ok(Self(Some((
             Text::from(*host),
-            port.ok_or(ConfigError::MasterPort)?,
+            port.ok_or(ConfigError::Words("Invalid master port"))?,
         ))))
     }
 
@@ -483,7 +496,9 @@ impl Setting for ShutdownOptions {
             }
         }
         if options.save && options.nosave {
-            return Err(ConfigError::SaveAndNoSave);
+            return Err(ConfigError::Words(
+                "shutdown options SAVE and NOSAVE can't be used simultaneously",
+            ));
         }
         Ok(options)
     }

@@ -326,7 +326,9 @@ impl Loader<'_> {
 
     fn include(&mut self, path: &[u8]) -> Result<(), LineError> {
         if self.depth == MAX_INCLUDE_DEPTH {
-            return Err(LineError::Refused(ConfigError::IncludeDepth));
+            return Err(LineError::Refused(ConfigError::Words(
+                "too many levels of include",
+            )));
         }
         let files = if glob::is_pattern(path) {
             self.source.expand(path)

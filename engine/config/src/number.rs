@@ -4,6 +4,10 @@ use super::error::ConfigError;
 use super::setting::Kind;
 use dovetail_base::number::parse_i64;
 
+const NOT_MEMORY: ConfigError = ConfigError::Syntax("argument must be a memory value");
+
+const NOT_INTEGER: ConfigError = ConfigError::Syntax("argument couldn't be parsed into an integer");
+
 const UNITS: [(&[u8], u64); 8] = [
     (b"", 1),
     (b"b", 1),
@@ -23,28 +27,26 @@ pub(super) fn parse(kind: &Kind, text: &[u8]) -> Result<i128, ConfigError> {
     match kind {
         Kind::Octal { high } => parse_octal(text, *high),
         Kind::Memory { low, high } => {
-            let value = parse_memory(text).ok_or(ConfigError::NotMemory)?;
+            let value = parse_memory(text).ok_or(NOT_MEMORY)?;
             in_range(value.into(), (*low).into(), (*high).into())
         }
         Kind::SignedMemory => {
             let value = match parse_i64(text) {
                 Some(value) if value < 0 => value.into(),
-                _ => parse_memory(text).ok_or(ConfigError::NotMemory)?.into(),
+                _ => parse_memory(text).ok_or(NOT_MEMORY)?.into(),
             };
             in_range(value, -1, i64::MAX.into())
         }
         Kind::Clamped { low, high } => {
-            let value = parse_i64(text).ok_or(ConfigError::NotInteger)?;
+            let value = parse_i64(text).ok_or(NOT_INTEGER)?;
             in_range(value.into(), 0, i32::MAX.into())?;
             Ok(value.clamp(*low, *high).into())
         }
         Kind::Int { low, high } => {
-            let value = parse_i64(text).ok_or(ConfigError::NotInteger)?;
+            let value = parse_i64(text).ok_or(NOT_INTEGER)?;
             in_range(value.into(), (*low).into(), (*high).into())
         }
-        _ => parse_i64(text)
-            .map(i128::from)
-            .ok_or(ConfigError::NotInteger),
+        _ => parse_i64(text).map(i128::from).ok_or(NOT_INTEGER),
     }
 }
 
@@ -58,7 +60,9 @@ fn in_range(value: i128, low: i128, high: i128) -> Result<i128, ConfigError> {
 }
 
 fn parse_octal(text: &[u8], high: u32) -> Result<i128, ConfigError> {
-    let value = c_integer(text, 8).ok_or(ConfigError::NotOctal)?;
+    let value = c_integer(text, 8).ok_or(ConfigError::Syntax(
+        "argument couldn't be parsed as an octal number",
+    ))?;
     match u32::try_from(value) {
         Ok(value) if value <= high => Ok(value.into()),
         _ => Err(ConfigError::OctalOutOfRange { high }),

@@ -6,6 +6,9 @@ use super::text::quote;
 use std::fmt;
 use std::net::IpAddr;
 
+const NOT_MEMORY_OR_PERCENT: ConfigError =
+    ConfigError::Syntax("argument must be a memory or percent value");
+
 /// The syntax of a directive's value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -129,6 +132,17 @@ pub struct Line {
     pub needed: Need,
 }
 
+impl Line {
+    /// A line that a file needs unless it has the default value.
+    pub(super) const fn new(value: Vec<u8>, is_default: bool) -> Self {
+        let needed = match is_default {
+            true => Need::IfPresent,
+            false => Need::Always,
+        };
+        Self { value, needed }
+    }
+}
+
 /// When CONFIG REWRITE writes a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
@@ -158,15 +172,7 @@ pub trait Setting: Clone + PartialEq {
 
     /// The lines that a configuration file needs for this value. The value `default` needs no line.
     fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
-        let needed = if self == default {
-            Need::IfPresent
-        } else {
-            Need::Always
-        };
-        vec![Line {
-            value: self.file_text(kind),
-            needed,
-        }]
+        vec![Line::new(self.file_text(kind), self == default)]
     }
 
     /// The lines that lead to this value whatever earlier lines of the directive have set.
@@ -189,7 +195,7 @@ pub(super) const EMPTY: &[u8] = b"\"\"";
 pub(super) fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ConfigError> {
     match words {
         [word] => Ok(word),
-        _ => Err(ConfigError::WrongArity),
+        _ => Err(ConfigError::WRONG_ARITY),
     }
 }
 
@@ -314,15 +320,7 @@ impl Setting for Text {
         if self.is_empty() && default.is_empty() && matches!(kind, Kind::Text | Kind::Secret) {
             return Vec::new();
         }
-        let needed = if self == default {
-            Need::IfPresent
-        } else {
-            Need::Always
-        };
-        vec![Line {
-            value: self.file_text(kind),
-            needed,
-        }]
+        vec![Line::new(self.file_text(kind), self == default)]
     }
 }
 
@@ -428,15 +426,17 @@ impl Setting for MemoryOrPercent {
         let Some((b'%', digits)) = word.split_last() else {
             return number::parse_memory(word)
                 .map(Self::Bytes)
-                .ok_or(ConfigError::NotMemoryOrPercent);
+                .ok_or(NOT_MEMORY_OR_PERCENT);
         };
         let percent = dovetail_base::number::parse_i64(digits)
             .filter(|percent| *percent >= 0)
-            .ok_or(ConfigError::NotMemoryOrPercent)?;
+            .ok_or(NOT_MEMORY_OR_PERCENT)?;
         match u8::try_from(percent) {
             Ok(0) => Ok(Self::Bytes(0)),
             Ok(percent) if percent <= 100 => Ok(Self::Percent(percent)),
-            _ => Err(ConfigError::PercentTooHigh),
+            _ => Err(ConfigError::Syntax(
+                "percentage argument must be less or equal to 100",
+            )),
         }
     }
 

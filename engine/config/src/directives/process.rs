@@ -7,6 +7,9 @@ use crate::error::ConfigError;
 use crate::lists::{ClaimedVersion, OomScores, ShutdownOptions};
 use crate::setting::{Kind, Setting, Text};
 
+const WRONG_TITLE: ConfigError =
+    ConfigError::Syntax("template format is invalid or contains unknown variables");
+
 /// Variables that a process title may name.
 const TITLE_VARIABLES: [&[u8]; 7] = [
     b"title",
@@ -29,19 +32,15 @@ fn check_title(template: &[u8]) -> Result<(), ConfigError> {
             (rest, shows) = (&following[1..], true);
         } else {
             let end = following.iter().position(|byte| *byte == b'}');
-            let (name, after) = following.split_at(end.ok_or(ConfigError::TitleTemplate)?);
+            let (name, after) = following.split_at(end.ok_or(WRONG_TITLE)?);
             if !TITLE_VARIABLES.contains(&name) {
-                return Err(ConfigError::TitleTemplate);
+                return Err(WRONG_TITLE);
             }
             shows |= name != b"title";
             rest = &after[1..];
         }
     }
-    if shows {
-        Ok(())
-    } else {
-        Err(ConfigError::TitleTemplate)
-    }
+    if shows { Ok(()) } else { Err(WRONG_TITLE) }
 }
 
 group! {
@@ -167,11 +166,7 @@ mod tests {
             "{foo}",
             "{title} {port} {foo",
         ] {
-            assert_eq!(
-                check_title(bad.as_bytes()),
-                Err(ConfigError::TitleTemplate),
-                "{bad}"
-            );
+            assert_eq!(check_title(bad.as_bytes()), Err(WRONG_TITLE), "{bad}");
         }
     }
 }

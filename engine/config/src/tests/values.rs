@@ -223,6 +223,6 @@ fn a_limit_that_the_server_has_chosen_is_shown_as_a_number_and_written_as_auto()
 #[test]
 fn single_accepts_exactly_one_word() {
     assert_eq!(single(&[b"a"]), Ok(&b"a"[..]));
-    assert_eq!(single(&[]), Err(ConfigError::WrongArity));
-    assert_eq!(single(&[b"a", b"b"]), Err(ConfigError::WrongArity));
+    assert_eq!(single(&[]), Err(ConfigError::WRONG_ARITY));
+    assert_eq!(single(&[b"a", b"b"]), Err(ConfigError::WRONG_ARITY));
 }
