@@ -450,17 +450,14 @@ impl Host for ServerHost {
     }
 
     fn on_ready(&mut self, config: &Config) {
-        if config.network.port != 0 {
-            let line = "Ready to accept connections tcp";
-            self.log.line(log_event::READY, line);
-        }
-        if !config.network.unixsocket.is_empty() {
-            let line = "Ready to accept connections unix";
-            self.log.line(log_event::READY, line);
-        }
-        if config.tls.tls_port != 0 {
-            let line = "Ready to accept connections tls";
-            self.log.line(log_event::READY, line);
+        let kinds = [
+            ("tcp", config.network.port != 0),
+            ("unix", !config.network.unixsocket.is_empty()),
+            ("tls", config.tls.tls_port != 0),
+        ];
+        for (kind, _) in kinds.iter().filter(|(_, is_open)| *is_open) {
+            let line = format!("Ready to accept connections {kind}");
+            self.log.line(log_event::READY, &line);
         }
         if let Some(supervisor) = &self.supervisor {
             supervisor::log_failure(&self.log, supervisor.notify_ready());
@@ -515,7 +512,23 @@ impl Host for ServerHost {
     }
 
     fn restart(&mut self, pause: Micros) -> HostError {
-        self.start_again(pause)
+        let Some(invoked) = &self.invoked else {
+            let why = "this server cannot start again: it is a part of another program, or has read its \
+                       configuration from standard input";
+            return HostError(why.to_owned());
+        };
+        if let Err(error) = invoked.check() {
+            return HostError(config_file::reason(&error));
+        }
+        self.child.kill();
+        self.debug_children.end_all();
+        // With `io_uring` the listeners would stay open for some milliseconds, and keep the ports in use.
+        self.listeners.borrow().refuse_connections();
+        let error = invoked.run_again(pause);
+        // There is no way back, because the server accepts no clients any more.
+        let line = format!("Can't start again: {}", config_file::reason(&error));
+        self.log.line(log_event::RESTART_FAILED, &line);
+        system::exit_now(1)
     }
 
     fn crash(&mut self, how: &str) {
@@ -537,29 +550,6 @@ impl Host for ServerHost {
             "assertion failed: a client has sent DEBUG ASSERT"
         );
         panic!("a client has sent DEBUG {}", how.to_uppercase());
-    }
-}
-
-impl ServerHost {
-    /// See [`Host::restart`].
-    fn start_again(&mut self, pause: Micros) -> HostError {
-        let Some(invoked) = &self.invoked else {
-            let why = "this server cannot start again: it is a part of another program, or has read its \
-                       configuration from standard input";
-            return HostError(why.to_owned());
-        };
-        if let Err(error) = invoked.check() {
-            return HostError(config_file::reason(&error));
-        }
-        self.child.kill();
-        self.debug_children.end_all();
-        // With `io_uring` the listeners would stay open for some milliseconds, and keep the ports in use.
-        self.listeners.borrow().refuse_connections();
-        let error = invoked.run_again(pause);
-        // There is no way back, because the server accepts no clients any more.
-        let line = format!("Can't start again: {}", config_file::reason(&error));
-        self.log.line(log_event::RESTART_FAILED, &line);
-        system::exit_now(1)
     }
 }
 

@@ -34,9 +34,7 @@ const GROUPS: &str = "/etc/group";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ListenError {
     /// An address of the directive `bind` cannot be used with this port. The log has the reason.
-    Tcp {
-        port: u16,
-    },
+    Tcp { port: u16 },
     /// The unix socket cannot be opened.
     Unix(SystemError),
     /// The unix socket cannot be given to the group `unixsocketgroup`.
@@ -92,22 +90,24 @@ enum Need {
 impl Bind {
     /// Reads a word of the directive `bind`.
     pub(crate) fn parse(word: &str) -> Self {
-        match word.strip_prefix('-') {
-            Some(host) => Self {
-                host: host.to_owned(),
-                need: Need::Optional,
-            },
-            None => Self {
-                host: word.to_owned(),
-                need: Need::Required,
-            },
+        let optional = word.strip_prefix('-');
+        Self {
+            host: optional.unwrap_or(word).to_owned(),
+            need: optional.map_or(Need::Required, |_| Need::Optional),
         }
+    }
+
+    /// Whether the start may continue without this address. It may if the kernel does not support the address
+    /// family, even if the address is required.
+    fn may_be_skipped(&self, fault: SystemError) -> bool {
+        sys::is_unsupported_family(fault)
+            || self.need == Need::Optional && sys::is_missing_address(fault)
     }
 
     /// The address to listen on.
     ///
     /// # Errors
-    /// With the reason, when nobody knows the host name.
+    /// With the reason, when the host name is unknown.
     pub(crate) fn resolve(&self, port: u16) -> Result<SocketAddr, String> {
         let ip = match self.host.as_str() {
             "*" => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
@@ -492,15 +492,6 @@ fn group_number(groups: &str, name: &str) -> Option<u32> {
     let mut found =
         fields.filter_map(|mut fields| (fields.next()? == name).then(|| fields.nth(1))?);
     found.next()?.parse().ok()
-}
-
-impl Bind {
-    /// Whether the start may continue without this address. It may if the kernel does not support the address
-    /// family, even if the address is required.
-    fn may_be_skipped(&self, fault: SystemError) -> bool {
-        sys::is_unsupported_family(fault)
-            || self.need == Need::Optional && sys::is_missing_address(fault)
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
+use dovetail_base::json::Quoted;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
 use std::fmt::Write as _;
@@ -305,9 +306,9 @@ fn render(entry: &Entry<'_>, line_format: LineFormat) -> String {
         ),
         LogFormat::Json => format!(
             "{{\"pid\":{pid},\"role\":\"{}\",\"timestamp\":\"{time}\",\"level\":\"{level}\",\
-             \"event\":\"{name}\",\"message\":\"{}\"{}}}\n",
+             \"event\":\"{name}\",\"message\":{}{}}}\n",
             role.name(),
-            json_text(text),
+            Quoted(text),
             json_fields(entry.fields)
         ),
     }
@@ -324,7 +325,7 @@ fn logfmt_fields(fields: &[LogField<'_>]) -> String {
 fn json_fields(fields: &[LogField<'_>]) -> String {
     let shown = fields.iter().map(|(name, value)| match value {
         LogValue::Number(number) => format!(",\"{name}\":{number}"),
-        LogValue::Text(text) => format!(",\"{name}\":\"{}\"", json_text(text)),
+        LogValue::Text(text) => format!(",\"{name}\":{}", Quoted(text)),
     });
     shown.collect()
 }
@@ -378,25 +379,6 @@ fn logfmt_text(text: &str) -> String {
             c => c,
         })
         .collect()
-}
-
-/// The text with escapes for a JSON string.
-fn json_text(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            c if u32::from(c) < 0x20 => {
-                let _infallible = write!(out, "\\u{:04x}", u32::from(c));
-            }
-            c => out.push(c),
-        }
-    }
-    out
 }
 
 /// A time for tests.

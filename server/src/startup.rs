@@ -45,8 +45,10 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
     let done = cli::parse(words).and_then(|invocation| match invocation {
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
         Invocation::Help => print(&cli::help()),
-        Invocation::Check(question, server) => health::check(question, *server),
-        Invocation::Other(words) => entrypoint::run_other(&words),
+        Invocation::Check(question, server) => {
+            health::check(question, *server).map(|()| ExitCode::SUCCESS)
+        }
+        Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
             let loaded = config_file::load(&sources)?;
             serve(&sources, loaded, |prepared| {
@@ -60,33 +62,17 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
             })
         }
     });
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            if error.downcast_ref::<AlreadyLogged>().is_none() {
-                // If standard error is closed, there is no other place to report to.
-                let _ignored = writeln!(io::stderr(), "{}", format!("{error:#}").trim_end());
-            }
-            ExitCode::FAILURE
-        }
-    }
+    done.unwrap_or_else(|error| {
+        // If standard error is closed, there is no other place to report to.
+        let _ignored = writeln!(io::stderr(), "{}", format!("{error:#}").trim_end());
+        ExitCode::FAILURE
+    })
 }
 
-fn print(text: &str) -> Result<()> {
-    Ok(io::stdout().write_all(text.as_bytes())?)
+fn print(text: &str) -> Result<ExitCode> {
+    io::stdout().write_all(text.as_bytes())?;
+    Ok(ExitCode::SUCCESS)
 }
-
-/// An error that was logged already, so `main` does not print it again.
-#[derive(Debug)]
-struct AlreadyLogged;
-
-impl std::fmt::Display for AlreadyLogged {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("see the log")
-    }
-}
-
-impl std::error::Error for AlreadyLogged {}
 
 /// Everything that is ready before the server or the sentinel is created.
 struct Prepared {
@@ -97,21 +83,23 @@ struct Prepared {
     launcher: Rc<Launcher>,
 }
 
+/// Runs the server or the sentinel. Once the log is open, a failure is logged instead of being returned.
 fn serve(
     sources: &Sources,
     loaded: Loaded,
     run: impl FnOnce(Prepared) -> Result<()>,
-) -> Result<()> {
+) -> Result<ExitCode> {
     let prepared = prepare(loaded)?;
     let log = Rc::clone(&prepared.log);
     let launcher = Rc::clone(&prepared.launcher);
     log_start(sources, &prepared.config, &log);
-    run(prepared).map_err(|error| {
-        let line = format!("{error:#}");
-        log.line(log_event::START_FAILED, &line);
-        launcher.report_failure(&line);
-        anyhow!(AlreadyLogged)
-    })
+    let Err(error) = run(prepared) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let line = format!("{error:#}");
+    log.line(log_event::START_FAILED, &line);
+    launcher.report_failure(&line);
+    Ok(ExitCode::FAILURE)
 }
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.

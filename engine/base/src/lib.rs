@@ -9,6 +9,7 @@ pub mod endpoint;
 pub mod glob;
 pub mod hash_slot;
 pub mod ids;
+pub mod json;
 pub mod long_double;
 pub mod lzf;
 pub mod map;

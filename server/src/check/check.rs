@@ -46,28 +46,15 @@ pub(crate) enum FileType {
 
 /// Checks the file, manifest or folder at `path`.
 pub(crate) fn check(path: &Path, options: &CheckOptions) -> Checked {
-    match manifest_at(path) {
-        Err(why) => unreadable(path, why),
-        Ok(Some(manifest)) => check_manifest(path, manifest, options),
-        Ok(None) => Checked {
-            path: path.to_owned(),
-            history: Vec::new(),
-            files: vec![check_file(
-                path.to_owned(),
-                Role::Alone,
-                Position::Last,
-                options,
-            )],
-        },
-    }
-}
-
-fn unreadable(path: &Path, why: Unreadable) -> Checked {
-    let verdict = Verdict::Unreadable(why);
+    let file = match manifest_at(path) {
+        Ok(Some(manifest)) => return check_manifest(path, manifest, options),
+        Ok(None) => check_file(path.to_owned(), Role::Alone, Position::Last, options),
+        Err(why) => FileReport::new(path.to_owned(), Role::Alone, Verdict::Unreadable(why)),
+    };
     Checked {
         path: path.to_owned(),
         history: Vec::new(),
-        files: vec![FileReport::new(path.to_owned(), Role::Alone, verdict)],
+        files: vec![file],
     }
 }
 

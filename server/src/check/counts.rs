@@ -31,19 +31,10 @@ impl Count {
 }
 
 /// Counters by name or number.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Tally<K> {
     rows: BTreeMap<K, Count>,
     rest: Count,
-}
-
-impl<K: Ord> Default for Tally<K> {
-    fn default() -> Self {
-        Self {
-            rows: BTreeMap::new(),
-            rest: Count::default(),
-        }
-    }
 }
 
 impl<K: Ord> Tally<K> {
@@ -75,7 +66,7 @@ impl<K: Ord> Tally<K> {
 }
 
 /// Keeps the largest items.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Biggest<T> {
     wanted: usize,
     /// Items by size and offset; of items with equal sizes, the first in the file counts as larger.

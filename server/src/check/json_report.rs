@@ -1,11 +1,11 @@
 //! Converts the results to JSON.
 
 use super::counts::Count;
-use super::json::Json;
+use super::json::{Json, object};
 use super::log::Log;
 use super::repair::Cut;
 use super::report::{Checked, Damage, FileReport, Role, Status, Verdict};
-use super::snapshot::{Database, Excerpt, Snapshot, type_name};
+use super::snapshot::{Database, Snapshot, type_name};
 use dovetail_aof::{LogError, Tail};
 use dovetail_dataset::rdb::{ChecksumStatus, RdbError, value_types};
 
@@ -33,110 +33,83 @@ impl Entry {
 
 /// The JSON document for all paths of the command line.
 pub(crate) fn document(entries: &[Entry], status: Status) -> Json {
+    let cut = |cut: &Cut| object! { "path": &cut.path, "from": cut.len, "to": cut.to };
     let each = entries.iter().map(|entry| {
-        let history = entry.checked.history.iter();
-        Json::Object(vec![
-            ("path", path(&entry.checked.path)),
-            ("status", entry.checked.status().word().into()),
-            ("files", entry.checked.files.iter().map(file).collect()),
-            (
-                "replaced",
-                history.map(|name| name.as_str().into()).collect(),
-            ),
-            ("cut", entry.cut.as_ref().map_or(Json::Null, cut_made)),
-            ("not_cut", entry.not_cut.clone().into()),
-        ])
+        object! {
+            "path": &entry.checked.path,
+            "status": entry.checked.status().word(),
+            "files": Json::list(entry.checked.files.iter().map(file)),
+            "replaced": Json::list(&entry.checked.history),
+            "cut": entry.cut.as_ref().map(cut),
+            "not_cut": entry.not_cut.as_ref(),
+        }
     });
-    Json::Object(vec![
-        ("status", status.word().into()),
-        ("checked", each.collect()),
-    ])
-}
-
-fn path(path: &std::path::Path) -> Json {
-    path.display().to_string().into()
-}
-
-fn cut_made(cut: &Cut) -> Json {
-    Json::Object(vec![
-        ("path", path(&cut.path)),
-        ("from", cut.len.into()),
-        ("to", cut.to.into()),
-    ])
+    object! { "status": status.word(), "checked": Json::list(each) }
 }
 
 fn file(file: &FileReport) -> Json {
     let form = match (file.role, &file.snapshot, &file.log) {
-        (Role::Manifest, ..) => Json::from("manifest"),
-        (_, Some(_), None) => "snapshot".into(),
-        (_, Some(_), Some(_)) => "snapshot and log".into(),
-        (_, None, Some(_)) => "log".into(),
-        (_, None, None) => Json::Null,
+        (Role::Manifest, ..) => Some("manifest"),
+        (_, Some(_), None) => Some("snapshot"),
+        (_, Some(_), Some(_)) => Some("snapshot and log"),
+        (_, None, Some(_)) => Some("log"),
+        (_, None, None) => None,
     };
-    Json::Object(vec![
-        ("path", path(&file.path)),
-        ("role", file.role.word().into()),
-        ("form", form),
-        ("bytes", file.bytes.into()),
-        ("verdict", file.verdict.word().into()),
-        ("message", file.verdict.to_string().into()),
-        ("damage", damage(&file.verdict)),
-        ("tail", tail(file)),
-        ("unused_bytes", file.unused.into()),
-        ("whole_file_checksum_right", file.is_checksum_right.into()),
-        (
-            "snapshot",
-            file.snapshot.as_ref().map_or(Json::Null, snapshot),
-        ),
-        ("log", file.log.as_ref().map_or(Json::Null, log)),
-    ])
-}
-
-fn damage(verdict: &Verdict) -> Json {
-    match verdict {
-        Verdict::Damaged(Damage::Snapshot(error)) | Verdict::Unsupported(error) => rdb_error(error),
-        Verdict::Damaged(Damage::Log(error)) => log_error(error),
-        Verdict::Damaged(Damage::Manifest(error)) => Json::Object(vec![
-            ("line", error.line.into()),
-            ("text", error.text.as_str().into()),
-            ("reason", error.to_string().into()),
-        ]),
-        Verdict::Damaged(other) => Json::Object(vec![("reason", other.to_string().into())]),
-        Verdict::Unreadable(why) => Json::Object(vec![("reason", why.to_string().into())]),
-        Verdict::Module(_) => Json::Object(vec![("reason", verdict.to_string().into())]),
-        Verdict::Whole | Verdict::Torn { .. } => Json::Null,
+    object! {
+        "path": &file.path,
+        "role": file.role.word(),
+        "form": form,
+        "bytes": file.bytes,
+        "verdict": file.verdict.word(),
+        "message": file.verdict.to_string(),
+        "damage": damage(&file.verdict),
+        "tail": tail(file),
+        "unused_bytes": file.unused,
+        "whole_file_checksum_right": file.is_checksum_right,
+        "snapshot": file.snapshot.as_ref().map(snapshot),
+        "log": file.log.as_ref().map(log),
     }
 }
 
+fn damage(verdict: &Verdict) -> Option<Json> {
+    Some(match verdict {
+        Verdict::Damaged(Damage::Snapshot(error)) | Verdict::Unsupported(error) => rdb_error(error),
+        Verdict::Damaged(Damage::Log(error)) => log_error(error),
+        Verdict::Damaged(Damage::Manifest(error)) => {
+            object! { "line": error.line, "text": &error.text, "reason": error.to_string() }
+        }
+        Verdict::Damaged(other) => object! { "reason": other.to_string() },
+        Verdict::Unreadable(why) => object! { "reason": why.to_string() },
+        Verdict::Module(_) => object! { "reason": verdict.to_string() },
+        Verdict::Whole | Verdict::Torn { .. } => return None,
+    })
+}
+
 fn rdb_error(error: &RdbError) -> Json {
-    Json::Object(vec![
-        ("offset", error.offset.into()),
-        ("key", error.key.as_deref().into()),
-        ("type", error.value_type.map(type_name).into()),
-        ("encoding", error.value_type.map(value_types::name).into()),
-        ("kind", error.value_type.map(u64::from).into()),
-        ("reason", error.reason.to_string().into()),
-    ])
+    object! {
+        "offset": error.offset,
+        "key": error.key.as_deref(),
+        "type": error.value_type.map(type_name),
+        "encoding": error.value_type.map(value_types::name),
+        "kind": error.value_type,
+        "reason": error.reason.to_string(),
+    }
 }
 
 fn log_error(error: &LogError) -> Json {
-    let (offset, rest) = match error {
-        LogError::Format { at, record, .. } => (Some(*at), ("record", Json::from(*record))),
-        LogError::Corrupt { from, to, .. } => (Some(*from), ("to", Json::from(*to))),
-        _ => (None, ("record", Json::Null)),
+    let (offset, name, value) = match error {
+        LogError::Format { at, record, .. } => (Some(*at), "record", Some(*record)),
+        LogError::Corrupt { from, to, .. } => (Some(*from), "to", Some(*to)),
+        _ => (None, "record", None),
     };
-    Json::Object(vec![
-        ("offset", offset.into()),
-        rest,
-        ("reason", error.to_string().into()),
-    ])
+    object! { "offset": offset, name: value, "reason": error.to_string() }
 }
 
-fn tail(file: &FileReport) -> Json {
+fn tail(file: &FileReport) -> Option<Json> {
     let (tail, enclosed) = match &file.verdict {
         Verdict::Torn { tail, enclosed } => (*tail, *enclosed),
         Verdict::Damaged(Damage::TornInMiddle(tail)) => (*tail, None),
-        _ => return Json::Null,
+        _ => return None,
     };
     let ends = match tail {
         Tail::Complete => "intact",
@@ -144,122 +117,95 @@ fn tail(file: &FileReport) -> Json {
         Tail::Transaction { .. } => "transaction",
         Tail::Zeros { .. } => "zeros",
     };
-    let inside = enclosed.map(|enclosed| {
-        Json::Object(vec![
-            ("record", enclosed.record.into()),
-            ("offset", enclosed.at.into()),
-            ("commands", enclosed.commands.into()),
-        ])
+    let inside = enclosed.map(|inside| {
+        object! { "record": inside.record, "offset": inside.at, "commands": inside.commands }
     });
-    Json::Object(vec![
-        ("ends", ends.into()),
-        ("cut", tail.cut().into()),
-        ("bytes_cut", tail.cut().map(|cut| file.bytes - cut).into()),
-        ("whole_commands_inside", inside.unwrap_or(Json::Null)),
-    ])
+    Some(object! {
+        "ends": ends,
+        "cut": tail.cut(),
+        "bytes_cut": tail.cut().map(|cut| file.bytes - cut),
+        "whole_commands_inside": inside,
+    })
 }
 
-fn count(name: (&'static str, Json), count: Count) -> Json {
-    Json::Object(vec![
-        name,
-        ("count", count.number.into()),
-        ("bytes", count.bytes.into()),
-    ])
+/// A counter, after a first member `name` that says what is counted.
+fn count(name: &str, value: impl Into<Json>, count: &Count) -> Json {
+    object! { name: value.into(), "count": count.number, "bytes": count.bytes }
 }
 
-fn text(shown: &Excerpt) -> Json {
-    Json::from(&*shown.text)
-}
-
-fn database(name: (&'static str, Json), database: &Database) -> Json {
-    Json::Object(vec![
-        name,
-        ("keys", database.keys.number.into()),
-        ("with_deadline", database.with_deadline.into()),
-        ("past", database.past.into()),
-        ("bytes", database.keys.bytes.into()),
-    ])
+/// The counters of a database, after a first member `name`.
+fn database(name: &str, value: u64, database: &Database) -> Json {
+    object! {
+        name: value,
+        "keys": database.keys.number,
+        "with_deadline": database.with_deadline,
+        "past": database.past,
+        "bytes": database.keys.bytes,
+    }
 }
 
 fn snapshot(snapshot: &Snapshot) -> Json {
     let aux = snapshot.aux.iter();
-    let aux =
-        aux.map(|(name, value)| Json::Object(vec![("name", text(name)), ("value", text(value))]));
+    let aux = aux.map(|(name, value)| object! { "name": &*name.text, "value": &*value.text });
     let kinds = snapshot.kinds.iter().map(|(kind, count)| {
-        Json::Object(vec![
-            ("type", type_name(*kind).into()),
-            ("encoding", value_types::name(*kind).into()),
-            ("kind", u64::from(*kind).into()),
-            ("keys", count.number.into()),
-            ("bytes", count.bytes.into()),
-        ])
+        object! {
+            "type": type_name(*kind),
+            "encoding": value_types::name(*kind),
+            "kind": *kind,
+            "keys": count.number,
+            "bytes": count.bytes,
+        }
     });
     let databases = snapshot.databases.iter();
     let biggest = snapshot.biggest.iter().map(|(bytes, at, key)| {
-        Json::Object(vec![
-            ("key", text(&key.name)),
-            ("key_bytes", key.name.len.into()),
-            ("db", key.db.into()),
-            ("type", type_name(key.kind).into()),
-            ("encoding", value_types::name(key.kind).into()),
-            ("offset", at.into()),
-            ("bytes", bytes.into()),
-            ("elements", key.elements.into()),
-        ])
+        object! {
+            "key": &*key.name.text,
+            "key_bytes": key.name.len,
+            "db": key.db,
+            "type": type_name(key.kind),
+            "encoding": value_types::name(key.kind),
+            "offset": at,
+            "bytes": bytes,
+            "elements": key.elements,
+        }
     });
     let checksum = snapshot.checksum.map(|checksum| match checksum {
         ChecksumStatus::Valid => "right",
         ChecksumStatus::Absent => "absent",
         ChecksumStatus::Unverified => "unverified",
     });
-    Json::Object(vec![
-        ("magic", snapshot.magic.as_str().into()),
-        ("end", snapshot.end.into()),
-        ("checksum", checksum.into()),
-        ("fields", aux.collect()),
-        ("libraries", snapshot.libraries.iter().map(text).collect()),
-        ("function_bytes", snapshot.functions.bytes.into()),
-        (
-            "total",
-            database(("skipped", snapshot.skipped.into()), &snapshot.total),
-        ),
-        (
-            "databases",
-            databases
-                .map(|(db, of)| database(("db", (*db).into()), of))
-                .collect(),
-        ),
-        ("kinds", kinds.collect()),
-        ("biggest", biggest.collect()),
-    ])
+    object! {
+        "magic": &snapshot.magic,
+        "end": snapshot.end,
+        "checksum": checksum,
+        "fields": Json::list(aux),
+        "libraries": Json::list(snapshot.libraries.iter().map(|name| &*name.text)),
+        "function_bytes": snapshot.functions.bytes,
+        "total": database("skipped", snapshot.skipped, &snapshot.total),
+        "databases": Json::list(databases.map(|(db, of)| database("db", *db, of))),
+        "kinds": Json::list(kinds),
+        "biggest": Json::list(biggest),
+    }
 }
 
 fn log(log: &Log) -> Json {
-    let names = log.names.rows();
-    let names = names.map(|(name, of)| count(("name", name.as_slice().into()), *of));
-    let databases = log.databases.rows();
-    let databases = databases.map(|(db, of)| count(("db", (*db).into()), *of));
-    let largest = (log.commands.number > 0).then(|| {
-        Json::Object(vec![
-            ("name", log.largest.name.as_slice().into()),
-            ("offset", log.largest.at.into()),
-            ("bytes", log.largest.bytes.into()),
-        ])
-    });
-    Json::Object(vec![
-        ("offset", log.from.into()),
-        ("whole_to", log.whole_to.into()),
-        ("count", log.commands.number.into()),
-        ("bytes", log.commands.bytes.into()),
-        ("commands", names.collect()),
-        ("databases", databases.collect()),
-        ("transactions", log.transactions.into()),
-        ("first_time", log.time_range.map(|(first, _)| first).into()),
-        ("last_time", log.time_range.map(|(_, last)| last).into()),
-        ("time_annotations", log.timestamps.into()),
-        ("other_annotations", log.notes.into()),
-        ("seals", log.seals.number.into()),
-        ("sealed_bytes", log.seals.bytes.into()),
-        ("largest", largest.unwrap_or(Json::Null)),
-    ])
+    let largest = (log.commands.number > 0).then_some(&log.largest);
+    let largest =
+        largest.map(|it| object! { "name": &*it.name, "offset": it.at, "bytes": it.bytes });
+    object! {
+        "offset": log.from,
+        "whole_to": log.whole_to,
+        "count": log.commands.number,
+        "bytes": log.commands.bytes,
+        "commands": Json::list(log.names.rows().map(|(name, of)| count("name", &**name, of))),
+        "databases": Json::list(log.databases.rows().map(|(db, of)| count("db", *db, of))),
+        "transactions": log.transactions,
+        "first_time": log.time_range.map(|(first, _)| first),
+        "last_time": log.time_range.map(|(_, last)| last),
+        "time_annotations": log.timestamps,
+        "other_annotations": log.notes,
+        "seals": log.seals.number,
+        "sealed_bytes": log.seals.bytes,
+        "largest": largest,
+    }
 }

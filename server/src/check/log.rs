@@ -38,7 +38,7 @@ pub(crate) struct Later {
 }
 
 /// The contents of a log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     /// Offset of the first command.
     pub(crate) from: u64,
@@ -150,17 +150,8 @@ impl Counter {
         Self {
             log: Log {
                 from: reading.from,
-                commands: Count::default(),
-                names: Tally::default(),
-                databases: Tally::default(),
-                transactions: 0,
-                timestamps: 0,
-                time_range: None,
-                later: None,
-                notes: 0,
-                seals: Count::default(),
-                largest: Largest::default(),
                 whole_to: reading.from,
+                ..Log::default()
             },
             until: reading.until,
             db: 0,

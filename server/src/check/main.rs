@@ -103,7 +103,7 @@ fn run(args: &Arguments) -> Status {
         }
     }
     if args.json {
-        print(&format!("{}\n", json_report::document(&entries, status)));
+        print(&format!("{}\n", json_report::document(&entries, status).0));
     }
     status
 }

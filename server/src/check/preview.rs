@@ -2,8 +2,7 @@
 
 use super::text_report::{grouped, word};
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 /// Bytes that are read.
@@ -16,17 +15,10 @@ const OTHER_BYTES: usize = 32;
 
 /// One line for each of the first records from offset `at` on.
 pub(crate) fn first_words(path: &Path, at: u64) -> io::Result<Vec<String>> {
-    let file = File::open(path)?;
-    let mut bytes = vec![0; LOOKED_AT];
-    let mut filled = 0;
-    while filled < bytes.len() {
-        let got = file.read_at(&mut bytes[filled..], at + filled as u64)?;
-        if got == 0 {
-            break;
-        }
-        filled += got;
-    }
-    Ok(lines_of(&bytes[..filled]))
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(at))?;
+    file.take(LOOKED_AT as u64).read_to_end(&mut bytes)?;
+    Ok(lines_of(&bytes))
 }
 
 fn lines_of(mut bytes: &[u8]) -> Vec<String> {

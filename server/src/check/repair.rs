@@ -174,16 +174,23 @@ fn damage(file: &FileReport) -> RepairError {
     RepairError::Damage(file.path.clone(), file.verdict.to_string())
 }
 
+/// Fails if one of the files is unreadable, or has other damage than a torn tail.
+fn refuse_damage(files: &[FileReport]) -> Result<(), RepairError> {
+    let is_wrong =
+        |file: &&FileReport| matches!(file.verdict, Verdict::Damaged(_) | Verdict::Unreadable(_));
+    files
+        .iter()
+        .find(is_wrong)
+        .map_or(Ok(()), |file| Err(damage(file)))
+}
+
 /// Plans the removal of a torn tail. It is allowed only if all other files are intact.
 fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>, RepairError> {
     if checked.status() == Status::Whole {
         return Ok(None);
     }
-    let is_wrong =
-        |file: &&FileReport| matches!(file.verdict, Verdict::Damaged(_) | Verdict::Unreadable(_));
-    if let Some(file) = checked.files.iter().find(is_wrong) {
-        return Err(damage(file));
-    }
+
+    refuse_damage(&checked.files)?;
     for file in &checked.files {
         if let Verdict::Torn { tail, enclosed } = &file.verdict {
             return Ok(tail.cut().map(|to| Plan {
@@ -210,11 +217,8 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>, RepairEr
         later.is_some()
     });
     let before = &checked.files[..found.unwrap_or(checked.files.len())];
-    let is_wrong =
-        |file: &&FileReport| matches!(file.verdict, Verdict::Damaged(_) | Verdict::Unreadable(_));
-    if let Some(file) = before.iter().find(is_wrong) {
-        return Err(damage(file));
-    }
+
+    refuse_damage(before)?;
     let Some((index, later)) = found.zip(logs().find_map(|log| log.later)) else {
         return match logs().map(|log| log.timestamps).sum::<u64>() {
             _ if logs().next().is_none() => Err(RepairError::NoLog),

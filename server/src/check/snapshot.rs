@@ -3,6 +3,7 @@
 use super::counts::{Biggest, Count};
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
+use dovetail_backends::sys::clock;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::map;
 use dovetail_config::{Encodings, RdbVersionCheck};
@@ -14,7 +15,6 @@ use dovetail_dataset::value::restore::Limits;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The maximum number of metadata fields, libraries and databases that are kept for the report.
 const KEPT_MAX: usize = 1024;
@@ -26,7 +26,7 @@ const MAGIC_BYTES: usize = 9;
 const SUM_BYTES: u64 = 8;
 
 /// A key for the report.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
     /// The start of the key's name.
     pub(crate) name: Excerpt,
@@ -77,7 +77,7 @@ impl Database {
 }
 
 /// The contents of a snapshot.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     /// Magic and version, as in the file.
     pub(crate) magic: String,
@@ -138,20 +138,25 @@ pub(crate) struct Outcome {
     pub(crate) rest: Result<SourceFile, RdbError>,
 }
 
+/// Options for reading a snapshot, `batch` keys at a time.
+pub(crate) fn read_options(batch: usize) -> ReadOptions {
+    // An attacker who knows the seed could choose keys that make reading slow.
+    let seed = RandomState::new().hash_one(0);
+    ReadOptions {
+        limits: Limits::of(&Encodings::default(), &map::hasher(seed)),
+        verify: VerifyChecksum::Yes,
+        versions: RdbVersionCheck::Strict,
+        batch,
+    }
+}
+
 /// Reads the snapshot at the start of a file.
 pub(crate) fn read(source: SourceFile, top: usize) -> io::Result<Outcome> {
     let head = source.head();
     let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
     let mut counter = Counter::new(magic.to_string(), top);
     // With batches of one key, damage hides only the damaged key and not the ones before it.
-    let seed = RandomState::new().hash_one(0);
-    let rules = ReadOptions {
-        limits: Limits::of(&Encodings::default(), &map::hasher(seed)),
-        verify: VerifyChecksum::Yes,
-        versions: RdbVersionCheck::Strict,
-        batch: 1,
-    };
-    let mut reader = Reader::new(source, rules);
+    let mut reader = Reader::new(source, read_options(1));
     let result = loop {
         match reader.next() {
             Ok(event) => {
@@ -191,23 +196,13 @@ struct Counter {
 
 impl Counter {
     fn new(magic: String, top: usize) -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now_ms = since.map_or(0, |since| since.as_millis());
         Self {
             snapshot: Snapshot {
                 magic,
-                aux: Vec::new(),
-                libraries: Vec::new(),
-                functions: Count::default(),
-                databases: BTreeMap::new(),
-                total: Database::default(),
-                kinds: BTreeMap::new(),
-                skipped: 0,
                 biggest: Biggest::new(top),
-                end: 0,
-                checksum: None,
+                ..Snapshot::default()
             },
-            now_ms: u64::try_from(now_ms).unwrap_or(u64::MAX),
+            now_ms: clock::now().unix_ms(),
             db: 0,
             database: Database::default(),
             kinds: Box::new([Count::default(); 256]),

@@ -19,6 +19,13 @@ const COMMANDS_SHOWN: usize = 40;
 /// The maximum number of names that are shown of a list.
 const NAMES_SHOWN: usize = 20;
 
+/// Appends a line to a string.
+macro_rules! put {
+    ($($arguments:tt)+) => {{
+        let _infallible = writeln!($($arguments)+);
+    }};
+}
+
 /// The full report for one path of the command line.
 pub(crate) fn whole_text(checked: &Checked) -> String {
     let mut out = String::new();
@@ -27,10 +34,7 @@ pub(crate) fn whole_text(checked: &Checked) -> String {
     }
     if !checked.history.is_empty() {
         let names = listed(checked.history.iter().cloned());
-        line(
-            &mut out,
-            &format!("replaced by a rewrite, not checked: {names}"),
-        );
+        put!(out, "replaced by a rewrite, not checked: {names}");
     }
     out
 }
@@ -39,17 +43,9 @@ pub(crate) fn whole_text(checked: &Checked) -> String {
 pub(crate) fn verdict_text(checked: &Checked) -> String {
     let mut out = String::new();
     for file in &checked.files {
-        line(
-            &mut out,
-            &format!("{}: {}", file.path.display(), file.verdict),
-        );
+        put!(out, "{}: {}", file.path.display(), file.verdict);
     }
     out
-}
-
-fn line(out: &mut String, text: &str) {
-    out.push_str(text);
-    out.push('\n');
 }
 
 fn describe(out: &mut String, file: &FileReport) {
@@ -58,13 +54,10 @@ fn describe(out: &mut String, file: &FileReport) {
         Role::Increment => " (increment)",
         Role::Alone | Role::Manifest => "",
     };
-    line(
-        out,
-        &format!("{}{role}: {}", file.path.display(), file.verdict),
-    );
+    put!(out, "{}{role}: {}", file.path.display(), file.verdict);
     notes(out, file);
     if file.role == Role::Manifest {
-        line(out, &format!("  manifest, {} bytes", grouped(file.bytes)));
+        put!(out, "  manifest, {} bytes", grouped(file.bytes));
     }
     if let Some(snapshot) = &file.snapshot {
         describe_snapshot(out, snapshot, file.bytes);
@@ -79,19 +72,19 @@ fn describe(out: &mut String, file: &FileReport) {
 fn notes(out: &mut String, file: &FileReport) {
     if file.unused > 0 {
         let unused = grouped(file.unused);
-        line(
+        put!(
             out,
-            &format!("  after the end: {unused} bytes that are not part of the snapshot"),
+            "  after the end: {unused} bytes that are not part of the snapshot"
         );
     }
     match file.is_checksum_right {
-        Some(true) => line(
+        Some(true) => put!(
             out,
-            "  but the checksum of the whole file is correct: the file is unchanged since it was written",
+            "  but the checksum of the whole file is correct: the file is unchanged since it was written"
         ),
-        Some(false) => line(
+        Some(false) => put!(
             out,
-            "  and the checksum of the whole file is wrong: the file has changed since it was written",
+            "  and the checksum of the whole file is wrong: the file has changed since it was written"
         ),
         None => {}
     }
@@ -100,13 +93,10 @@ fn notes(out: &mut String, file: &FileReport) {
     };
     if let Some(cut) = tail.cut() {
         let (left, gone) = (grouped(cut), grouped(file.bytes - cut));
-        line(
-            out,
-            &format!("  --fix cuts it to {left} bytes and removes {gone}"),
-        );
+        put!(out, "  --fix cuts it to {left} bytes and removes {gone}");
     }
     if let Some(enclosed) = enclosed {
-        line(out, &format!("  {}", enclosed_text(enclosed)));
+        put!(out, "  {}", enclosed_text(enclosed));
     }
 }
 
@@ -134,7 +124,7 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     };
     let magic = &snapshot.magic;
     let len = grouped(len);
-    line(out, &format!("  snapshot, {magic}, {len} bytes, {end}"));
+    put!(out, "  snapshot, {magic}, {len} bytes, {end}");
     let aux = snapshot.aux.iter().map(|(name, value)| {
         let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
         let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
@@ -147,7 +137,7 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     });
     let aux: Vec<String> = aux.collect();
     if !aux.is_empty() {
-        line(out, &format!("  fields: {}", aux.join(", ")));
+        put!(out, "  fields: {}", aux.join(", "));
     }
     if snapshot.functions.number > 0 {
         let names = listed(snapshot.libraries.iter().map(shown));
@@ -157,18 +147,15 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
             plural(number, "library"),
             grouped(bytes)
         );
-        line(out, &format!("  functions: {text}: {names}"));
+        put!(out, "  functions: {text}: {names}");
     }
     let total = &snapshot.total;
     if snapshot.skipped > 0 {
         let skipped = plural(snapshot.skipped, "key");
-        line(
-            out,
-            &format!("  left out: {skipped} with an empty collection"),
-        );
+        put!(out, "  left out: {skipped} with an empty collection");
     }
     if total.keys.number == 0 {
-        return line(out, "  no keys");
+        return put!(out, "  no keys");
     }
     for table in [
         kinds_table(snapshot),
@@ -250,7 +237,7 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     if log.whole_to < bytes {
         let _infallible = write!(head, ", intact up to byte {}", log.whole_to);
     }
-    line(out, &head);
+    put!(out, "{head}");
     if let Some((first, last)) = log.time_range {
         let timestamps = plural(log.timestamps, "annotation");
         let range = format!(
@@ -258,18 +245,18 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
             date_text(first),
             date_text(last)
         );
-        line(out, &format!("  times: {range}, {timestamps}"));
+        put!(out, "  times: {range}, {timestamps}");
     }
     if log.seals.number > 0 {
         let seals = plural(log.seals.number, "seal");
         let covered = grouped(log.seals.bytes);
-        line(
+        put!(
             out,
-            &format!("  {seals} (aof-checksum), all valid, of {covered} bytes"),
+            "  {seals} (aof-checksum), all valid, of {covered} bytes"
         );
     }
     if log.notes > 0 {
-        line(out, &format!("  other annotations: {}", grouped(log.notes)));
+        put!(out, "  other annotations: {}", grouped(log.notes));
     }
     if number == 0 {
         return;
@@ -277,9 +264,10 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     let largest = &log.largest;
     let name = String::from_utf8_lossy(&quote_if_needed(&largest.name)).into_owned();
     let bytes = grouped(largest.bytes);
-    line(
+    put!(
         out,
-        &format!("  largest: {name} of {bytes} bytes at byte {}", largest.at),
+        "  largest: {name} of {bytes} bytes at byte {}",
+        largest.at
     );
     out.push_str(&commands_table(&log.names).print());
     let mut table = Table::new(&["database", ">commands", ">bytes"]);
@@ -429,7 +417,7 @@ impl Table {
                     write!(text, "{cell:<width$}  ")
                 };
             }
-            line(&mut out, text.trim_end());
+            put!(out, "{}", text.trim_end());
         }
         out
     }

@@ -4,11 +4,12 @@
 
 use super::output::{Output, beside};
 use super::report::Contents;
-use super::snapshot::{convert_with, read_options};
+use super::snapshot::convert_with;
 use super::{ConvertError, Request};
 use crate::check::manifest_at;
 use crate::folder::{folder_of, read_manifest};
 use crate::report::Unreadable;
+use crate::snapshot::read_options;
 use crate::source::SourceFile;
 use dovetail_aof::Manifest;
 use dovetail_aof::names::BaseFormat;

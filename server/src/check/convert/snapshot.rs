@@ -5,20 +5,18 @@ use super::report::Contents;
 use super::{ConvertError, Request};
 use crate::report::Unreadable;
 use crate::snapshot::library_name;
+use crate::snapshot::read_options;
 use crate::source::SourceFile;
 use dovetail_backends::sys::clock;
-use dovetail_base::map;
-use dovetail_config::{Encodings, REDIS_VERSION, RdbVersionCheck};
+use dovetail_config::REDIS_VERSION;
 use dovetail_dataset::rdb::{
-    Batch, Compression, Event, Format, LoadedKey, Omission, ReadError, ReadOptions, Reader,
-    Source as _, VerifyChecksum, WriteChecksum, WriteOptions, Writer,
+    Batch, Compression, Event, Format, LoadedKey, Omission, ReadError, Reader, Source as _,
+    WriteChecksum, WriteOptions, Writer,
 };
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::is_hollow;
-use dovetail_dataset::value::restore::Limits;
 use dovetail_memory::{HeapPages, Lookup, Store};
 use std::cell::Cell;
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::rc::Rc;
 
@@ -28,18 +26,6 @@ const KEYS_PER_BATCH: usize = 32;
 const ANY_HASH: u64 = 0;
 /// Fields about the file that are still true after the conversion. Others name the server or its replicas.
 const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
-
-/// Options for reading a snapshot.
-pub(super) fn read_options(batch: usize) -> ReadOptions {
-    // An attacker who knows the seed could choose keys that make the conversion slow.
-    let seed = RandomState::new().hash_one(0);
-    ReadOptions {
-        limits: Limits::of(&Encodings::default(), &map::hasher(seed)),
-        verify: VerifyChecksum::Yes,
-        versions: RdbVersionCheck::Strict,
-        batch,
-    }
-}
 
 /// Converts the snapshot in `source`. Returns `None`, and writes nothing, if the commands of a log follow it.
 pub(super) fn convert_file(

@@ -1,5 +1,6 @@
 //! Writes JSON text.
 
+use dovetail_base::json::Quoted;
 use std::fmt::{Display, Write as _};
 
 /// A JSON text that is being written. The caller opens and closes objects and arrays in the right order.
@@ -37,19 +38,7 @@ impl JsonText {
 
     /// A string.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
-        self.separate();
-        self.0.push('"');
-        for letter in text.chars() {
-            match letter {
-                '"' | '\\' => self.0.extend(['\\', letter]),
-                '\0'..' ' => {
-                    let _ = write!(self.0, "\\u{:04x}", u32::from(letter));
-                }
-                _ => self.0.push(letter),
-            }
-        }
-        self.0.push('"');
-        self
+        self.value(Quoted(text))
     }
 
     /// Numbers with their names, as fields of the present object.
@@ -83,7 +72,7 @@ mod tests {
         json.text("x\"\\\n:").close(']');
         json.name("b").open('{').close('}');
         json.numbers(&[("c", 2)]).close('}');
-        let expected = r#"{"a":[1,true,"x\"\\\u000a:"],"b":{},"c":2}"#;
+        let expected = r#"{"a":[1,true,"x\"\\\n:"],"b":{},"c":2}"#;
         assert_eq!(json.finish(), expected);
     }
 
