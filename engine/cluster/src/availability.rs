@@ -100,7 +100,7 @@ pub(crate) fn suspect(world: &mut World, key: NodeKey) {
 /// A suspected node has failed if a majority of the primaries with slots agrees.
 fn fail_if_agreed(world: &mut World, key: NodeKey) {
     let (now, majority) = (world.time(), world.table.majority());
-    let valid_for = Micros(world.settings.node_timeout.0.saturating_mul(2));
+    let valid_for = world.settings.report_lifetime();
     let own_vote = usize::from(!world.table.me().slots.is_empty());
     let Some(node) = world.table.get_mut(key) else {
         return;
@@ -142,7 +142,7 @@ pub(crate) fn on_fail(world: &mut World, sender: NodeKey, id: NodeId) {
 /// A node has answered this one.
 pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
     let now = world.time();
-    let patience = Micros(world.settings.node_timeout.0.saturating_mul(2));
+    let patience = world.settings.node_timeouts(2);
     let Some(node) = world.table.get_mut(key) else {
         return;
     };

@@ -342,10 +342,9 @@ fn may_stand(world: &World, is_manual: bool) -> bool {
     if is_manual {
         return true;
     }
-    let timeout = world.settings.node_timeout.0;
     let factor = u64::from(world.settings.validity_factor);
     // The time until the cluster has noticed the failure does not count.
-    let age_max = Micros(timeout.saturating_mul(factor.saturating_add(1)));
+    let age_max = world.settings.node_timeouts(factor + 1);
     let is_fresh = match world.replication.last_contact {
         Some(at) => factor == 0 || world.time().minus(at) <= age_max,
         // This replica has not reached its primary since it started. Without keys, a failover would only lose the data.

@@ -177,14 +177,8 @@ fn random_node(world: &mut World) -> Option<NodeKey> {
 
 /// Closes accepted connections whose node has disappeared without a word.
 fn close_silent_links(world: &mut World) {
-    let limit = Micros(
-        world
-            .settings
-            .node_timeout
-            .max(HANDSHAKE_MIN)
-            .0
-            .saturating_mul(4),
-    );
+    let timeout = world.settings.node_timeout.max(HANDSHAKE_MIN);
+    let limit = Micros(timeout.0.saturating_mul(4));
     let before = world.time().minus(limit);
     for conn in world.links.silent_since(before) {
         world.close_link(LinkId::Inbound(conn));

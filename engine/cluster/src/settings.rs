@@ -60,6 +60,16 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// `count` times the node timeout.
+    pub(crate) fn node_timeouts(&self, count: u64) -> Micros {
+        Micros(self.node_timeout.0.saturating_mul(count))
+    }
+
+    /// How long the report counts that a node does not answer.
+    pub(crate) fn report_lifetime(&self) -> Micros {
+        self.node_timeouts(2)
+    }
+
     /// The settings from the directives of `config`.
     #[must_use]
     pub fn from_config(config: &Config) -> Self {

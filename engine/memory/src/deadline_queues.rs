@@ -59,6 +59,7 @@ impl DeadlineQueues {
     }
 
     /// A lower bound of the deadlines of all items; `None` if there are none.
+    #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
         self.old
             .earliest()

@@ -255,6 +255,7 @@ impl Deadlines {
     }
 
     /// A lower bound of all deadlines; `None` if there are no items.
+    #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
         if !self.prefetched.is_empty() {
             return Some(0);

@@ -48,6 +48,7 @@ impl InnerDeadlines {
         }
     }
 
+    #[inline]
     pub(crate) const fn entries(&self) -> usize {
         self.entries
     }
@@ -62,6 +63,7 @@ impl InnerDeadlines {
     }
 
     /// A lower bound of all deadlines inside entries; `None` if there are no items.
+    #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
         self.queues.lower_bound()
     }

@@ -12,7 +12,6 @@ use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
 use crate::view::{ClusterView, NodeView};
-use dovetail_base::Micros;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -230,7 +229,7 @@ impl ClusterBus {
     /// How many primaries have reported that a node does not answer, without this one.
     #[must_use]
     pub fn count_failure_reports(&self, id: NodeId) -> Option<usize> {
-        let valid_for = Micros(self.world.settings.node_timeout.0.saturating_mul(2));
+        let valid_for = self.world.settings.report_lifetime();
         let node = self.world.table.member(id)?;
         let reports = node.reports.values();
         let valid = reports.filter(|at| self.world.time().minus(**at) <= valid_for);

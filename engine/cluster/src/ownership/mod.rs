@@ -15,7 +15,6 @@ use crate::node_id::NodeId;
 use crate::nodes_conf::ClusterRecord;
 use crate::slots::{SlotBits, SlotSet, slots_in};
 use crate::world::World;
-use dovetail_base::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of slots apart from their owners, which are in the table.
@@ -327,7 +326,7 @@ impl Ownership {
         let mut slots = slots.unwrap_or_default();
         // The former primary has told its replicas that it owns the arrived slots, but maybe no other node. If this node has not
         // heard from that primary for long, the slots may have gone back meanwhile.
-        let longest = Micros(world.settings.node_timeout.0.saturating_mul(3));
+        let longest = world.settings.node_timeouts(3);
         let is_recent = |at| world.time().minus(at) <= longest;
         if world.replication.last_contact.is_some_and(is_recent) {
             let open = self.importing.keys();

@@ -2,7 +2,7 @@
 //! random samples.
 
 use super::own_deadlines::OwnDeadlines;
-use super::{Db, Keyspace};
+use super::{Db, Entry, Keyspace};
 use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::EventClasses;
@@ -36,13 +36,9 @@ impl Keyspace {
             let needs_key = self.needs_expired_keys(index);
             let db = &mut self.dbs[index.index()];
             let now_ms = db.now_ms();
-            let mut key: Option<Box<[u8]>> = None;
+            let mut key = None;
             let due = db.store_mut().remove_due(now_ms, steps, &mut |entry| {
-                debug_assert!(
-                    entry.deadline().is_some_and(|at| at <= now_ms),
-                    "a key is removed before it expires"
-                );
-                key = needs_key.then(|| entry.key().into());
+                key = name_of_expired(entry, now_ms, needs_key);
             });
             let Due::Removed(object) = due else {
                 return;
@@ -84,13 +80,9 @@ impl Keyspace {
         let needs_key = self.needs_expired_keys(index);
         let db = &mut self.dbs[index.index()];
         let now_ms = db.now_ms();
-        let mut key: Option<Box<[u8]>> = None;
+        let mut key = None;
         let draw = db.store_mut().draw_due(random, now_ms, &mut |entry| {
-            debug_assert!(
-                entry.deadline().is_some_and(|at| at <= now_ms),
-                "a key is removed before it expires"
-            );
-            key = needs_key.then(|| entry.key().into());
+            key = name_of_expired(entry, now_ms, needs_key);
         });
         match draw {
             Draw::Nothing => Sampled::Nothing,
@@ -191,6 +183,15 @@ impl Keyspace {
             known * 0.98 + ttl * 0.02
         };
     }
+}
+
+/// The name of an expired key that is about to be removed, if `is_needed`.
+fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box<[u8]>> {
+    debug_assert!(
+        entry.deadline().is_some_and(|at| at <= now_ms),
+        "a key is removed before it expires"
+    );
+    is_needed.then(|| entry.key().into())
 }
 
 #[cfg(test)]

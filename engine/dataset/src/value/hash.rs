@@ -6,13 +6,10 @@ use super::expiring::{self, KeptDeadline, LiveView, Shown, is_expiring_tag};
 use super::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{Kind, TAG_HASH, Value, item_of, kind_of_tag, pairs_in, with_text};
+use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, kind_of_tag, pairs_in, with_text};
 use ahash::RandomState;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Shape, VacantEntry};
-
-/// The maximum number of bytes of a listpack, even if the configured limits allow more.
-const PACK_BYTES_MAX: usize = 1 << 29;
 
 /// The limits up to which a hash stays a listpack, and the hasher for larger ones.
 #[derive(Clone, Debug)]

@@ -35,6 +35,9 @@ use stream::Stream;
 use table::Table;
 use zset::Zset;
 
+/// The maximum number of bytes of a listpack or an intset, even if the configured limits allow more.
+const PACK_BYTES_MAX: usize = 1 << 29;
+
 /// The tag of a record with a list.
 pub const TAG_LIST: u8 = 2;
 /// The tag of a record with a hash.

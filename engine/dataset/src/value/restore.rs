@@ -10,7 +10,7 @@ use super::zset::Zset;
 use super::{
     Item, TAG_HASH, TAG_SET, TAG_STREAM, TAG_ZSET, Value, hash, item_of, list, set, string, zset,
 };
-use super::{kind_of_tag, listpack_score, with_text};
+use super::{PACK_BYTES_MAX, kind_of_tag, listpack_score, with_text};
 use ahash::RandomState;
 use bytes::Bytes;
 use dovetail_base::number::parse_i64;
@@ -24,8 +24,6 @@ pub use super::list::ListLoader;
 pub use super::set::SetLoader;
 pub use dovetail_memory::listpack::foreign::Unreadable;
 
-/// The maximum number of bytes of a compact encoding, even if the configured limits allow more.
-const PACK_BYTES_MAX: usize = 1 << 29;
 /// The maximum number of bytes of the text of an integer.
 const INT_TEXT_MAX: usize = 20;
 

@@ -121,24 +121,6 @@ impl<'a, T> EntryMut<'a, T> {
         // SAFETY: the kind says that there is an object, and all objects are `T`s.
         (plan.kind() == Kind::Object).then(|| unsafe { self.record().object::<T>(&plan) })
     }
-
-    /// The object for as long as the store is borrowed, if the body is one.
-    #[inline]
-    pub fn into_object(self) -> Option<&'a mut T> {
-        let mut object = self.object_pointer()?;
-        // SAFETY: the record owns the box, and we held the store exclusively for 'a.
-        Some(unsafe { object.as_mut() })
-    }
-
-    /// The entry for reading, for as long as the store is borrowed.
-    #[inline]
-    pub fn into_ref(self) -> EntryRef<'a, T> {
-        let store: &'a Store<T> = self.store;
-        // SAFETY: the store is borrowed for 'a, so no segment is freed.
-        store
-            .table
-            .entry_ref(unsafe { self.segment.as_ref() }, self.place)
-    }
 }
 
 impl<T> fmt::Debug for EntryMut<'_, T> {

@@ -6,12 +6,9 @@ use super::packed::{ELEMENTS_MAX, push_deadlines};
 use super::{Packed, earliest, is_expiring_tag, live, tag_for, width_of};
 use crate::value::hash::Limits;
 use crate::value::table::Table;
-use crate::value::{Item, Kind, Value, item_of, kind_of, with_text};
+use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody, Shape};
-
-/// The maximum number of bytes of a listpack, even if the configured limits allow more.
-const PACK_BYTES_MAX: usize = 1 << 29;
 
 /// How a write changes the deadline of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
