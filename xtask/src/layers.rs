@@ -11,18 +11,32 @@ pub(crate) const SEPARATE_CRATES: &[&str] = &["tests/model/lib.rs"];
 pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
     ("engine/dataset", &[&["value"], &["rdb"], &["keyspace"]]),
     ("engine/context", &[&["*"], &["persist"], &["command"]]),
+    (
+        "engine/executor",
+        &[
+            &["outbound", "request_info"],
+            &["monitoring"],
+            &["messages", "durability"],
+            &["memory_keeping", "waiting"],
+            &["admission", "migrate", "check"],
+            &["run"],
+            &["connections", "load"],
+            &["replication", "shutdown", "cron"],
+            &["cluster"],
+            &["events", "duties", "embed"],
+            &["tests"],
+        ],
+    ),
     // No family of commands imports another one.
     ("engine/commands", &[&["common", "rows"], &["*"]]),
 ];
 
+/// The modules that hold the shared state of a package. They name the types of all layers, and all layers may import them.
+pub(crate) const SHARED: &[(&str, &str)] = &[("engine/executor", "world")];
+
 /// Imports that are refused although they lead down: the files whose paths begin like this, and the beginning of the import.
 pub(crate) const NEVER: &[(&str, &[&str])] = &[
     ("engine/dataset/src/keyspace", OUTSIDE),
-    // A part knows neither the engine nor other parts.
-    (
-        "engine/executor/src/memory_keeping",
-        &["crate::Engine", "crate::CommandRunner"],
-    ),
     // A command requests effects; the executor carries them out.
     ("engine/commands/src", OUTSIDE),
     ("engine/commands/src", &["dovetail_context::conn::table"]),
@@ -47,8 +61,7 @@ pub(crate) const FILES_OF_TYPE_MAX: usize = 6;
 pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
 
 /// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
-pub(crate) const KNOTS: &[(&str, &str, usize)] = &[
-];
+pub(crate) const KNOTS: &[(&str, &str, usize)] = &[];
 
 /// The packages that still have a larger circle, and its files. A number may only shrink, and no row may be added.
 pub(crate) const CIRCLES: &[(&str, usize)] = &[

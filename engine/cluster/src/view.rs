@@ -202,7 +202,7 @@ impl ClusterView {
 
     /// Whether this node has the keys of a slot: as its owner, or as a replica of that.
     #[must_use]
-    pub fn has_copy_of(&self, slot: u16) -> bool {
+    pub fn is_in_my_shard(&self, slot: u16) -> bool {
         self.slots_of_shard().has(slot)
     }
 

@@ -96,7 +96,7 @@ fn check_tracking(world: &World) {
     );
     assert!(
         !world.tracking.is_on() || world.keyspace.records_removed,
-        "clients would keep copies of keys that have expired"
+        "clients would cache keys that have expired"
     );
 }
 
@@ -238,8 +238,8 @@ fn check_internal_clients(world: &World) {
         "whether there is a client for the commands of the log"
     );
 
-    let link = world.replication.primary.as_deref().map(|it| &it.link);
-    if let Some(ticket) = link.and_then(|link| link.ticket()) {
+    let connection = world.replication.primary.as_deref().map(|it| &it.conn);
+    if let Some(ticket) = connection.and_then(|connection| connection.ticket()) {
         assert!(
             world.outbound.get(ticket).is_some(),
             "the connection to the primary is gone, and no other will be opened"

@@ -8,7 +8,7 @@ use super::modules::Reached;
 use super::tokens::tokens;
 use super::uses::{PathUse, contents};
 use super::{Finding, Tree};
-use crate::layers::{LAYERS, NEVER};
+use crate::layers::{LAYERS, NEVER, SHARED};
 
 /// The crates whose paths some rule is about.
 const CRATES: [&str; 2] = ["dovetail_seam", "dovetail_context"];
@@ -51,6 +51,8 @@ fn may_import(folder: &str, from: &str, to: &str) -> bool {
     let find = |module| layers.iter().position(|layer| layer.contains(&module));
     let level = |module| find(module).or_else(|| find("*"));
     from == to
+        || SHARED.contains(&(folder, from))
+        || SHARED.contains(&(folder, to))
         || level(to)
             .zip(level(from))
             .is_some_and(|(to, from)| to < from)

@@ -138,11 +138,11 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
             ("operation", job.operation.name().as_bytes()),
             ("slot_ranges", ranges.as_bytes()),
         ];
-        reply.map(if job.is_copy { 10 } else { 12 });
+        reply.map(if job.is_inherited { 10 } else { 12 });
         for (name, value) in fields {
             reply.field(name).bulk(value);
         }
-        if !job.is_copy {
+        if !job.is_inherited {
             for (name, node) in [("target_node", job.target), ("source_node", job.source)] {
                 reply.field(name).bulk(&node.digits());
             }
@@ -188,7 +188,7 @@ pub(super) fn cancel_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Cancels one job or all. Returns their number. A target that may take over at any moment cannot be stopped any more.
 fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
-    let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_copy;
+    let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
     let running = ctx.migrations.running().filter(is_wanted);
     let may_take_over = |job: &Job| match job.operation {
         Operation::Export => job.stage == Stage::Granted,
@@ -228,9 +228,9 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed(text));
     }
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
-    let are_copies = |slot| ctx.migrations.slots.is_foreign(slot);
+    let is_foreign = |slot| ctx.migrations.slots.is_foreign(slot);
     let is_half_moved =
-        |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !are_copies(slot));
+        |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));
     if slots.iter().any(is_half_moved) {
         return Err(HALF_MOVED);
     }

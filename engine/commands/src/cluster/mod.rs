@@ -2,7 +2,7 @@
 //!
 //! Shape: the handlers read the arguments and call the cluster bus, which decides and remembers. The state that they change or
 //! show is on disk before the client gets the reply.
-//! Not here: the errors that send clients to other nodes (`executor::slots`).
+//! Not here: the errors that send clients to other nodes (`executor::admission::slots`).
 
 mod members;
 mod migration;

@@ -37,7 +37,7 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .for_each(|slot| ctx.migrations.expect_keys(slot));
     let (nodes, unix_ms) = ([source, target], ctx.now.unix_ms());
     let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
-    job.is_copy = true;
+    job.is_inherited = true;
     job.enter(Stage::Copying, unix_ms);
     let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
     ctx.migrations.add(job, most);

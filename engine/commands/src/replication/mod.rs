@@ -11,7 +11,7 @@ use dovetail_context::command::spec::Categories;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::replication::{
-    COMPLETE, Failover, Link, Offer, ReplicationId, Sacrifice, SnapshotParts, Stage,
+    COMPLETE, Failover, Offer, PrimaryConn, ReplicationId, Sacrifice, SnapshotParts, Stage,
 };
 use dovetail_resp::{Args, words};
 use dovetail_seam::log_event::{self, LogLevel};
@@ -113,7 +113,7 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 objection.reason
             )));
         }
-        if let Link::Down(again) = &mut primary.link {
+        if let PrimaryConn::Down(again) = &mut primary.conn {
             // After several failures the next attempt may be far away.
             *again = ctx.now.monotonic;
         }
@@ -137,12 +137,12 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn role(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let offset = ctx.replication.backlog.end();
     if let Some(primary) = &ctx.replication.primary {
-        let has_data = matches!(primary.link, Link::Online(..));
+        let has_data = matches!(primary.conn, PrimaryConn::Online(..));
         ctx.reply.array(5);
         ctx.reply.bulk(b"slave");
         ctx.reply.bulk(primary.host.as_bytes());
         ctx.reply.integer(i64::from(primary.port));
-        ctx.reply.bulk(primary.link.word().as_bytes());
+        ctx.reply.bulk(primary.conn.word().as_bytes());
         let offset = i64::try_from(offset).unwrap_or(i64::MAX);
         ctx.reply.integer(if has_data { offset } else { -1 });
         return Ok(());

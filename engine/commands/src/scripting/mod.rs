@@ -1,6 +1,6 @@
 //! EVAL and its variants, and SCRIPT.
 //!
-//! Not here: running a script (`executor::script`), and the Lua environment (`context::script`).
+//! Not here: running a script (`executor::run::script`), and the Lua environment (`context::script`).
 
 pub(crate) mod functions;
 

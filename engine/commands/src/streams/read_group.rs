@@ -77,7 +77,7 @@ struct Reader<'a> {
     /// Entries that are pending for so long are taken over first.
     min_idle_ms: Option<u64>,
     /// When the next pending entry may be idle for long enough, in unix milliseconds.
-    look_again_ms: u64,
+    retry_at_ms: u64,
 }
 
 /// The result of a consumer's read from one stream.
@@ -105,7 +105,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         count: request.count,
         without_ack: request.without_ack,
         min_idle_ms: request.min_idle_ms,
-        look_again_ms: u64::MAX,
+        retry_at_ms: u64::MAX,
     };
     if request.keys.len() > 1 {
         // The first stream must not change if another one is refused.
@@ -128,7 +128,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let wake = WakeOn::Group {
         readers: ctx.keyspace.hasher().hash_one((group, reader.min_idle_ms)),
-        look_again: reader.look_again(ctx),
+        retry_at: reader.retry_at(ctx),
     };
     request.wait(ctx, wake);
     Ok(())
@@ -322,18 +322,18 @@ impl Reader<'_> {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return;
         };
-        let look_again_ms = match group.pending().oldest_ms() {
+        let retry_at_ms = match group.pending().oldest_ms() {
             Some(oldest_ms) => oldest_ms.saturating_add(min_idle_ms),
             // An entry that another consumer gets from now on.
             None => (self.now_ms).saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
         };
-        self.look_again_ms = self.look_again_ms.min(look_again_ms);
+        self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);
     }
 
     /// When the command must run again although no stream has changed.
-    fn look_again(&self, ctx: &Ctx<'_>) -> Option<Micros> {
+    fn retry_at(&self, ctx: &Ctx<'_>) -> Option<Micros> {
         self.min_idle_ms?;
-        let wait_ms = self.look_again_ms.saturating_sub(self.now_ms);
+        let wait_ms = self.retry_at_ms.saturating_sub(self.now_ms);
         Some(ctx.now.monotonic.plus(Micros::from_millis(wait_ms)))
     }
 

@@ -13,7 +13,7 @@ use crate::conn::{Clients, IMPORTER, LOADER, PRIMARY, Pause, Session, SessionFla
 use crate::observe::Observed;
 use crate::persist::{Persist, SaveContext};
 use crate::pubsub::{Pubsub, Topic};
-use crate::replication::{Link, Replication};
+use crate::replication::{PrimaryConn, Replication};
 use crate::script::Scripts;
 use crate::slot_migration::SlotMigrations;
 use crate::tracking::Tracking;
@@ -116,7 +116,7 @@ pub enum WakeOn {
         /// nothing, the others need not look.
         readers: u64,
         /// When the command runs again even if no key has changed: then an entry may be pending for long enough.
-        look_again: Option<Micros>,
+        retry_at: Option<Micros>,
     },
 }
 
@@ -201,14 +201,14 @@ pub enum UnblockReason {
 }
 
 /// What a command asks the executor to do after the handler has returned. The fields stand in the order
-/// in which `executor::effects` carries them out.
+/// in which `executor::run::effects` carries them out.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The executor has something to do: a field other than `run_script` is set, or blocked clients wait for a key
     /// that has changed. After most commands the executor checks only this field.
     pub any: bool,
-    /// EVAL: run the script that the handler has prepared, before all other effects. `executor::call` does
-    /// this, not `executor::effects`: the outcome of the script is the outcome of the command.
+    /// EVAL: run the script that the handler has prepared, before all other effects. `executor::run` does
+    /// this, not `executor::run::effects`: the outcome of the script is the outcome of the command.
     pub run_script: bool,
     /// Messages to deliver.
     pub publish: Vec<Publication>,
@@ -222,7 +222,7 @@ pub struct Effects {
     /// Replace the dataset by what is stored on disk. The executor writes the reply.
     pub reload: Option<Reload>,
     /// Close these connections to former primaries.
-    pub close_links: Vec<Link>,
+    pub close_primaries: Vec<PrimaryConn>,
     /// The server has become a primary, a replica, or the replica of another primary.
     pub role_changed: bool,
     /// FAILOVER ABORT: cancel the failover in progress.
@@ -287,7 +287,7 @@ pub struct Ctx<'a> {
     pub clients: &'a mut Clients,
     /// All subscriptions of publish and subscribe.
     pub pubsub: &'a mut Pubsub,
-    /// The clients that keep copies of keys.
+    /// The clients that cache keys.
     pub tracking: &'a mut Tracking,
     /// The users and their rules.
     pub acl: &'a mut Acl,

@@ -111,7 +111,7 @@ pub fn stop_tracking(ctx: &mut Ctx<'_>, conn: ConnId) {
 
 /// Lets the databases note the changes that clients with copies of keys must know, if there are such clients.
 pub fn update_tracking(ctx: &mut Ctx<'_>) {
-    let has_copies = ctx.tracking.is_on();
-    ctx.keyspace.note_all_changes(has_copies);
-    ctx.keyspace.records_removed = has_copies || ctx.propagation.is_recording();
+    let has_cached_keys = ctx.tracking.is_on();
+    ctx.keyspace.note_all_changes(has_cached_keys);
+    ctx.keyspace.records_removed = has_cached_keys || ctx.propagation.is_recording();
 }

@@ -1,15 +1,16 @@
 //! Changes of the server's role: becoming a primary, becoming a replica, and fencing.
 //!
 //! Not here: connections, blocked clients and snapshots. The executor handles them after the command
-//! ([`Effects::close_links`], [`Effects::role_changed`]).
+//! ([`Effects::close_primaries`], [`Effects::role_changed`]).
 //!
-//! [`Effects::close_links`]: super::Effects::close_links
+//! [`Effects::close_primaries`]: super::Effects::close_primaries
 
 use super::{CmdError, Ctx};
 use crate::conn::WritePause;
 use crate::conn::{Clients, SessionFlags};
 use crate::replication::{
-    Fence, History, Link, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
+    Fence, History, PendingShutdown, Primary, PrimaryConn, Replica, ReplicationId, RestartCheck,
+    Sacrifice,
 };
 use dovetail_base::Micros;
 use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
@@ -27,7 +28,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     let Some(primary) = ctx.replication.primary.take() else {
         return (ctx.replication).update_restriction(ctx.now.monotonic, ctx.config);
     };
-    if let Link::Online(_, stream) = &primary.link
+    if let PrimaryConn::Online(_, stream) = &primary.conn
         && ctx.clients.pause.is_some()
         && stream.pending_bytes() > 0
     {
@@ -116,8 +117,8 @@ pub fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Result<(), CmdError> {
                         acknowledged writes";
             return Err(CmdError::fixed(text));
         }
-        let link = primary.disconnect(now, Micros::NEVER);
-        ctx.effects().close_links.push(link);
+        let connection = primary.disconnect(now, Micros::NEVER);
+        ctx.effects().close_primaries.push(connection);
     }
     // A failover that this server began must not promote a replica any more.
     ctx.effects().abort_failover = ctx.replication.handover.is_some();
@@ -197,7 +198,7 @@ fn finish_role_change(ctx: &mut Ctx<'_>, left: Option<Box<Primary>>) {
     ctx.update_expiry();
     ctx.effects().role_changed = true;
     if let Some(left) = left {
-        ctx.effects().close_links.push(left.link);
+        ctx.effects().close_primaries.push(left.conn);
     }
 }
 

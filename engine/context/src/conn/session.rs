@@ -70,7 +70,7 @@ impl SessionFlags {
 
     /// The client has connected although `maxclients` was reached: it may only use commands for operators.
     pub const OPERATOR: Self = Self(1 << 24);
-    /// CLIENT TRACKING ON: the client keeps copies of keys.
+    /// CLIENT TRACKING ON: the client caches keys.
     pub const TRACKING: Self = Self(1 << 25);
     /// The client is told of all keys with certain prefixes.
     pub const TRACKING_BROADCAST: Self = Self(1 << 26);
@@ -102,7 +102,7 @@ impl SessionFlags {
     /// The connection is encrypted.
     pub const ENCRYPTED: Self = Self(1 << 35);
 
-    /// Another node of the cluster sends the keys of its hash slots. `executor::slot_migration` reads them.
+    /// Another node of the cluster sends the keys of its hash slots. `executor::cluster::moves` reads them.
     pub const SLOT_SOURCE: Self = Self(1 << 36);
     /// A change of the primary runs that is no part of a transaction or script: it may wait for a long computation.
     pub const LONE_CHANGE: Self = Self(1 << 37);

@@ -142,7 +142,7 @@ pub struct ServerStats {
     /// `command_nanos` at the end of the last turn.
     counted_nanos: u64,
     /// Connections that are open for MIGRATE, in use or idle.
-    pub migration_links: usize,
+    pub migration_connections: usize,
     /// Largest input buffer in recent time.
     pub recent_max_input: usize,
     /// Largest output buffer in recent time.
@@ -250,7 +250,7 @@ impl ServerStats {
             counters: kept.counters,
             peak_memory: kept.peak_memory,
             defrag_running: kept.defrag_running,
-            migration_links: kept.migration_links,
+            migration_connections: kept.migration_connections,
             startup_memory: kept.startup_memory,
             ..Self::default()
         };

@@ -166,8 +166,8 @@ pub struct Persist {
     /// whose writes it lacks.
     failing_since: Option<Micros>,
     has_log_given_up: bool,
-    /// See [`Self::become_copy`].
-    is_copy: bool,
+    /// See [`Self::become_debug_child`].
+    is_debug_child: bool,
     running: Option<RunningSave>,
     /// The change counter of the dataset in the last successful snapshot.
     saved_changes: u64,
@@ -225,7 +225,7 @@ impl Persist {
             restriction: PersistRestriction::None,
             failing_since: None,
             has_log_given_up: false,
-            is_copy: false,
+            is_debug_child: false,
             running: None,
             saved_changes: 0,
             snapshot_scheduled: false,

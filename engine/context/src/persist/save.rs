@@ -124,7 +124,7 @@ impl Persist {
             !self.is_saving_snapshot(),
             "a child is writing into the same file"
         );
-        if self.is_copy {
+        if self.is_debug_child {
             return Ok(());
         }
         let done = self.try_save_blocking(context);
@@ -316,8 +316,8 @@ impl Persist {
 
     /// Notes that this process is a forked child in which a script is debugged. The files and the running save are the
     /// server's: the child saves nothing, and ends no save.
-    pub fn become_copy(&mut self, keyspace: &mut Keyspace) {
-        self.is_copy = true;
+    pub fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
+        self.is_debug_child = true;
         keyspace.end_capture();
         // The threads of the disk do not exist here, so nothing may wait for them.
         std::mem::forget(self.running.take());
@@ -325,8 +325,8 @@ impl Persist {
 
     /// Whether this process is such a child, whose changes are lost.
     #[must_use]
-    pub const fn is_copy(&self) -> bool {
-        self.is_copy
+    pub const fn is_debug_child(&self) -> bool {
+        self.is_debug_child
     }
 
     /// Says in the log if snapshots do not get the configured format, because that would lose data. Says it again only

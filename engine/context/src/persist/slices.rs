@@ -5,7 +5,7 @@
 //! encoded in parts, beside the others. It joins them when it is complete.
 //! Invariants: 1. no record is captured in advance while much is waiting for the disk or the replicas. Only records that a
 //! command is about to change are captured then. 2. the file has its final name only when it is complete.
-//! Not here: when a slice runs, and for how long (`executor::slices`).
+//! Not here: when a slice runs, and for how long (`executor::durability::saves`).
 
 use super::write_dataset::{SnapshotOptions, write_head};
 use crate::script::Functions;

@@ -27,7 +27,7 @@ pub use handover::{Failover, Handover, PendingShutdown, Promotion};
 pub use handshake::{COMPLETE, Handshake, ReplicaInfo, Step};
 pub use history::{History, ReplicationId};
 pub use keep_data::{Ancestors, Holdings, Objection, Sacrifice, ServerReport};
-pub use primary::{FailureKind, Link, Loan, Primary, ReceivedFile, Receiving};
+pub use primary::{FailureKind, Loan, Primary, PrimaryConn, ReceivedFile, Receiving};
 pub use received_stream::Stream;
 pub use replicas::{FileTransfer, Replica, Replicas, SnapshotParts, Stage, SyncCommand};
 pub use restart_check::{Offer, RestartCheck};
@@ -161,7 +161,7 @@ pub struct Replication {
     pub resyncs: ResyncCounts,
     /// Further ways by which changes travel to other servers, beside the stream to replicas.
     pub added_links: Vec<Box<dyn ReplicationLink>>,
-    /// The changes since `executor::slot_migration` has read them, while slots move to other nodes.
+    /// The changes since `executor::cluster::moves` has read them, while slots move to other nodes.
     pub slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     ack_policy: Box<dyn AckPolicy>,

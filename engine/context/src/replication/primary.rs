@@ -40,7 +40,7 @@ pub struct ReceivedFile {
 
 /// The state of the connection to the primary.
 #[derive(Debug)]
-pub enum Link {
+pub enum PrimaryConn {
     /// Not connected. The next attempt is at this time.
     Down(Micros),
     /// Connecting.
@@ -58,7 +58,7 @@ pub enum Link {
     Online(ConnectTicket, Box<Stream>),
 }
 
-impl Link {
+impl PrimaryConn {
     /// The connection, if there is one.
     #[must_use]
     pub const fn ticket(&self) -> Option<ConnectTicket> {
@@ -158,7 +158,7 @@ pub struct Primary {
     /// The resolved address. `None` until the name is resolved.
     pub peer: Option<Endpoint>,
     /// The connection.
-    pub link: Link,
+    pub conn: PrimaryConn,
     /// When the primary last sent something.
     pub last_heard: Micros,
     /// Since when the replica has not been online.
@@ -204,7 +204,7 @@ impl Primary {
             host,
             port,
             peer: None,
-            link: Link::Down(now),
+            conn: PrimaryConn::Down(now),
             last_heard: now,
             down_since: now,
             online_since: now,
@@ -234,7 +234,7 @@ impl Primary {
     /// Asserts that the flags agree with the state of the connection.
     pub(super) fn check(&self) {
         assert!(
-            self.unapplied.is_empty() || matches!(self.link, Link::Loading(..)),
+            self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
             "{} bytes of an older connection would be executed as changes",
             self.unapplied.len()
         );
@@ -243,7 +243,7 @@ impl Primary {
             "this replica follows its primary, but would not continue after a lost connection"
         );
         assert!(
-            self.promotion != Promotion::Requested || self.link.ticket().is_some(),
+            self.promotion != Promotion::Requested || self.conn.ticket().is_some(),
             "the reply to the promotion is expected on a connection that is closed"
         );
         assert!(
@@ -271,13 +271,13 @@ impl Primary {
 
     /// Disconnects, and schedules the next attempt at `again`. Returns the old connection, which the caller
     /// closes.
-    pub fn disconnect(&mut self, now: Micros, again: Micros) -> Link {
+    pub fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
         debug_assert!(now <= again, "the next attempt to connect is in the past");
         if self.is_online() {
             self.down_since = now;
         }
         self.unapplied.clear();
-        std::mem::replace(&mut self.link, Link::Down(again))
+        std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
     }
 
     /// Notes why the connection has ended, before [`Self::disconnect`]. Returns the time until the next
@@ -321,15 +321,17 @@ impl Primary {
     /// Whether the replica receives changes.
     #[must_use]
     pub const fn is_online(&self) -> bool {
-        matches!(self.link, Link::Online(..))
+        matches!(self.conn, PrimaryConn::Online(..))
     }
 
     /// Whether a full resync is in progress.
     #[must_use]
     pub const fn is_syncing(&self) -> bool {
         matches!(
-            self.link,
-            Link::SnapshotAnnounced(..) | Link::Receiving(..) | Link::Loading(..)
+            self.conn,
+            PrimaryConn::SnapshotAnnounced(..)
+                | PrimaryConn::Receiving(..)
+                | PrimaryConn::Loading(..)
         )
     }
 

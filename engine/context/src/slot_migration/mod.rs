@@ -1,6 +1,6 @@
 //! Hash slots that move between nodes of a cluster as a whole: what moves, and how far it has come.
 //!
-//! Shape: a [`Job`] is one move of some slots. Commands add jobs and cancel them, and `executor::slot_migration` carries
+//! Shape: a [`Job`] is one move of some slots. Commands add jobs and cancel them, and `executor::cluster::moves` carries
 //! them out. The source keeps a [`Transfer`], which knows the keys that the target has.
 //!
 //! The conversation is that of Valkey 9, on a connection from the source to the target. Each line is a command; those of
@@ -139,7 +139,7 @@ pub struct Job {
     /// The connection of the source, if this node is the target.
     pub conn: Option<ConnId>,
     /// The target only copies what its own primary receives.
-    pub is_copy: bool,
+    pub is_inherited: bool,
 }
 
 impl Job {
@@ -167,13 +167,13 @@ impl Job {
             unsent_bytes: 0,
             pause: Micros(0),
             conn: None,
-            is_copy: false,
+            is_inherited: false,
         }
     }
 
     /// Whether keys may have arrived here. They come only after the source has connected.
     const fn has_keys(&self) -> bool {
-        matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_copy)
+        matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
     }
 
     /// Notes the next stage.
@@ -270,9 +270,9 @@ impl SlotMigrations {
         }
     }
 
-    /// Forgets what the former primary has said about arriving slots: this node has got a new copy of all keys.
-    pub fn forget_copied(&mut self, unix_ms: u64) {
-        let copied = self.running().filter(|job| job.is_copy);
+    /// Forgets what the former primary has said about arriving slots: this node has got all keys anew, in a full resync.
+    pub fn forget_inherited(&mut self, unix_ms: u64) {
+        let copied = self.running().filter(|job| job.is_inherited);
         for name in copied.map(|job| job.name).collect::<Vec<_>>() {
             self.end(name, Stage::Failed, "the keys were copied again", unix_ms);
         }

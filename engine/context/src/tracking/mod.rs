@@ -1,4 +1,4 @@
-//! Client-side caching: which clients keep copies of keys, and of which ones.
+//! Client-side caching: which clients cache keys, and of which ones.
 //!
 //! Shape: by default the server remembers the keys that a client reads ([`ReadKeys`]), and tells it once when such a
 //! key changes. In broadcast mode a client names prefixes instead, and is told of every change of a key with one of
@@ -87,7 +87,7 @@ impl CachingClient {
 
     /// Whether the client may have a copy of any key.
     #[must_use]
-    pub fn has_copies(&self) -> bool {
+    pub fn has_cached_keys(&self) -> bool {
         self.is_broadcast() || !self.dbs.is_empty()
     }
 
@@ -126,7 +126,7 @@ impl CachingClient {
     }
 }
 
-/// All clients that keep copies of keys.
+/// All clients that cache keys.
 #[derive(Debug)]
 pub struct Tracking {
     clients: Map<ConnId, CachingClient>,
@@ -268,8 +268,8 @@ impl Tracking {
         let concerned = clients.filter_map(|(conn, client)| {
             let read = client.dbs.len();
             client.dbs.retain(|db| !dbs.contains(db));
-            let has_copies = read == 0 || client.dbs.len() < read;
-            has_copies.then_some((client.client_id, *conn))
+            let has_cached_keys = read == 0 || client.dbs.len() < read;
+            has_cached_keys.then_some((client.client_id, *conn))
         });
         let mut concerned: Vec<(u64, ConnId)> = concerned.collect();
         concerned.sort_unstable();

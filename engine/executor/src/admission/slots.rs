@@ -101,7 +101,7 @@ pub(super) fn check_slots_in_script(
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
         are_here &= *first.get_or_insert(slot) == slot
-            && (view.has_copy_of(slot) || view.importing.contains_key(&slot));
+            && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
     if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
         // A key that is missing here may be on the target already.
@@ -158,17 +158,17 @@ pub(crate) fn judge_slots(
         check_when_down(ctx, row.flags, writes)?;
     }
     let presence = || presence(ctx, command, args);
-    let is_copy = view.me().primary == Some(owner.id);
+    let follows_owner = view.me().primary == Some(owner.id);
     let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
     if row.flags.intersects(Flags::PUBSUB) {
         // Its owner keeps a shard channel until it has given the whole slot away.
-        return match view.has_copy_of(slot) {
+        return match view.is_in_my_shard(slot) {
             true => Ok(()),
             false => Err(redirection(ctx, "MOVED", slot, owner)),
         };
     }
     let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
-    if view.is_mine(slot) || is_copy && may_read {
+    if view.is_mine(slot) || follows_owner && may_read {
         let target = view.migrating.get(&slot);
         let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
         let Some(target) = target.filter(|_| !moves_keys) else {

@@ -125,7 +125,7 @@ impl Leftovers {
 /// replica has got the deletions from its primary, also if it has just replaced it.
 fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterView) {
     let waiting = world.migrations.slots.emptying().iter();
-    let returning = |slot: &u16| view.has_copy_of(*slot) || view.importing.contains_key(slot);
+    let returning = |slot: &u16| view.is_in_my_shard(*slot) || view.importing.contains_key(slot);
     let returning: Vec<u16> = waiting.filter(returning).collect();
     if returning.is_empty() {
         return;
@@ -195,7 +195,7 @@ fn release_orphaned(world: &mut World, view: &ClusterView) {
     slots.apply(SlotEvent::Superseded, view.importing.keys().copied());
     if slots.apply(
         SlotEvent::Owned,
-        orphaned.iter().filter(|slot| view.has_copy_of(*slot)),
+        orphaned.iter().filter(|slot| view.is_in_my_shard(*slot)),
     ) {
         hide_arriving_keys(world);
     }

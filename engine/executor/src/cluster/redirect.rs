@@ -33,7 +33,7 @@ pub(super) fn end_shard_subscriptions(world: &mut World) {
     };
     let view = bus.view();
     let names = world.pubsub.names(Topic::Shard).into_iter();
-    let lost = names.filter(|name| !view.has_copy_of(slot_of(name)));
+    let lost = names.filter(|name| !view.is_in_my_shard(slot_of(name)));
     for name in lost.cloned().collect::<Vec<_>>() {
         for conn in world.pubsub.subscribers(Topic::Shard, &name).to_vec() {
             world.as_client(conn, |runner| {

@@ -20,7 +20,9 @@ use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::OpenSlot;
 use dovetail_context::conn::{Conn, LOADER};
 use dovetail_context::persist::LoadProgress;
-use dovetail_context::replication::{Ancestors, Link, Primary, ReplicationId, StreamPosition};
+use dovetail_context::replication::{
+    Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition,
+};
 use dovetail_context::script::Functions;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
@@ -359,7 +361,7 @@ pub(crate) fn receiving_options(world: &World) -> rdb::ReadOptions {
 /// Whether the primary's snapshot was received completely.
 fn has_whole_snapshot(world: &World) -> bool {
     let primary = world.replication.primary.as_deref();
-    primary.is_some_and(|primary| matches!(primary.link, Link::Loading(..)))
+    primary.is_some_and(|primary| matches!(primary.conn, PrimaryConn::Loading(..)))
 }
 
 fn flush_all(world: &mut World) {

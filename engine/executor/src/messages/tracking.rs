@@ -147,7 +147,11 @@ pub(super) fn announce_replaced(ctx: &mut Ctx<'_>, dbs: &[DbIndex]) {
 /// A client that caches keys has disconnected. No more changes are reported for it, so the connection that it has
 /// chosen with REDIRECT must empty its cache.
 pub(crate) fn forget_caching_client(ctx: &mut Ctx<'_>, conn: ConnId) {
-    if ctx.tracking.get(conn).is_some_and(|it| it.has_copies()) {
+    if ctx
+        .tracking
+        .get(conn)
+        .is_some_and(|it| it.has_cached_keys())
+    {
         send_changed_keys(ctx, &[conn], None);
     }
     stop_tracking(ctx, conn);

@@ -364,7 +364,7 @@ impl Migrator {
                 .close(ticket, Close::Graceful, &mut world.out.actions);
         }
         let connections = self.idle.len() + usize::from(self.running.is_some());
-        world.observed.stats.migration_links = connections;
+        world.observed.stats.migration_connections = connections;
     }
 
     /// Sends more keys, checks the timeout, and ends the migration when it is complete or has failed.

@@ -6,7 +6,7 @@
 //! Invariants: 1. no key expires while a command of the primary runs: it finds the same keys as on the
 //! primary; 2. no change is skipped: if this server cannot execute one, it stops before it.
 
-use super::disconnect::{LinkFailure, on_primary_lost};
+use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::follow::Follower;
 use crate::admission::Source;
 use crate::monitoring::error_text;
@@ -19,7 +19,7 @@ use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, CommandId, Ctx, Flags, Group};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
-use dovetail_context::replication::{FailureKind, Link, Stream};
+use dovetail_context::replication::{FailureKind, PrimaryConn, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
@@ -40,7 +40,7 @@ impl Follower {
             return;
         }
         let primary = world.replication.primary.as_deref_mut();
-        let Some(Link::Online(_, stream)) = primary.map(|primary| &mut primary.link) else {
+        let Some(PrimaryConn::Online(_, stream)) = primary.map(|primary| &mut primary.conn) else {
             return;
         };
         if !stream.has_news() {
@@ -77,7 +77,7 @@ impl Follower {
             self.logged.add(world.propagation.end_offset(), place);
         }
         if let Some(primary) = world.replication.primary.as_deref_mut()
-            && let Link::Online(ticket, place) = &mut primary.link
+            && let PrimaryConn::Online(ticket, place) = &mut primary.conn
         {
             if std::mem::take(&mut stream.is_paused) {
                 world
@@ -107,7 +107,7 @@ fn stop_following(world: &mut World, error: StreamError) {
             (line, true)
         }
     };
-    let lost = LinkFailure {
+    let lost = PrimaryLost {
         line,
         keeps_place,
         kind: FailureKind::Unsupported,

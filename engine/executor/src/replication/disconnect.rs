@@ -1,20 +1,20 @@
 //! A replica loses the connection to its primary.
 
-use super::failover::on_promotion_link_lost;
+use super::failover::on_failover_target_lost;
 use crate::run::as_server;
 use crate::world::World;
 use dovetail_context::replication::{FailureKind, ReplicationId};
 use dovetail_seam::log_event::{self, LogLevel};
 
 /// Why the connection to the primary was lost.
-pub(super) struct LinkFailure {
+pub(super) struct PrimaryLost {
     pub(super) line: String,
     /// Whether the dataset still belongs to the offset that it had, so that a partial resync is possible.
     pub(super) keeps_place: bool,
     pub(super) kind: FailureKind,
 }
 
-impl LinkFailure {
+impl PrimaryLost {
     /// A failure that may pass, and after which a partial resync is possible.
     pub(super) fn new(line: impl Into<String>) -> Self {
         Self {
@@ -34,14 +34,14 @@ pub(super) fn disconnect_replicas(world: &mut World) {
 }
 
 /// The connection to the primary was lost: logs why, and plans the next attempt.
-pub(super) fn on_primary_lost(world: &mut World, lost: &LinkFailure) {
+pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
     let now = world.now;
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return;
     };
     let (wait, is_news) = primary.note_failure(now.monotonic, lost.kind, &lost.line);
-    let link = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
-    as_server(world, |ctx| ctx.effects().close_links.push(link));
+    let connection = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
+    as_server(world, |ctx| ctx.effects().close_primaries.push(connection));
     if !lost.keeps_place {
         // This server's own replicas have received changes that are not continued: they need a full resync.
         disconnect_replicas(world);
@@ -55,5 +55,5 @@ pub(super) fn on_primary_lost(world: &mut World, lost: &LinkFailure) {
     };
     world.host.log(event, &lost.line);
     world.update_restriction();
-    on_promotion_link_lost(world);
+    on_failover_target_lost(world);
 }

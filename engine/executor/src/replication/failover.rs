@@ -115,7 +115,7 @@ pub(super) fn on_promotion_refused(world: &mut World) {
 
 /// The connection to the target of a failover was lost. If it was not asked to become the primary yet,
 /// this server stays the primary.
-pub(super) fn on_promotion_link_lost(world: &mut World) {
+pub(super) fn on_failover_target_lost(world: &mut World) {
     let timeout = world.repl_timeout();
     let Some(primary) = &mut world.replication.primary else {
         return;

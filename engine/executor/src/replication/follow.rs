@@ -1,6 +1,6 @@
 //! The connection of a replica to its primary: connect, handshake, partial or full resync, acknowledge, reconnect.
 
-use super::disconnect::{LinkFailure, disconnect_replicas, on_primary_lost};
+use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::failover::{end_promotion, on_promotion_refused};
 use super::keep_data::end_handshake;
@@ -14,7 +14,7 @@ use dovetail_aof::Reader;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_context::conn::{PRIMARY, no_socket};
-use dovetail_context::replication::{Handshake, Link, ReplicaInfo, Sacrifice, Step, Stream};
+use dovetail_context::replication::{Handshake, PrimaryConn, ReplicaInfo, Sacrifice, Step, Stream};
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -46,11 +46,11 @@ impl Follower {
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
         };
-        match &mut primary.link {
-            Link::Down(again) if *again <= world.now.monotonic => {
+        match &mut primary.conn {
+            PrimaryConn::Down(again) if *again <= world.now.monotonic => {
                 return connect_to_primary(world, links);
             }
-            Link::Online(_, stream) => {
+            PrimaryConn::Online(_, stream) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
                     self.logged.awaited = world.persist.keeps_log().then_some(offset);
                     self.send_ack(world, offset);
@@ -63,39 +63,39 @@ impl Follower {
             }
             _ => {}
         }
-        self.keep_primary_link_alive(world);
+        self.keep_connection_alive(world);
     }
 
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
     /// `repl-timeout`.
-    fn keep_primary_link_alive(&mut self, world: &mut World) {
+    fn keep_connection_alive(&mut self, world: &mut World) {
         let now = world.now;
         let timeout = world.repl_timeout();
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
         };
-        let Some(ticket) = primary.link.ticket() else {
+        let Some(ticket) = primary.conn.ticket() else {
             return;
         };
-        let is_loading = matches!(primary.link, Link::Loading(..));
+        let is_loading = matches!(primary.conn, PrimaryConn::Loading(..));
         if !is_loading && now.monotonic.minus(primary.last_heard) > timeout {
-            let line = match primary.link {
-                Link::Online(..) => "MASTER timeout: no data nor PING received...",
-                Link::Receiving(..) => {
+            let line = match primary.conn {
+                PrimaryConn::Online(..) => "MASTER timeout: no data nor PING received...",
+                PrimaryConn::Receiving(..) => {
                     "Timeout receiving bulk data from MASTER... If the problem persists try to set the \
                      'repl-timeout' parameter in redis.conf to a larger value."
                 }
                 _ => "Timeout connecting to the MASTER...",
             };
-            return on_primary_lost(world, &LinkFailure::new(line));
+            return on_primary_lost(world, &PrimaryLost::new(line));
         }
         if now.monotonic < primary.next_ack {
             return;
         }
         primary.next_ack = now.monotonic.plus(Micros::from_secs(1));
-        match primary.link {
-            Link::Online(..) => self.send_ack(world, world.replication.backlog.end()),
-            Link::Receiving(..) | Link::Loading(..) => {
+        match primary.conn {
+            PrimaryConn::Online(..) => self.send_ack(world, world.replication.backlog.end()),
+            PrimaryConn::Receiving(..) | PrimaryConn::Loading(..) => {
                 if let Some(output) = world.outbound.output(ticket) {
                     output.tail().push(b'\n');
                 }
@@ -107,7 +107,7 @@ impl Follower {
     /// Sends REPLCONF ACK: the offset that this replica has executed, and the one that is on its disk.
     pub(super) fn send_ack(&mut self, world: &mut World, offset: u64) {
         let ticket = world.replication.primary.as_deref();
-        let Some(ticket) = ticket.and_then(|primary| primary.link.ticket()) else {
+        let Some(ticket) = ticket.and_then(|primary| primary.conn.ticket()) else {
             return;
         };
         let durable = world.persist.keeps_log().then(|| {
@@ -134,7 +134,7 @@ impl Follower {
     ) {
         let now = world.now;
         let known = world.replication.primary.as_deref_mut();
-        let Some(primary) = known.filter(|it| it.link.ticket() == Some(ticket)) else {
+        let Some(primary) = known.filter(|it| it.conn.ticket() == Some(ticket)) else {
             return;
         };
         primary.last_heard = now.monotonic;
@@ -154,9 +154,9 @@ impl Follower {
             ConnectionEvent::Drained => Ok(()),
             ConnectionEvent::Ended(error) => {
                 let why = error.map_or_else(String::new, |error| format!(": {error}"));
-                Err(LinkFailure::new(match primary.link {
-                    Link::Online(..) => format!("Connection with master lost{why}."),
-                    Link::Receiving(..) => {
+                Err(PrimaryLost::new(match primary.conn {
+                    PrimaryConn::Online(..) => format!("Connection with master lost{why}."),
+                    PrimaryConn::Receiving(..) => {
                         format!("I/O error trying to sync with MASTER: connection lost{why}")
                     }
                     _ => format!("Error condition on socket for SYNC{why}"),
@@ -174,14 +174,15 @@ impl Follower {
         loader: &mut Loader,
         ticket: ConnectTicket,
         mut bytes: &[u8],
-    ) -> Result<(), LinkFailure> {
+    ) -> Result<(), PrimaryLost> {
         let is_held = world.must_stream_wait();
         while !bytes.is_empty() {
             let Some(primary) = world.replication.primary.as_deref_mut() else {
                 return Ok(());
             };
-            match &mut primary.link {
-                Link::Handshaking(_, handshake) | Link::SnapshotAnnounced(_, handshake, _) => {
+            match &mut primary.conn {
+                PrimaryConn::Handshaking(_, handshake)
+                | PrimaryConn::SnapshotAnnounced(_, handshake, _) => {
                     let mut answer = Vec::new();
                     let step = handshake.read_line(&mut bytes, &mut answer);
                     if let Some(output) = world.outbound.output(ticket) {
@@ -191,8 +192,8 @@ impl Follower {
                         apply_handshake_step(world, loader, ticket, step)?;
                     }
                 }
-                Link::Receiving(..) => self.on_snapshot_bytes(world, loader, &mut bytes)?,
-                Link::Online(_, stream) => {
+                PrimaryConn::Receiving(..) => self.on_snapshot_bytes(world, loader, &mut bytes)?,
+                PrimaryConn::Online(_, stream) => {
                     stream.take(bytes);
                     bytes = &[];
                     // Changes cannot be executed during a pause, for example. Stop reading after a while,
@@ -205,11 +206,11 @@ impl Follower {
                     }
                 }
                 // These changes were received before reading stopped: they are the first after the snapshot.
-                Link::Loading(..) => {
+                PrimaryConn::Loading(..) => {
                     primary.unapplied.extend_from_slice(bytes);
                     bytes = &[];
                 }
-                Link::Down(_) | Link::Connecting(_) => return Ok(()),
+                PrimaryConn::Down(_) | PrimaryConn::Connecting(_) => return Ok(()),
             }
         }
         Ok(())
@@ -218,8 +219,8 @@ impl Follower {
 
 /// When the next attempt to connect to the primary is due.
 pub(super) fn next_reconnect(world: &World) -> Micros {
-    match world.replication.primary.as_deref().map(|it| &it.link) {
-        Some(Link::Down(again)) => *again,
+    match world.replication.primary.as_deref().map(|it| &it.conn) {
+        Some(PrimaryConn::Down(again)) => *again,
         _ => NEVER,
     }
 }
@@ -237,7 +238,9 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
     }
     match world.host.look_up(&name, port) {
         // The resolver wakes the event loop when it has the address. Check now and then anyway.
-        Lookup::Pending => primary.link = Link::Down(world.now.monotonic.plus(LOOKUP_PERIOD)),
+        Lookup::Pending => {
+            primary.conn = PrimaryConn::Down(world.now.monotonic.plus(LOOKUP_PERIOD))
+        }
         Lookup::Known(peer) => {
             let line = format!("Connecting to MASTER {name}:{port}");
             world.host.log(log_event::PRIMARY_CONNECTING, &line);
@@ -254,14 +257,14 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
             let ticket = world
                 .outbound
                 .open(Purpose::Primary, target, &mut world.out.actions);
-            primary.link = Link::Connecting(ticket);
+            primary.conn = PrimaryConn::Connecting(ticket);
             primary.last_heard = world.now.monotonic;
             let line = "MASTER <-> REPLICA sync started";
             world.host.log(log_event::PRIMARY_CONNECTING, line);
         }
         Lookup::Unknown(refusal) => {
             let line = format!("Unable to connect to MASTER: {refusal}");
-            on_primary_lost(world, &LinkFailure::new(line));
+            on_primary_lost(world, &PrimaryLost::new(line));
         }
     }
 }
@@ -272,11 +275,11 @@ fn follow_link(world: &mut World, links: &mut Links) {
         let line = format!(
             "Unable to follow the log between the servers: the directive {LINK_HOST} names no server"
         );
-        return on_primary_lost(world, &LinkFailure::new(line));
+        return on_primary_lost(world, &PrimaryLost::new(line));
     };
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         primary.peer = None;
-        primary.link = Link::Connecting(ticket);
+        primary.conn = PrimaryConn::Connecting(ticket);
         primary.last_heard = world.now.monotonic;
     }
     if let Some(conn) = world.clients.get_mut(PRIMARY) {
@@ -314,10 +317,10 @@ fn on_open(world: &mut World, ticket: ConnectTicket) {
     }
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         debug_assert!(
-            matches!(primary.link, Link::Connecting(_)),
+            matches!(primary.conn, PrimaryConn::Connecting(_)),
             "the handshake comes first"
         );
-        primary.link = Link::Handshaking(ticket, Box::new(handshake));
+        primary.conn = PrimaryConn::Handshaking(ticket, Box::new(handshake));
     }
     let line = "Non blocking connect for SYNC fired the event.";
     world.host.log(log_event::PRIMARY_CONNECTED, line);
@@ -329,7 +332,7 @@ fn apply_handshake_step(
     loader: &mut Loader,
     ticket: ConnectTicket,
     step: Step,
-) -> Result<(), LinkFailure> {
+) -> Result<(), PrimaryLost> {
     match step {
         Step::Wait | Step::SyncSent => {}
         Step::HandshakeDone => end_handshake(world, ticket)?,
@@ -362,14 +365,14 @@ fn apply_handshake_step(
         Step::RetryLater(why) => {
             let line =
                 format!("Master is currently unable to PSYNC but should be in the future: {why}");
-            return Err(LinkFailure::new(line));
+            return Err(PrimaryLost::new(line));
         }
         Step::PromotionRejected(why) => {
             on_promotion_refused(world);
             let line = format!("Failover target rejected psync request: {why}");
-            return Err(LinkFailure::new(line));
+            return Err(PrimaryLost::new(line));
         }
-        Step::Failed(why) => return Err(LinkFailure::new(why)),
+        Step::Failed(why) => return Err(PrimaryLost::new(why)),
     }
     Ok(())
 }
@@ -381,14 +384,14 @@ pub(super) fn begin_streaming(world: &mut World, ticket: ConnectTicket) {
         return;
     };
     debug_assert!(
-        primary.unapplied.is_empty() || matches!(primary.link, Link::Loading(..)),
+        primary.unapplied.is_empty() || matches!(primary.conn, PrimaryConn::Loading(..)),
         "these changes belong to another connection"
     );
     // The primary decides how long its values are.
     let reader = Reader::for_stream(offset).with_word_limit(u64::MAX);
     let mut stream = Stream::new(reader);
     stream.take(&std::mem::take(&mut primary.unapplied));
-    primary.link = Link::Online(ticket, Box::new(stream));
+    primary.conn = PrimaryConn::Online(ticket, Box::new(stream));
     primary.was_online = true;
     primary.needs_snapshot = false;
     primary.sacrifice = Sacrifice::Nothing;

@@ -5,11 +5,11 @@
 //! can take them over, or an operator, Sentinel or the nodes of a cluster can make the replica the primary.
 //! Not here: the comparison (`context::replication::keep_data`), and what the primary does with an offer ([`super::restart`]).
 
-use super::disconnect::LinkFailure;
+use super::disconnect::PrimaryLost;
 use crate::world::World;
 use dovetail_cluster::NodeId;
 use dovetail_config::ReplicationMode;
-use dovetail_context::replication::{Holdings, Link, Promotion, Sacrifice};
+use dovetail_context::replication::{Holdings, PrimaryConn, Promotion, Sacrifice};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 
@@ -33,8 +33,8 @@ fn send_psync(world: &mut World, ticket: ConnectTicket) {
     if primary.promotion == Promotion::Pending {
         primary.promotion = Promotion::Requested;
     }
-    if let (Link::Handshaking(_, handshake), Some(output)) =
-        (&mut primary.link, world.outbound.output(ticket))
+    if let (PrimaryConn::Handshaking(_, handshake), Some(output)) =
+        (&mut primary.conn, world.outbound.output(ticket))
     {
         handshake.send_psync(place, promotes, output.tail());
     }
@@ -44,7 +44,7 @@ fn send_psync(world: &mut World, ticket: ConnectTicket) {
 ///
 /// # Errors
 /// Why this server does not follow it.
-pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<(), LinkFailure> {
+pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<(), PrimaryLost> {
     let holdings = holdings(world);
     let (id, end) = (
         world.replication.history.id,
@@ -57,14 +57,14 @@ pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return Ok(());
     };
-    let Link::Handshaking(_, handshake) = &mut primary.link else {
+    let PrimaryConn::Handshaking(_, handshake) = &mut primary.conn else {
         return Ok(());
     };
     let is_same = |id: &Vec<u8>| expected.is_none() || NodeId::parse(id) == expected;
     if !handshake.node_id.as_ref().is_none_or(is_same) {
         let line =
             "The node at the address of MASTER is another one: this replica keeps its own data";
-        return Err(LinkFailure::new(line));
+        return Err(PrimaryLost::new(line));
     }
     let report = handshake.report.as_ref();
     if !handshake.has_offered && primary.promotion == Promotion::NotNeeded {
@@ -115,7 +115,7 @@ fn holdings(world: &World) -> Holdings {
 }
 
 /// Why this replica does not follow its primary, and what an operator can do.
-pub(super) fn refusal(reason: &str, is_in_cluster: bool) -> LinkFailure {
+pub(super) fn refusal(reason: &str, is_in_cluster: bool) -> PrimaryLost {
     let ways = match is_in_cluster {
         true => "CLUSTER FAILOVER TAKEOVER makes it the primary",
         false => {
@@ -123,7 +123,7 @@ pub(super) fn refusal(reason: &str, is_in_cluster: bool) -> LinkFailure {
              afterwards"
         }
     };
-    LinkFailure::new(format!(
+    PrimaryLost::new(format!(
         "MASTER has lost data: {reason}. This replica keeps its own data. {ways}"
     ))
 }

@@ -4,7 +4,7 @@
 //! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
 //! `repl-diskless-load swapdb` keeps it in service. While loading, the replica reads no changes: the primary buffers them.
 
-use super::disconnect::{LinkFailure, disconnect_replicas, on_primary_lost};
+use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::follow::{Follower, begin_streaming};
 use super::keep_data::refusal;
@@ -18,8 +18,8 @@ use dovetail_cluster::OpenSlot;
 use dovetail_config::DisklessLoad;
 use dovetail_context::conn::PRIMARY;
 use dovetail_context::replication::{
-    Backlog, FailureKind, History, Link, ReceiveState, ReceivedFile, Receiving, ReplicationId,
-    SnapshotEnd, SnapshotReceiver,
+    Backlog, FailureKind, History, PrimaryConn, ReceiveState, ReceivedFile, Receiving,
+    ReplicationId, SnapshotEnd, SnapshotReceiver,
 };
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
@@ -39,9 +39,10 @@ impl Follower {
         world: &mut World,
         loader: &mut Loader,
         bytes: &mut &[u8],
-    ) -> Result<(), LinkFailure> {
+    ) -> Result<(), PrimaryLost> {
         let primary = world.replication.primary.as_deref_mut();
-        let Some(Link::Receiving(_, receiving)) = primary.map(|primary| &mut primary.link) else {
+        let Some(PrimaryConn::Receiving(_, receiving)) = primary.map(|primary| &mut primary.conn)
+        else {
             return Ok(());
         };
         let disk = world.persist.disk();
@@ -55,11 +56,11 @@ impl Follower {
             Ok(())
         };
         let arrived = receiver.receive(bytes, &mut write);
-        let state = arrived.map_err(|error| LinkFailure::new(cannot_write(&error)))?;
+        let state = arrived.map_err(|error| PrimaryLost::new(cannot_write(&error)))?;
         if state == ReceiveState::Damaged {
             let line = "The snapshot from MASTER is damaged: its checksum is wrong. The old dataset is kept, \
                         and another snapshot is requested";
-            return Err(LinkFailure::new(line));
+            return Err(PrimaryLost::new(line));
         }
         let is_complete = state == ReceiveState::Complete;
         let mut keys = u64::MAX;
@@ -68,7 +69,7 @@ impl Follower {
                 file.check.finish();
             }
             let checked = check_snapshot(&mut file.check, world.keyspace.count());
-            file.keys += checked.map_err(|why| LinkFailure {
+            file.keys += checked.map_err(|why| PrimaryLost {
                 line: format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"),
                 keeps_place: true,
                 kind: FailureKind::Unsupported,
@@ -90,15 +91,15 @@ impl Follower {
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
         };
-        let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
+        let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
         debug_assert!(
-            matches!(link, Link::Receiving(..)),
+            matches!(connection, PrimaryConn::Receiving(..)),
             "there is no snapshot to load"
         );
-        let Link::Receiving(ticket, receiving) = link else {
+        let PrimaryConn::Receiving(ticket, receiving) = connection else {
             return;
         };
-        primary.link = Link::Loading(ticket, receiving.place);
+        primary.conn = PrimaryConn::Loading(ticket, receiving.place);
         (primary.was_online, primary.predecessor_contact) = (false, None);
         world
             .outbound
@@ -122,8 +123,8 @@ impl Follower {
             world.scripts.busy.is_none(),
             "the dataset of a suspended script must not change"
         );
-        let link = world.replication.primary.as_deref().map(|it| &it.link);
-        let Some(&Link::Loading(_, place)) = link else {
+        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
+        let Some(&PrimaryConn::Loading(_, place)) = connection else {
             // The connection was lost before the old dataset was deleted: the next one continues from there.
             world.persist.disk().borrow_mut().start_removal(&path);
             return;
@@ -161,9 +162,9 @@ impl Follower {
         if let Some(conn) = world.clients.get_mut(PRIMARY) {
             conn.session.db = db;
         }
-        let link = world.replication.primary.as_deref().map(|it| &it.link);
+        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
         // If the connection was lost while loading, the next one continues from the snapshot's offset.
-        if let Some(&Link::Loading(ticket, place)) = link {
+        if let Some(&PrimaryConn::Loading(ticket, place)) = connection {
             self.adopt_position(world, place);
             begin_streaming(world, ticket);
             world
@@ -176,7 +177,7 @@ impl Follower {
         if let Some(bus) = &mut world.cluster {
             // The moves that this node has noted before may be over. Valkey names the open slots in the snapshot, and Dovetail in the changes after it.
             bus.follow_open_slots(open_slots);
-            world.migrations.forget_copied(world.now.unix_ms());
+            world.migrations.forget_inherited(world.now.unix_ms());
         }
         world.ctx().update_recording();
         restart_log(&mut world.ctx());
@@ -186,10 +187,10 @@ impl Follower {
 /// The primary has announced a snapshot, which belongs to `place` in its stream.
 pub(super) fn expect_snapshot(world: &mut World, place: Option<(ReplicationId, u64)>) {
     if let Some(primary) = world.replication.primary.as_deref_mut() {
-        let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
-        primary.link = match link {
-            Link::Handshaking(ticket, handshake) => {
-                Link::SnapshotAnnounced(ticket, handshake, place)
+        let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
+        primary.conn = match connection {
+            PrimaryConn::Handshaking(ticket, handshake) => {
+                PrimaryConn::SnapshotAnnounced(ticket, handshake, place)
             }
             other => other,
         };
@@ -201,7 +202,7 @@ pub(super) fn receive_snapshot(
     world: &mut World,
     loader: &mut Loader,
     ends: SnapshotEnd,
-) -> Result<(), LinkFailure> {
+) -> Result<(), PrimaryLost> {
     let receiver = SnapshotReceiver::new(ends);
     let file = prepare_snapshot_target(world, loader, receiver.total().unwrap_or(0))?;
     let is_loaded_now = file.is_none();
@@ -221,15 +222,15 @@ pub(super) fn receive_snapshot(
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return Ok(());
     };
-    let link = std::mem::replace(&mut primary.link, Link::Down(NEVER));
+    let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
     debug_assert!(
-        link.ticket().is_some(),
+        connection.ticket().is_some(),
         "without a connection, this server would never connect again"
     );
     let (Some(ticket), place) = (
-        link.ticket(),
-        match &link {
-            Link::SnapshotAnnounced(_, _, place) => *place,
+        connection.ticket(),
+        match &connection {
+            PrimaryConn::SnapshotAnnounced(_, _, place) => *place,
             _ => None,
         },
     ) else {
@@ -240,7 +241,7 @@ pub(super) fn receive_snapshot(
         file,
         place,
     };
-    primary.link = Link::Receiving(ticket, Box::new(receiving));
+    primary.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
     Ok(())
 }
 
@@ -250,7 +251,7 @@ fn prepare_snapshot_target(
     world: &mut World,
     loader: &mut Loader,
     len: u64,
-) -> Result<Option<ReceivedFile>, LinkFailure> {
+) -> Result<Option<ReceivedFile>, PrimaryLost> {
     let is_swapped = world.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
     let is_empty = world.keyspace.iter().all(Db::is_empty);
     let keys_min = snapshot_keys_min(world);
@@ -260,11 +261,11 @@ fn prepare_snapshot_target(
         return Ok(None);
     }
     let check = PushReader::for_check(receiving_options(world));
-    let no_memory = || LinkFailure::new("There is no memory for checking a snapshot");
+    let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
     let check = check.ok_or_else(no_memory)?;
     let path = world.persist.temporary(world.now, &world.config);
     let id = world.persist.disk().borrow_mut().open(&path, Open::Create);
-    let id = id.map_err(|error| LinkFailure::new(cannot_write(&error)))?;
+    let id = id.map_err(|error| PrimaryLost::new(cannot_write(&error)))?;
     Ok(Some(ReceivedFile {
         id,
         path,
@@ -277,9 +278,9 @@ fn prepare_snapshot_target(
 /// snapshot continues the history of these data.
 fn snapshot_keys_min(world: &World) -> u64 {
     let primary = world.replication.primary.as_deref();
-    let place = match primary.map(|it| &it.link) {
-        Some(Link::SnapshotAnnounced(_, _, place)) => *place,
-        Some(Link::Receiving(_, receiving)) => receiving.place,
+    let place = match primary.map(|it| &it.conn) {
+        Some(PrimaryConn::SnapshotAnnounced(_, _, place)) => *place,
+        Some(PrimaryConn::Receiving(_, receiving)) => receiving.place,
         _ => None,
     };
     let is_continued =
@@ -295,7 +296,7 @@ pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_plac
     // If it was being loaded beside the old dataset, that is still there. Otherwise this server has no
     // data, and must not wait for long.
 
-    let lost = LinkFailure {
+    let lost = PrimaryLost {
         line: format!("{CANNOT_LOAD}: {why}"),
         keeps_place,
         kind: match keeps_place {

@@ -84,7 +84,7 @@ pub(super) fn next_debugger_step(
         };
         let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
         // In a child without a client, no other client could end the script.
-        let is_abandoned = debugging.is_detached && ctx.persist.is_copy();
+        let is_abandoned = debugging.is_detached && ctx.persist.is_debug_child();
         return Some(match (is_over, is_abandoned) {
             (true, true) => Resume::Kill(KillReason::ByUser),
             (true, false) => Resume::TimeUp,
@@ -101,7 +101,7 @@ pub(super) fn next_debugger_step(
             return None;
         }
     };
-    if step == Resume::Detach && !debugging.is_detached && !ctx.persist.is_copy() {
+    if step == Resume::Detach && !debugging.is_detached && !ctx.persist.is_debug_child() {
         let line = "The client that has debugged a script is gone. All other clients wait until the script ends. \
                         SCRIPT KILL ends it at once.";
         ctx.host.log(log_event::SCRIPT_BLOCKS, line);

@@ -15,7 +15,7 @@ use dovetail_context::command::ctx::{
 };
 use dovetail_context::command::{CmdError, CommandId, Effects, roles};
 use dovetail_context::conn::{PRIMARY, SessionFlags, WritePause};
-use dovetail_context::replication::Link;
+use dovetail_context::replication::PrimaryConn;
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
@@ -98,8 +98,8 @@ impl Runner<'_> {
         if let Some(reload) = effects.reload {
             self.request_reload(reload);
         }
-        for left in effects.close_links.drain(..) {
-            self.close_primary_link(left);
+        for left in effects.close_primaries.drain(..) {
+            self.close_primary_conn(left);
         }
         if effects.role_changed {
             apply_role_change(&mut self.ctx, self.blocked);
@@ -116,7 +116,7 @@ impl Runner<'_> {
     }
 
     /// Closes the connection to a former primary, and removes a half-received snapshot.
-    fn close_primary_link(&mut self, left: Link) {
+    fn close_primary_conn(&mut self, left: PrimaryConn) {
         if let Some(conn) = self.ctx.clients.get_mut(PRIMARY) {
             conn.session.client_id = 0;
         }
@@ -124,7 +124,7 @@ impl Runner<'_> {
             self.outbound
                 .close(ticket, Close::Now, &mut self.out.actions);
         }
-        if let Link::Receiving(_, receiving) = left
+        if let PrimaryConn::Receiving(_, receiving) = left
             && let Some(file) = receiving.file
         {
             let disk = self.ctx.persist.disk();
@@ -136,7 +136,7 @@ impl Runner<'_> {
     /// Closes the connection to the primary. The server reconnects.
     fn disconnect_primary(&mut self) {
         let primary = self.ctx.replication.primary.as_deref();
-        if let Some(ticket) = primary.and_then(|primary| primary.link.ticket()) {
+        if let Some(ticket) = primary.and_then(|primary| primary.conn.ticket()) {
             self.outbound.disconnect(ticket, &mut self.out.actions);
         }
     }

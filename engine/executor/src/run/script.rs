@@ -206,7 +206,7 @@ impl Runner<'_> {
         args: &Args<'_>,
         run: ScriptRun,
     ) -> ! {
-        self.ctx.persist.become_copy(self.ctx.keyspace);
+        self.ctx.persist.become_debug_child(self.ctx.keyspace);
         // The server itself sends the replies that it had before.
         self.ctx.reply.buf.clear(0);
         let start = CommandStart {

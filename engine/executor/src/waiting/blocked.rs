@@ -58,9 +58,9 @@ impl BlockedClient {
     }
 
     /// When the command runs again even if no key has changed.
-    fn look_again(&self) -> Option<Micros> {
+    fn retry_at(&self) -> Option<Micros> {
         match self.wake() {
-            Some(WakeOn::Group { look_again, .. }) => look_again,
+            Some(WakeOn::Group { retry_at, .. }) => retry_at,
             _ => None,
         }
     }
@@ -80,7 +80,7 @@ pub(crate) struct Blocked {
     waiting: Map<ConnId, BlockedClient>,
     deadlines: BTreeSet<(Micros, u64, ConnId)>,
     /// When commands run again even if no key has changed. Few clients need this.
-    look_again: BTreeSet<(Micros, u64, ConnId)>,
+    retry_at: BTreeSet<(Micros, u64, ConnId)>,
     tickets: u64,
     to_unblock: Vec<(ConnId, UnblockReason)>,
     /// How many of them wait until replicas or the disk have their writes.
@@ -97,7 +97,7 @@ impl Blocked {
         Self {
             waiting: Map::with_hasher(hasher(seed)),
             deadlines: BTreeSet::new(),
-            look_again: BTreeSet::new(),
+            retry_at: BTreeSet::new(),
             tickets: 0,
             to_unblock: Vec::new(),
             ack_waits: 0,
@@ -197,8 +197,8 @@ impl Blocked {
         }
         self.deadlines
             .insert((waiting.deadline, waiting.ticket, conn));
-        self.look_again
-            .extend((waiting.look_again()).map(|at| (at, waiting.ticket, conn)));
+        self.retry_at
+            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
         self.ack_waits += usize::from(waiting.waits_for_acks());
         self.group_waits += usize::from(waiting.waits_for_group());
         let former = self.waiting.insert(conn, waiting);
@@ -221,8 +221,8 @@ impl Blocked {
             .deadlines
             .remove(&(waiting.deadline, waiting.ticket, conn));
         debug_assert!(had_deadline, "{conn:?} would time out again");
-        if let Some(at) = waiting.look_again() {
-            self.look_again.remove(&(at, waiting.ticket, conn));
+        if let Some(at) = waiting.retry_at() {
+            self.retry_at.remove(&(at, waiting.ticket, conn));
         }
         for key in waiting.keys() {
             keyspace
@@ -236,15 +236,15 @@ impl Blocked {
     /// a command still waits, it says itself when it must run next.
     pub(crate) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
         let mut due = Vec::new();
-        while let Some((at, _, conn)) = self.look_again.first().copied()
+        while let Some((at, _, conn)) = self.retry_at.first().copied()
             && at <= now.monotonic
         {
-            self.look_again.pop_first();
+            self.retry_at.pop_first();
             let waiting = self.waiting.get_mut(&conn);
             if let Some(BlockedOn::Keys { wake, .. }) = waiting.map(|waiting| &mut waiting.on)
-                && let WakeOn::Group { look_again, .. } = wake
+                && let WakeOn::Group { retry_at, .. } = wake
             {
-                *look_again = None;
+                *retry_at = None;
             }
             due.push(conn);
         }
@@ -259,12 +259,12 @@ impl Blocked {
         if waiting.on == on {
             return;
         }
-        if let Some(at) = waiting.look_again() {
-            self.look_again.remove(&(at, waiting.ticket, conn));
+        if let Some(at) = waiting.retry_at() {
+            self.retry_at.remove(&(at, waiting.ticket, conn));
         }
         waiting.on = on;
-        self.look_again
-            .extend((waiting.look_again()).map(|at| (at, waiting.ticket, conn)));
+        self.retry_at
+            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
     }
 
     /// Unblocks `conn` at the end of this turn.
@@ -349,7 +349,7 @@ impl Blocked {
 
     /// When the first command runs again even if no key has changed.
     pub(crate) fn next_retry(&self) -> Micros {
-        self.look_again.first().map_or(NEVER, |first| first.0)
+        self.retry_at.first().map_or(NEVER, |first| first.0)
     }
 
     /// The number of blocked clients. Clients that wait for the end of a pause do not count.
@@ -390,13 +390,13 @@ impl Blocked {
             self.waiting.len(),
             "a blocked client has no deadline"
         );
-        let look_again = self.waiting.iter().filter_map(|(conn, client)| {
-            let at = client.look_again()?;
+        let retry_at = self.waiting.iter().filter_map(|(conn, client)| {
+            let at = client.retry_at()?;
             Some((at, client.ticket, *conn))
         });
         assert_eq!(
-            self.look_again,
-            look_again.collect::<BTreeSet<_>>(),
+            self.retry_at,
+            retry_at.collect::<BTreeSet<_>>(),
             "the times when commands run again"
         );
         let ack_waits = (self.waiting.values()).filter(|client| client.waits_for_acks());

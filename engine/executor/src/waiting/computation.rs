@@ -4,7 +4,7 @@ use crate::world::{Slice, World};
 use dovetail_base::ConnId;
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::observe::jobs::Job;
-use dovetail_context::replication::Link;
+use dovetail_context::replication::PrimaryConn;
 
 /// How long a computation runs in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;
@@ -41,12 +41,12 @@ pub(crate) fn continue_computation(world: &mut World) {
 
 /// Whether a change of the primary waits for a computation.
 fn has_postponed_change(world: &World) -> bool {
-    let link = world
+    let connection = world
         .replication
         .primary
         .as_deref()
-        .map(|primary| &primary.link);
-    matches!(link, Some(Link::Online(_, stream)) if stream.postponed.is_some())
+        .map(|primary| &primary.conn);
+    matches!(connection, Some(PrimaryConn::Online(_, stream)) if stream.postponed.is_some())
 }
 
 /// Whether a client waits for the result of the running computation.

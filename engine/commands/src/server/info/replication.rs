@@ -3,7 +3,7 @@
 use super::{InfoFields, View};
 use dovetail_config::ReplicationMode;
 use dovetail_context::command::roles::replica_address;
-use dovetail_context::replication::{Link, Primary, ReplicationId};
+use dovetail_context::replication::{Primary, PrimaryConn, ReplicationId};
 
 /// The role, the primary, the replicas and their offsets.
 pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -125,8 +125,8 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
 }
 
 fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
-    let (total, read) = match &primary.link {
-        Link::Receiving(_, receiving) => {
+    let (total, read) = match &primary.conn {
+        PrimaryConn::Receiving(_, receiving) => {
             let receiver = &receiving.receiver;
             (receiver.total().unwrap_or(0), receiver.received)
         }

@@ -79,7 +79,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("pubsubshard_channels", ctx.pubsub.count(Topic::Shard));
     out.put("latest_fork_usec", view.ctx.persist.last_fork_us);
     out.put("total_forks", view.ctx.persist.forks);
-    out.put("migrate_cached_sockets", stats.migration_links);
+    out.put("migrate_cached_sockets", stats.migration_connections);
     out.put("slave_expires_tracked_keys", 0);
     out.put("active_defrag_hits", stats.defrag_moved);
     out.put("active_defrag_misses", 0);

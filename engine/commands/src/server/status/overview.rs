@@ -203,7 +203,7 @@ fn replication(view: &View<'_, '_>, json: &mut JsonText) {
     if let Some(primary) = &replication.primary {
         json.name("primary").open('{');
         json.name("host").text(&primary.host.to_text());
-        json.name("link").text(primary.link.word());
+        json.name("link").text(primary.conn.word());
         json.numbers(&[
             ("port", u64::from(primary.port)),
             ("silent_secs", now.minus(primary.last_heard).as_secs()),

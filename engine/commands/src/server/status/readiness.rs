@@ -1,7 +1,7 @@
 //! Whether the server does its work for all clients, for `/readyz`.
 
 use dovetail_context::command::Ctx;
-use dovetail_context::replication::Link;
+use dovetail_context::replication::PrimaryConn;
 
 /// Why clients should not be sent to this server now, in one word; `None` if it is ready.
 ///
@@ -18,7 +18,7 @@ pub(super) fn obstacle(ctx: &Ctx<'_>) -> Option<&'static str> {
         }
         let is_loading = ctx.persist.load.is_some();
         let lacks_data = !primary.was_online || replication.has_stale_data();
-        if !is_loading && !matches!(primary.link, Link::Online(..)) && lacks_data {
+        if !is_loading && !matches!(primary.conn, PrimaryConn::Online(..)) && lacks_data {
             return Some("connecting");
         }
     }

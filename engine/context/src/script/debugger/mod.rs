@@ -3,7 +3,7 @@
 //! Shape: a script that is debugged runs in a VM of its own, which ends with it. A hook of this VM runs at every line.
 //! Where the script must stop, the hook suspends the VM ([`Yield::Stopped`]) until the executor has a command of the
 //! client ([`Resume::Command`]). What the client reads is in the [`Transcript`]. Other VMs have no such hook.
-//! Not here: the conversation with the client (`executor::debugger`).
+//! Not here: the conversation with the client (`executor::run::debugger`).
 //!
 //! Source: the behaviour of redis-server 7.0, as its clients see it.
 

@@ -77,7 +77,7 @@ impl Moves {
             return;
         }
         if !world.migrations.is_idle() && !world.replication.is_replica() {
-            self.end_copied_jobs(world);
+            self.end_inherited_jobs(world);
         }
         if world.migrations.has_news {
             self.begin_and_end_moves(world);
@@ -141,7 +141,7 @@ impl Moves {
             self.exports.end_exports(world);
             self.imports.end_imports(world);
             self.requests.end_requests(world);
-            let new = world.migrations.running().filter(|job| !job.is_copy);
+            let new = world.migrations.running().filter(|job| !job.is_inherited);
             let new = new.map(|job| (job.name, job.operation, job.stage, job.conn));
             for (name, operation, stage, conn) in new.collect::<Vec<_>>() {
                 match (operation, stage, conn) {
@@ -163,8 +163,8 @@ impl Moves {
     }
 
     /// Slots were arriving at the former primary of this node, and this node has replaced it.
-    fn end_copied_jobs(&mut self, world: &mut World) {
-        let copied = world.migrations.running().filter(|job| job.is_copy);
+    fn end_inherited_jobs(&mut self, world: &mut World) {
+        let copied = world.migrations.running().filter(|job| job.is_inherited);
         let copied = copied.map(|job| (job.name, job.slots.clone()));
         let copied: Vec<_> = copied.collect();
         if copied.is_empty() {
