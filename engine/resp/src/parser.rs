@@ -291,8 +291,12 @@ impl Parser {
     #[inline]
     fn rest_of_words(&mut self, bytes: &[u8], limits: &Limits) -> Stop {
         while self.missing > 0 {
+            if self.awaiting.is_none() && self.short_words(bytes) {
+                break;
+            }
             let len = match self.awaiting {
                 Some(len) => len,
+
                 None => match self.length_line(bytes, limits) {
                     Ok(Some(len)) => len,
                     Ok(None) => return Stop::NeedMore,
@@ -315,6 +319,23 @@ impl Parser {
             self.missing -= 1;
         }
         Stop::Request
+    }
+
+    /// Parses the next words as long as they are short and complete, which nearly all are. Returns whether the
+    /// request is complete.
+    #[inline]
+    fn short_words(&mut self, bytes: &[u8]) -> bool {
+        let (mut pos, mut missing) = (self.pos, self.missing);
+        while missing > 0
+            && let Some((len, start)) = short_line(bytes, pos)
+            && bytes[pos] == b'$'
+            && start + len + 2 <= bytes.len()
+        {
+            self.spans.push(Span::inline(start, len));
+            (pos, missing) = (start + len + 2, missing - 1);
+        }
+        (self.pos, self.missing) = (pos, missing);
+        missing == 0
     }
 
     /// Parses `*N\r\n`. Returns `Some(0)` for empty requests, which the server ignores.
@@ -342,22 +363,7 @@ impl Parser {
     }
 
     /// Parses `$N\r\n`.
-    #[inline]
     fn length_line(
-        &mut self,
-        bytes: &[u8],
-        limits: &Limits,
-    ) -> Result<Option<usize>, ProtocolError> {
-        if bytes.get(self.pos) == Some(&b'$')
-            && let Some((len, after)) = short_line(bytes, self.pos)
-        {
-            self.pos = after;
-            return Ok(Some(len));
-        }
-        self.length_line_slow(bytes, limits)
-    }
-
-    fn length_line_slow(
         &mut self,
         bytes: &[u8],
         limits: &Limits,

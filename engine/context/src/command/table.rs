@@ -171,7 +171,7 @@ impl CommandTable {
 
     /// Finds a top-level command by its current name, ignoring case.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, name: &[u8]) -> Option<CommandId> {
         let folded = fold(name);
         let mut at = self.start_of(folded, name.len());
@@ -219,7 +219,7 @@ impl CommandTable {
     ///
     /// # Errors
     /// When there is no such command or subcommand.
-    #[inline]
+    #[inline(always)]
     pub fn resolve(&self, args: &Args<'_>) -> Result<CommandId, LookupError> {
         let id = self.find(args.get(0)).ok_or(LookupError::Command)?;
         self.resolve_sub(id, args)
@@ -242,7 +242,7 @@ impl CommandTable {
         self.resolve_sub(id.ok_or(LookupError::Command)?, args)
     }
 
-    #[inline]
+    #[inline(always)]
     fn resolve_sub(&self, id: CommandId, args: &Args<'_>) -> Result<CommandId, LookupError> {
         if self.row(id).subcommands.is_empty() {
             return Ok(id);

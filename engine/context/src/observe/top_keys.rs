@@ -74,8 +74,11 @@ impl TopKeys {
             self.keys.push(KeptKey { db, name, error });
             return;
         }
-        let weights = self.weights.iter().enumerate();
-        let Some((at, &error)) = weights.min_by_key(|(_, weight)| **weight) else {
+        let error = self
+            .weights
+            .iter()
+            .fold(u64::MAX, |least, it| least.min(*it));
+        let Some(at) = self.weights.iter().position(|weight| *weight == error) else {
             return;
         };
         self.ids[at] = id;

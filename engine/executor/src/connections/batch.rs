@@ -168,9 +168,11 @@ pub(super) fn hash_keys(
 pub(super) fn prefetch_records(world: &World, id: ConnId, frames: &[Frame]) {
     let db = db_of(world, id);
     let mut last = None;
-    for (_, hash) in frames.iter().filter_map(|frame| frame.hashed) {
+    for frame in frames {
         // Consecutive requests are often about the same key: prefetch it once.
-        if last.replace(hash) != Some(hash) {
+        if let Some((_, hash)) = frame.hashed
+            && last.replace(hash) != Some(hash)
+        {
             db.prefetch_record(hash);
         }
     }
@@ -186,12 +188,15 @@ pub(super) fn prefetch_elements(
     parser: &Parser,
     frames: &[Frame],
 ) {
-    let same_key = |a: &Frame, b: &Frame| match (a.hashed, b.hashed) {
-        (Some((_, a)), Some((_, b))) => a == b,
-        _ => false,
-    };
-    for run in frames.chunk_by(same_key).filter(|run| run.len() > 1) {
-        prefetch_elements_of_one_key(world, id, bytes, parser, run);
+    let hash_at = |index: usize| Some(frames.get(index)?.hashed?.1);
+    let mut first = 0;
+    for next in 1..=frames.len() {
+        if hash_at(next).is_none() || hash_at(next) != hash_at(first) {
+            if next - first > 1 {
+                prefetch_elements_of_one_key(world, id, bytes, parser, &frames[first..next]);
+            }
+            first = next;
+        }
     }
 }
 

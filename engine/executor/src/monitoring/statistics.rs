@@ -37,7 +37,7 @@ impl CommandStart {
 }
 
 /// Ends a command after its handler: statistics, the error reply, and the slow log.
-#[inline]
+#[inline(always)]
 pub(crate) fn finish_command(
     ctx: &mut Ctx<'_>,
     command: CommandId,

@@ -144,7 +144,7 @@ impl Runner<'_> {
 
     /// Runs the command's handler and the script that it may start, then does the statistics and records
     /// the changes. The caller applies the other effects. Returns `Halt` if the script was suspended.
-    #[inline]
+    #[inline(always)]
     fn execute(&mut self, command: CommandId, args: &Args<'_>) -> Flow {
         let ctx = &mut self.ctx;
         let spec = ctx.commands.row(command).spec;
