@@ -6,20 +6,24 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod compare;
+mod list;
 mod load;
-mod matrix;
 mod measure;
 mod null;
 mod own;
+mod record;
 mod report;
-mod scenario;
+mod round;
 mod server;
+mod subjects;
 mod trace;
+mod words;
 
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::Result;
 use clap::Parser as _;
 use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::poller::threads::SystemPoller;
@@ -34,16 +38,8 @@ pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 pub use dovetail_server::OpenLink;
 
-use args::{CommandLine, SystemArgs, Task};
-use load::commands::COMMANDS;
-use load::workload::WORKLOADS;
+use args::{CommandLine, Task};
 use own::Own;
-use report::print_text;
-use scenario::{
-    Results, compare, engine, expiry, growth, memory, mix, persist, policy, replica, scale, suite,
-    tls, tracking, wire,
-};
-use server::systems::NullResponderUse;
 
 /// The same allocator as in the server, so that the null responder and the `engine` benchmark are
 /// comparable to it.
@@ -126,13 +122,7 @@ impl Lab {
     /// Runs the program with the arguments of the process, and prints an error if there was one.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        let ended = self
-            .own
-            .add()
-            .and_then(|()| match CommandLine::parse().task {
-                Task::Serve(args) => own::serve(args.options),
-                task => run(task).map(|()| ExitCode::SUCCESS),
-            });
+        let ended = self.own.add().and_then(|()| run(CommandLine::parse().task));
         ended.unwrap_or_else(|error| {
             // If standard error is closed, the exit code still tells.
             writeln!(std::io::stderr(), "Error: {error:#}").ok();
@@ -141,70 +131,18 @@ impl Lab {
     }
 }
 
-fn run(task: Task) -> Result<()> {
+fn run(task: Task) -> Result<ExitCode> {
     match task {
-        Task::Policy(args) if args.is_check() => policy::check::run(&args.plan()?),
-        Task::Compare(args) => compare::run(&args.plan()?, &measure_line),
-        Task::Figures(args) => report::figures::run(&args.root, args.check),
-        Task::Engine(args) => engine::run(&args.plan()?),
-        Task::Null(args) => null::serve(&args.poller, args.port),
-        Task::List(args) => list(&args),
-        task => measure(&task).map(drop),
-    }
-}
-
-/// Runs the benchmark of a command line, which begins with the name of this program.
-fn measure_line(words: &[String]) -> Result<Results> {
-    let line = CommandLine::try_parse_from(words).map_err(|error| {
-        // The rest is about the help of a command that the user has not typed.
-        let text = error.to_string();
-        let reason = text.split("\n\n").next().unwrap_or_default();
-        anyhow!("{}", reason.trim_start_matches("error: "))
-    })?;
-    measure(&line.task)
-}
-
-/// Runs a benchmark that compares servers or policies.
-fn measure(task: &Task) -> Result<Results> {
-    match task {
-        Task::Wire(args) => wire::run(&args.plan()?),
-        Task::Scale(args) => scale::run(&args.plan()?),
-        Task::Memory(args) => memory::run(&args.plan()?),
-        Task::Tracking(args) => tracking::run(&args.plan()?),
-        Task::Suite(args) => suite::run(&args.plan()?),
-        Task::Tls(args) => tls::run(&args.plan()?),
-        Task::Growth(args) => growth::run(&args.plan()?),
-        Task::Persist(args) => persist::run(&args.plan()?),
-        Task::Expiry(args) => expiry::run(&args.plan()?),
-        Task::Mix(args) => mix::run(&args.plan()?),
-        Task::Policy(args) if args.is_wire() => policy::wire::run(&args.wire_plan()?),
-        Task::Policy(args) => policy::run(&args.plan()?),
-        Task::Replica(args) => replica::run(&args.plan()?),
-        Task::Engine(_)
-        | Task::Compare(_)
-        | Task::Figures(_)
-        | Task::Null(_)
-        | Task::Serve(_)
-        | Task::List(_) => {
-            bail!("this command does not compare servers")
+        Task::Compare(args) => compare::run(&args)?,
+        Task::Named(words) => {
+            let compare = ["dovetail-bench", "compare"].map(Into::into);
+            return run(CommandLine::parse_from(compare.into_iter().chain(words)).task);
         }
+        Task::List { names, programs } if names.is_empty() => list::everything(&programs)?,
+        Task::List { names, .. } => list::words(&names)?,
+        Task::Figures { root, check } => report::figures::run(&root, check)?,
+        Task::Null { poller, port } => null::serve(&poller, port)?,
+        Task::Serve { options } => return own::serve(options),
     }
-}
-
-fn list(args: &SystemArgs) -> Result<()> {
-    let workloads: Vec<_> = WORKLOADS.iter().map(|row| row.name).collect();
-    let commands: Vec<_> = COMMANDS.iter().map(|row| row.name).collect();
-    let shapes: Vec<_> = memory::SHAPES.iter().map(|row| row.name).collect();
-    print_text(&format!("workloads  {}", workloads.join(" ")));
-    print_text(&format!("commands   {}", commands.join(" ")));
-    print_text(&format!("shapes     {}", shapes.join(" ")));
-    print_text(&format!("pollers    {}", null::poller_names().join(" ")));
-    for system in args.selection(&[], NullResponderUse::Measured).systems()? {
-        print_text(&format!(
-            "system     {:<22} {}",
-            system.name,
-            system.words.join(" ")
-        ));
-    }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }

@@ -33,16 +33,6 @@ const BACKLOG: u32 = 511;
 /// Clients for which the poller reserves memory at the start.
 const EXPECTED: usize = 64;
 
-/// The names of all pollers.
-pub(crate) fn poller_names() -> Vec<String> {
-    own::pollers().map(|entry| entry.name.to_owned()).collect()
-}
-
-/// Whether the kernel can do what the poller of that name needs.
-pub(crate) fn is_usable(poller: &str) -> bool {
-    own::poller(poller).is_ok()
-}
-
 /// Serves on `port` of 127.0.0.1 until the process is killed.
 ///
 /// # Errors

@@ -14,9 +14,12 @@ use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::AckPolicyEntry;
 use dovetail_server::{Backends, OpenLink};
 
-use crate::scenario::policy::reference::ReferencePolicy;
-use crate::scenario::replica::modes::Mode;
-use crate::server::variants::NO_LINK;
+use crate::subjects::eviction::reference::ReferencePolicy;
+
+/// The value of the word `link` for a server without an added link.
+pub(crate) const NO_LINK: &str = "none";
+/// The values of the word `ack` that need no other crate.
+pub(crate) const BUILT_IN_ACKS: [&str; 4] = ["async", "wait", "quorum", "all"];
 
 /// The option of [`serve`] that names an added persistence.
 pub(crate) const PERSISTENCE_OPTION: &str = "--own-persistence";
@@ -65,7 +68,7 @@ impl Own {
         let kinds = PERSISTENCE_MODES.iter().chain(&self.persistence);
         check_names("persistence", kinds.map(|row| row.name))?;
         let acks = self.acks.iter().map(|row| row.name);
-        check_names("ack", acks.chain(Mode::BUILT_IN.map(Mode::name)))?;
+        check_names("ack", acks.chain(BUILT_IN_ACKS))?;
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
     }
 

@@ -44,7 +44,7 @@ fn assert_measured(record: &str, systems: &[&str]) {
             "{record}"
         );
     }
-    assert!(record.contains("\"error\": null"), "{record}");
+    assert!(record.contains("\"remarks\": []"), "{record}");
 }
 
 /// Writes a trace that asks for each of 100 keys in turn, and `times` times for all.
@@ -98,9 +98,9 @@ fn own_poller_serves_clients_beside_epoll() {
 fn own_persistence_and_link_get_the_writes() {
     let folder = folder("writes");
     let words = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
-    // The files are kept if the server works in this folder. Its own one is two levels below.
-    let record = compare(&folder, words, &["--dir", ".", "--with", "dir=../.."]).unwrap();
-    assert!(record.contains("\"error\": null"), "{record}");
+    // The files are kept if the server works in this folder. Its own one is one level below.
+    let record = compare(&folder, words, &["--dir", ".", "dir=.."]).unwrap();
+    assert!(record.contains("\"remarks\": []"), "{record}");
     for name in ["one-file.log", "changes.resp"] {
         assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
     }
@@ -108,7 +108,7 @@ fn own_persistence_and_link_get_the_writes() {
 
 #[test]
 fn own_ack_policy_releases_writes_that_replicas_have() {
-    let words = "ack=first-replica keys=100 clients=2 seconds=0.1 --with replication-timeout=60000";
+    let words = "ack=first-replica clients=2 seconds=0.1 replication-timeout=60000";
     let record = compare(&folder("ack"), words, &[]).unwrap();
     assert_measured(&record, &["dovetail-60000 first-replica"]);
 }

@@ -1,13 +1,11 @@
 //! A blocking client that sends single commands and fills a server with keys.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
-use super::commands::Preload;
-use super::keys::{DIGITS, write_digits};
 use super::replies::{ReplyCounts, Scanner};
 use super::request::Request;
 
@@ -17,6 +15,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Bytes of requests that are sent before the replies are read. The replies must fit into the
 /// socket buffers meanwhile.
 const CHUNK_BYTES: usize = 32 * 1024;
+
+/// The command that writes one key of a dataset of strings.
+pub(crate) const SET: &str = "SET key:__key__ __data__";
 
 /// One reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,14 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
+    /// The elements of an array; none for another reply.
+    pub(crate) fn elements(&self) -> &[Self] {
+        match self {
+            Self::Many(elements) => elements,
+            _ => &[],
+        }
+    }
+
     /// The text of a string reply.
     ///
     /// # Errors
@@ -41,6 +50,28 @@ impl Reply {
             Self::Text(Some(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             other => bail!("expected a string, the server answered {other:?}"),
         }
+    }
+}
+
+/// Lines of the form `name:value`, as `INFO` and the files of `/proc` have them.
+#[derive(Clone, Debug)]
+pub(crate) struct Fields(pub(crate) String);
+
+impl Fields {
+    /// The value of a field.
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
+        let mut lines = self.0.lines();
+        lines
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+            .map(str::trim)
+    }
+
+    /// The number with which the value of a field begins. Fails if there is none.
+    pub(crate) fn integer(&self, name: &str) -> Result<u64> {
+        let number = self
+            .field(name)
+            .and_then(|value| value.split(' ').next()?.parse().ok());
+        number.with_context(|| format!("the field {name} is not reported"))
     }
 }
 
@@ -68,53 +99,86 @@ impl Client {
         })
     }
 
-    /// Sends one command and reads its reply.
-    ///
-    /// # Errors
-    /// If the connection fails or the server sends something that is not RESP.
+    /// Sends one command and reads its reply, which may be an error.
     pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Reply> {
         let mut request = Vec::new();
         encode(args, &mut request);
-        self.stream.get_mut().write_all(&request)?;
-        self.read_reply(0)
+        self.send_requests(&request)?;
+        self.answer()
     }
 
-    /// Reads the next reply to requests sent with [`Self::write`].
-    ///
-    /// # Errors
-    /// If the connection fails or the server sends something that is not RESP.
+    /// Sends one command, and fails if the reply is an error.
+    pub(crate) fn call(&mut self, args: &[&str]) -> Result<Reply> {
+        match self.ask(args)? {
+            Reply::Error(text) => bail!("{}: {text}", args.join(" ")),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Sends one command, and fails unless the reply is a number.
+    pub(crate) fn call_for_number(&mut self, args: &[&str]) -> Result<u64> {
+        match self.call(args)? {
+            Reply::Number(number) => Ok(u64::try_from(number)?),
+            other => bail!("{}: unexpected reply {other:?}", args.join(" ")),
+        }
+    }
+
+    /// Changes a directive.
+    pub(crate) fn configure(&mut self, directive: &str, value: &str) -> Result<()> {
+        self.call(&["CONFIG", "SET", directive, value]).map(drop)
+    }
+
+    /// A section of `INFO`.
+    pub(crate) fn info(&mut self, section: &str) -> Result<Fields> {
+        Ok(Fields(self.call(&["INFO", section])?.into_text()?))
+    }
+
+    /// `used_memory`, if the server reports it.
+    pub(crate) fn used_memory(&mut self) -> Result<Option<u64>> {
+        Ok(self.info("memory")?.integer("used_memory").ok())
+    }
+
+    /// The most specific version in `INFO`: compatible servers also report a version of Redis.
+    pub(crate) fn product_version(&mut self) -> String {
+        let info = self.info("server").unwrap_or(Fields(String::new()));
+        let version = |product| {
+            Some(format!(
+                "{product} {}",
+                info.field(&format!("{product}_version"))?
+            ))
+        };
+        let found = ["dovetail", "valkey", "redis"]
+            .into_iter()
+            .find_map(version);
+        found.unwrap_or_else(|| "none".to_owned())
+    }
+
+    /// Fails unless the server has exactly this many keys.
+    pub(crate) fn ensure_keys(&mut self, expected: u32) -> Result<()> {
+        let keys = self.call_for_number(&["DBSIZE"])?;
+        ensure!(
+            keys == u64::from(expected),
+            "the server has {keys} keys instead of {expected}"
+        );
+        Ok(())
+    }
+
+    /// Sends encoded requests, and does not wait for their replies.
+    pub(crate) fn send_requests(&mut self, requests: &[u8]) -> io::Result<()> {
+        self.stream.get_mut().write_all(requests)
+    }
+
+    /// Reads the next reply.
     pub(crate) fn answer(&mut self) -> Result<Reply> {
         self.read_reply(0)
     }
 
-    /// One field of `INFO`.
-    ///
-    /// # Errors
-    /// If the server does not answer.
-    pub(crate) fn info(&mut self, section: &str, field: &str) -> Result<Option<String>> {
-        let text = self.ask(&["INFO", section])?.into_text()?;
-        Ok(info_field(&text, field).map(str::to_owned))
-    }
-
-    /// Writes requests.
-    ///
-    /// # Errors
-    /// The error of the operating system.
-    pub(crate) fn write(&mut self, requests: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(requests)
-    }
-
     /// Reads and counts the next `replies` replies.
-    ///
-    /// # Errors
-    /// If the server closes the connection or sends something that is not RESP.
-    pub(crate) fn collect(&mut self, replies: u64, counts: &mut ReplyCounts) -> Result<()> {
+    pub(crate) fn count_replies(&mut self, replies: u64, counts: &mut ReplyCounts) -> Result<()> {
         let mut missing = replies;
         while missing > 0 {
             let bytes = self.stream.fill_buf()?;
-            if bytes.is_empty() {
-                bail!("the server closed the connection");
-            }
+            ensure!(!bytes.is_empty(), "the server closed the connection");
             let taken = bytes.len();
             let came = self.scanner.feed(bytes, counts)?;
             self.stream.consume(taken);
@@ -123,49 +187,36 @@ impl Client {
         Ok(())
     }
 
-    /// Writes `keys` keys. Calls `progress` with the number of keys written so far.
-    ///
-    /// # Errors
-    /// If the connection fails or the server refuses a write.
-    pub(crate) fn fill(
+    /// Sends a command with placeholders `times` times, with `__key__` counting up from 0.
+    pub(crate) fn repeat_command(
         &mut self,
-        keys: u32,
-        fill_request: &FillRequest,
-        progress: &mut dyn FnMut(u32),
+        times: u32,
+        command: &str,
+        value_bytes: usize,
     ) -> Result<()> {
-        self.fill_with(
-            keys,
-            &|key, requests| fill_request.write(key, requests),
-            progress,
-        )
+        let request = Request::parse(command, value_bytes)?;
+        self.send_each(times, |number, out| request.write_numbered(number, out))
     }
 
-    /// Like [`Self::fill`], but `write` appends the request for each key.
-    ///
-    /// # Errors
-    /// If the connection fails or the server refuses a write.
-    pub(crate) fn fill_with(
+    /// Sends the request that `write` appends for each number below `times`. Fails if the server refuses one.
+    pub(crate) fn send_each(
         &mut self,
-        keys: u32,
-        write: &dyn Fn(u32, &mut Vec<u8>),
-        progress: &mut dyn FnMut(u32),
+        times: u32,
+        mut write: impl FnMut(u32, &mut Vec<u8>),
     ) -> Result<()> {
         let mut counts = ReplyCounts::default();
         let mut requests = Vec::with_capacity(2 * CHUNK_BYTES);
         let mut next = 0;
-        while next < keys {
+        while next < times {
             requests.clear();
             let from = next;
-            while next < keys && requests.len() < CHUNK_BYTES {
+            while next < times && requests.len() < CHUNK_BYTES {
                 write(next, &mut requests);
                 next += 1;
             }
-            self.write(&requests)?;
-            self.collect(u64::from(next - from), &mut counts)?;
-            if let Some(error) = &counts.first_error {
-                bail!("the server refused a write: {error}");
-            }
-            progress(next);
+            self.send_requests(&requests)?;
+            self.count_replies(u64::from(next - from), &mut counts)?;
+            counts.ensure_accepted()?;
         }
         Ok(())
     }
@@ -204,98 +255,12 @@ impl Client {
     }
 }
 
-/// A request that writes one key, repeated for each key of a dataset.
-#[derive(Clone, Debug)]
-pub(crate) struct FillRequest {
-    request: Request,
-    /// The offset of a number that differs from the key's number, if there is one.
-    number: Option<usize>,
-}
-
-/// The shortest time to live, in seconds. It must be long enough that no key expires during a
-/// measurement.
-const TTL_SECS: u32 = 40_000;
-
-impl FillRequest {
-    /// Strings of `value_bytes` bytes.
-    pub(crate) fn strings(value_bytes: usize) -> Self {
-        Self::of("SET key:__key__ __data__", value_bytes)
-    }
-
-    /// Strings of `value_bytes` bytes, each with a different time to live.
-    pub(crate) fn expiring_strings(value_bytes: usize) -> Self {
-        let mut fill_request = Self::of(
-            &format!("SET key:__key__ __data__ EX {TTL_SECS}"),
-            value_bytes,
-        );
-        fill_request.number = Some(fill_request.request.len() - TTL_SECS.to_string().len() - 2);
-        fill_request
-    }
-
-    /// Counters of eight digits, each with a different value.
-    pub(crate) fn counters() -> Self {
-        let mut fill_request = Self::of("SET cnt:__key__ 10000000", 0);
-        fill_request.number = Some(fill_request.request.len() - "10000000\r\n".len());
-        fill_request
-    }
-
-    /// The command in `text`, sent once per key.
-    ///
-    /// # Panics
-    /// If `text` is not a valid command. Texts in tables are tested, and a user's command was
-    /// checked before.
-    pub(crate) fn of(text: &str, value_bytes: usize) -> Self {
-        let request = Request::parse(text, value_bytes);
-        Self {
-            request: request.expect("the text was checked before"),
-            number: None,
-        }
-    }
-
-    /// The request for `preload`, and how often it must be sent.
-    pub(crate) fn for_preload(preload: &Preload, value_bytes: usize, keys: u32) -> (Self, u32) {
-        match preload {
-            Preload::Strings => (Self::strings(value_bytes), keys),
-            Preload::Counters => (Self::counters(), keys),
-            Preload::Command { text, times } => {
-                (Self::of(text, value_bytes), times.unwrap_or(keys))
-            }
-        }
-    }
-
-    /// Appends the request that writes key `number`.
-    pub(crate) fn write(&self, number: u32, out: &mut Vec<u8>) {
-        let base = out.len();
-        self.request.write_numbered(number, out);
-        // Times to live have five digits and counters have eight. Both differ from key to key.
-        if let Some(at) = self.number {
-            let copy = &mut out[base..];
-            let mut digits = [0; DIGITS];
-            let width = copy.len() - 2 - at;
-            let (least, spread) = if width == 5 {
-                (TTL_SECS, 50_000)
-            } else {
-                (10_000_000, 80_000_000)
-            };
-            write_digits(&mut digits, least + number % spread);
-            copy[at..at + width].copy_from_slice(&digits[DIGITS - width..]);
-        }
-    }
-}
-
 /// Appends a request.
 pub(crate) fn encode(args: &[&str], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
     for arg in args {
         out.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
     }
-}
-
-/// The value of one field in the text of `INFO`.
-pub(crate) fn info_field<'a>(text: &'a str, field: &str) -> Option<&'a str> {
-    text.lines()
-        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))
-        .map(str::trim)
 }
 
 #[cfg(test)]
@@ -305,23 +270,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fill_requests_are_complete_resp_commands() {
-        let mut out = Vec::new();
-        FillRequest::counters().write(42, &mut out);
-        let text = "*3\r\n$3\r\nSET\r\n$16\r\ncnt:000000000042\r\n$8\r\n10000042\r\n";
-        assert_eq!(String::from_utf8(out).unwrap(), text);
-        let mut out = Vec::new();
-        FillRequest::expiring_strings(0).write(7, &mut out);
-        let text =
-            "*5\r\n$3\r\nSET\r\n$16\r\nkey:000000000007\r\n$0\r\n\r\n$2\r\nEX\r\n$5\r\n40007\r\n";
-        assert_eq!(String::from_utf8(out).unwrap(), text);
-    }
-
-    #[test]
-    fn info_fields_are_found_by_their_whole_name() {
-        let text = "# Memory\r\nused_memory_peak:9\r\nused_memory:7\r\n";
-        assert_eq!(info_field(text, "used_memory"), Some("7"));
-        assert_eq!(info_field(text, "used"), None);
+    fn fields_are_found_by_their_whole_name() {
+        let fields = Fields(
+            "# Memory\r\nused_memory_peak:9\r\nused_memory:7\r\nVmRSS:\t 16 kB\n".to_owned(),
+        );
+        assert_eq!(fields.field("used_memory"), Some("7"));
+        assert_eq!(fields.integer("VmRSS").unwrap(), 16);
+        assert!(fields.integer("used").is_err());
     }
 
     #[test]

@@ -9,56 +9,24 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use dovetail_base::{ConnId, Micros};
-use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Endpoint, Event, Poller, WaitOptions};
-use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
+use anyhow::{Result, bail, ensure};
 
 use super::client::encode;
-use super::commands::CHANNEL;
-use super::keys::{Distribution, KeyStream};
-use super::replies::{ReplyCounts, Scanner};
-use super::request::Ring;
-use super::workload::{Pattern, Workload};
-use crate::measure::cpu::thread_cpu_ns;
+use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use super::replies::ReplyCounts;
+use super::request::Requests;
 use crate::measure::latency::Latencies;
+use crate::measure::process::thread_cpu_ns;
 
-/// The run fails if the server sends nothing for this long.
-pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Connections that are opened at the same time. It must stay below the listen queue of every
-/// server.
-const MAX_CONNECTING: usize = 100;
-
-/// The options of a load.
-#[derive(Clone, Debug)]
-pub(crate) struct Load {
-    /// The address of the server.
-    pub(crate) addr: SocketAddr,
-    /// Which commands are sent.
-    pub(crate) workload: Workload,
-    /// The number of connections.
-    pub(crate) connections: usize,
-    /// Requests per batch.
-    pub(crate) pipeline: usize,
-    /// Bytes of a value.
-    pub(crate) value_bytes: usize,
-    /// Keys to choose from.
-    pub(crate) keys: u32,
-    /// The distribution of keys, unless the workload has its own.
-    pub(crate) distribution: Distribution,
-    /// The seed for the choice of keys and the order of a mix.
-    pub(crate) seed: u64,
-}
+/// How long a load runs before the measurement starts.
+pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
 
 /// When a run ends. The replies to requests that were already sent are still read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit {
     /// After this time.
     Time(Duration),
-    /// After this many requests, or deliveries for [`Pattern::FanOut`].
+    /// After this many requests, or deliveries if there are subscribers.
     Requests(u64),
 }
 
@@ -77,283 +45,146 @@ pub(crate) struct Outcome {
     pub(crate) generator_cpu_ns: u64,
 }
 
-/// A running load and its connections.
-#[derive(Debug)]
-pub(crate) struct Generator<P> {
-    poller: P,
-    connections: Vec<Connection>,
-    index_by_slot: Vec<usize>,
-    ring: Ring,
-    keys: KeyStream,
-    pattern: Pattern,
-    ready: Vec<usize>,
-}
-
-#[derive(Debug)]
-struct Connection {
-    conn: ConnId,
-    scanner: Scanner,
-    pending: u64,
-    sent: Instant,
-    batch: ReplyBuf,
-}
-
-impl<P: Poller> Generator<P> {
-    /// Opens all connections and subscribes those that receive messages.
-    ///
-    /// # Errors
-    /// If the server does not accept a connection.
-    pub(crate) fn connect(load: &Load) -> Result<Self> {
-        let mut rng = SmallRng::seed_from_u64(load.seed);
-        let distribution = load.workload.distribution.unwrap_or(load.distribution);
-        let mut generator = Self {
-            poller: P::open(load.connections)?,
-            connections: Vec::with_capacity(load.connections),
-            index_by_slot: Vec::new(),
-            ring: Ring::new(
-                &load.workload.requests(load.value_bytes),
-                load.pipeline,
-                load.workload.order,
-                &mut rng,
-            ),
-            keys: KeyStream::new(distribution, load.keys, load.seed),
-            pattern: load.workload.pattern,
-            ready: Vec::with_capacity(load.connections),
-        };
-        let conns = open_connections(&mut generator.poller, load.addr, load.connections.max(1))?;
-        generator.index_by_slot = index_by_slot(&conns);
-        generator
-            .connections
-            .extend(conns.into_iter().map(|conn| Connection {
-                conn,
-                scanner: Scanner::default(),
-                pending: 0,
-                sent: Instant::now(),
-                batch: ReplyBuf::new(),
-            }));
-        if generator.pattern == Pattern::FanOut {
-            generator.subscribe()?;
+impl Outcome {
+    fn empty() -> Self {
+        Self {
+            requests: 0,
+            elapsed: Duration::ZERO,
+            counts: ReplyCounts::default(),
+            latencies: Latencies::new(),
+            generator_cpu_ns: 0,
         }
-        Ok(generator)
     }
 
-    /// Runs the load until `limit`.
-    ///
-    /// # Errors
-    /// If the server closes a connection, stops answering, or sends something that is not RESP.
-    pub(crate) fn run(&mut self, limit: Limit) -> Result<Outcome> {
-        let mut run = Run {
-            counts: ReplyCounts::default(),
-            latencies: Latencies::new()?,
-            requests: 0,
+    /// Requests per second.
+    pub(crate) fn per_second(&self) -> f64 {
+        self.requests as f64 / self.elapsed.as_secs_f64()
+    }
+}
+
+/// A running load and its connections.
+#[derive(Debug)]
+pub(crate) struct Generator {
+    connections: Connections,
+    requests: Requests,
+    /// For each connection the replies that are missing, and when its batch was sent.
+    pending: Vec<(u64, Instant)>,
+    /// Whether the first connection publishes and all others receive its messages.
+    has_subscribers: bool,
+    /// The connections whose batch is completely answered.
+    ready: Vec<usize>,
+    last_reply: Instant,
+}
+
+impl Generator {
+    /// Opens all connections.
+    pub(crate) fn connect(
+        addr: SocketAddr,
+        connections: usize,
+        requests: Requests,
+    ) -> Result<Self> {
+        Ok(Self {
+            connections: Connections::open(addr, connections)?,
+            requests,
+            pending: vec![(0, Instant::now()); connections],
+            has_subscribers: false,
+            ready: Vec::with_capacity(connections),
             last_reply: Instant::now(),
-        };
+        })
+    }
+
+    /// Subscribes all connections but the first to a channel. The first then sends its next batch when all subscribers
+    /// have received every message. Deliveries are counted, not requests.
+    pub(crate) fn subscribe(&mut self, channel: &str) -> Result<()> {
+        for index in 1..self.pending.len() {
+            encode(&["SUBSCRIBE", channel], self.connections.output_of(index));
+            self.connections.send_output(index);
+            self.pending[index].0 = 1;
+        }
+        let mut outcome = Outcome::empty();
+        while self.ready.len() + 1 < self.pending.len() {
+            self.receive_replies(&mut outcome)?;
+        }
+        self.has_subscribers = true;
+        outcome.counts.ensure_accepted()
+    }
+
+    /// Runs the load until `limit`. Fails if the server closes a connection or stops answering.
+    pub(crate) fn run_until(&mut self, limit: Limit) -> Result<Outcome> {
+        let mut outcome = Outcome::empty();
         let own_before = thread_cpu_ns();
         let begin = Instant::now();
-        let mut issued = 0;
-        let mut waiting = 0;
+        self.last_reply = begin;
+        let (mut issued, mut waiting) = (0, 0);
         self.ready.clear();
-        match self.pattern {
-            Pattern::CallAndAnswer => self.ready.extend(0..self.connections.len()),
-            Pattern::FanOut => self.ready.push(0),
-        }
+        self.ready.extend(0..self.pending.len());
         loop {
             let is_over = match limit {
                 Limit::Time(span) => begin.elapsed() >= span,
                 Limit::Requests(most) => issued >= most,
             };
-            if is_over {
-                self.ready.clear();
-            } else {
-                let (requests, connections) = self.send_ready();
-                issued += requests;
-                waiting += connections;
+            if !is_over && !self.has_subscribers {
+                waiting += self.ready.len();
+                for at in 0..self.ready.len() {
+                    issued += self.send_batch(self.ready[at]);
+                }
+            } else if !is_over && waiting == 0 {
+                waiting = self.pending.len();
+                issued += self.send_batch(0) * (waiting as u64 - 1);
+                let published = self.pending[0];
+                self.pending.fill(published);
             }
+            self.ready.clear();
             if waiting == 0 {
                 break;
             }
-            self.turn(&mut run)?;
+            self.receive_replies(&mut outcome)?;
             waiting -= self.ready.len();
-            if self.pattern == Pattern::FanOut {
-                self.ready.clear();
-                if waiting == 0 {
-                    self.ready.push(0);
-                }
-            }
         }
-        Ok(Outcome {
-            requests: run.requests,
-            elapsed: run.last_reply.duration_since(begin),
-            counts: run.counts,
-            latencies: run.latencies,
-            generator_cpu_ns: thread_cpu_ns().saturating_sub(own_before),
-        })
+        outcome.elapsed = self.last_reply.duration_since(begin);
+        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
+        Ok(outcome)
     }
 
-    /// Sends a batch on every connection that is ready. Returns the number of requests sent, and of
-    /// connections that now wait for replies.
-    fn send_ready(&mut self) -> (u64, usize) {
-        let (mut requests, mut waiting) = (0, 0);
-        for index in self.ready.drain(..) {
-            let connection = &mut self.connections[index];
-            let batch = self.ring.next();
-            batch.write(&mut self.keys, connection.batch.tail());
-            connection.pending = batch.requests();
-            requests += batch.requests();
-            waiting += 1;
-            connection.sent = Instant::now();
-            let sent = connection.sent;
-            if self.pattern == Pattern::FanOut {
-                for listener in &mut self.connections[1..] {
-                    listener.pending = batch.requests();
-                    listener.sent = sent;
-                }
-                waiting = self.connections.len();
-                requests *= u64::try_from(waiting - 1).unwrap_or(1);
-            }
-            let connection = &mut self.connections[index];
-            self.poller.send(connection.conn, &mut connection.batch);
-        }
-        (requests, waiting)
+    /// Returns the number of requests in the batch.
+    fn send_batch(&mut self, index: usize) -> u64 {
+        let requests = self.requests.write_batch(self.connections.output_of(index));
+        self.pending[index] = (requests, Instant::now());
+        self.connections.send_output(index);
+        requests
     }
 
-    /// Waits for events once and counts the replies. Connections whose batch is completely answered
-    /// become ready.
-    fn turn(&mut self, run: &mut Run) -> Result<()> {
-        self.poller.wait(wait_options())?;
+    /// Waits for events once and counts the replies.
+    fn receive_replies(&mut self, outcome: &mut Outcome) -> Result<()> {
+        self.connections.await_events(LONG_WAIT)?;
         let mut was_silent = true;
-        while let Some(event) = self.poller.next() {
-            let (conn, bytes) = match event {
-                Event::Received { conn, bytes } => (conn, bytes),
-                Event::Closed { conn, result } => {
-                    bail!("connection {} ended: {result:?}", conn.slot)
-                }
-                Event::EndOfInput { conn } => bail!("the server closed connection {}", conn.slot),
-                _ => continue,
-            };
-            let index = self.index_by_slot[conn.index()];
-            let connection = &mut self.connections[index];
-            let came = connection.scanner.feed(bytes, &mut run.counts)?;
+        while let Some(arrival) = self.connections.arrival(&mut outcome.counts)? {
             was_silent = false;
-            if came == 0 {
-                continue;
-            }
-            if came > connection.pending {
-                bail!("the server sent more replies than there were requests");
-            }
-            connection.pending -= came;
-            if connection.pending == 0 {
+            let (index, came) = match arrival {
+                Arrival::Replies(_, 0) => continue,
+                Arrival::Replies(index, came) => (index, came),
+                Arrival::End(index) => bail!("the server closed connection {index}"),
+            };
+            let (missing, sent) = &mut self.pending[index];
+            ensure!(
+                came <= *missing,
+                "the server sent more replies than there were requests"
+            );
+            *missing -= came;
+            if *missing == 0 {
                 self.ready.push(index);
             }
-            run.last_reply = Instant::now();
-            if self.pattern == Pattern::CallAndAnswer || index > 0 {
-                run.requests += came;
-                run.latencies
-                    .record(run.last_reply.duration_since(connection.sent), came);
+            self.last_reply = Instant::now();
+            if !self.has_subscribers || index > 0 {
+                outcome.requests += came;
+                outcome
+                    .latencies
+                    .record(self.last_reply.duration_since(*sent), came);
             }
         }
-        if was_silent && run.last_reply.elapsed() > REPLY_TIMEOUT {
-            bail!(
-                "the server has not answered for {} s",
-                REPLY_TIMEOUT.as_secs()
-            );
+        if was_silent {
+            ensure_answers(self.last_reply)?;
         }
         Ok(())
-    }
-
-    fn subscribe(&mut self) -> Result<()> {
-        let channel = String::from_utf8_lossy(CHANNEL);
-        let mut waiting = 0;
-        for connection in &mut self.connections[1..] {
-            encode(&["SUBSCRIBE", &channel], connection.batch.tail());
-            connection.pending = 1;
-            waiting += 1;
-            self.poller.send(connection.conn, &mut connection.batch);
-        }
-        let mut run = Run {
-            counts: ReplyCounts::default(),
-            latencies: Latencies::new()?,
-            requests: 0,
-            last_reply: Instant::now(),
-        };
-        self.ready.clear();
-        while self.ready.len() < waiting {
-            self.turn(&mut run)?;
-        }
-        match run.counts.first_error {
-            Some(error) => bail!("the server refused to subscribe: {error}"),
-            None => Ok(()),
-        }
-    }
-}
-
-/// Opens `count` connections, a limited number at a time.
-///
-/// # Errors
-/// If the server does not accept a connection.
-pub(super) fn open_connections<P: Poller>(
-    poller: &mut P,
-    addr: SocketAddr,
-    count: usize,
-) -> Result<Vec<ConnId>> {
-    let mut conns = Vec::with_capacity(count);
-    while conns.len() < count {
-        let wave = (count - conns.len()).min(MAX_CONNECTING);
-        for _ in 0..wave {
-            conns.push(poller.connect(&Endpoint::Ip(addr))?);
-        }
-        await_connections(poller, wave)?;
-    }
-    Ok(conns)
-}
-
-fn await_connections<P: Poller>(poller: &mut P, count: usize) -> Result<()> {
-    let deadline = Instant::now() + REPLY_TIMEOUT;
-    let mut pending = count;
-    while pending > 0 {
-        if Instant::now() > deadline {
-            bail!("{pending} of {count} connections could not be opened in time");
-        }
-        poller.wait(wait_options())?;
-        while let Some(event) = poller.next() {
-            match event {
-                Event::Connected { result: Ok(()), .. } => pending -= 1,
-                Event::Connected {
-                    result: Err(error), ..
-                } => return Err(error.into()),
-                Event::Closed { result, .. } => bail!("a connection ended: {result:?}"),
-                Event::EndOfInput { .. } => bail!("the server closed a connection"),
-                _ => {}
-            }
-        }
-    }
-    Ok(())
-}
-
-/// For each slot the index of its connection; `usize::MAX` for slots without one.
-pub(super) fn index_by_slot(conns: &[ConnId]) -> Vec<usize> {
-    let most = conns.iter().map(|conn| conn.index()).max();
-    let mut index_by_slot = vec![usize::MAX; most.map_or(0, |most| most + 1)];
-    for (index, conn) in conns.iter().enumerate() {
-        index_by_slot[conn.index()] = index;
-    }
-    index_by_slot
-}
-
-/// Totals of a run while it is going on.
-#[derive(Debug)]
-struct Run {
-    counts: ReplyCounts,
-    latencies: Latencies,
-    requests: u64,
-    last_reply: Instant,
-}
-
-/// Returns from a wait after one second at the latest, so that a silent server is noticed.
-pub(super) fn wait_options() -> WaitOptions {
-    WaitOptions {
-        timeout: Some(Micros::from_secs(1)),
-        min_events: 0,
-        max_delay: Micros(0),
     }
 }

@@ -11,9 +11,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 /// Bytes of a key: a four-byte prefix and [`DIGITS`] digits.
-pub(crate) const KEY_BYTES: usize = PREFIX_BYTES + DIGITS;
-/// Bytes of a key's prefix, `key:` or `cnt:`.
-pub(crate) const PREFIX_BYTES: usize = 4;
+pub(crate) const KEY_BYTES: usize = 4 + DIGITS;
+
 /// Decimal digits of a key's number.
 pub(crate) const DIGITS: usize = 12;
 
@@ -102,7 +101,7 @@ impl KeyStream {
 
     /// The next key's number.
     #[inline]
-    pub(crate) fn next(&mut self) -> u32 {
+    pub(crate) fn draw_key(&mut self) -> u32 {
         self.last = match &mut self.source {
             Source::Uniform(rng) => scale(rng.random(), self.keys),
             Source::Pool { draws, at } => {
@@ -116,7 +115,7 @@ impl KeyStream {
 
     /// The number that was drawn last.
     #[inline]
-    pub(crate) fn last(&self) -> u32 {
+    pub(crate) fn last_number(&self) -> u32 {
         self.last
     }
 
@@ -243,7 +242,7 @@ mod tests {
         let mut stream = KeyStream::new(distribution, keys, 7);
         let mut counts = vec![0; keys as usize];
         for _ in 0..draws {
-            counts[stream.next() as usize] += 1;
+            counts[stream.draw_key() as usize] += 1;
         }
         counts
     }
@@ -297,7 +296,7 @@ mod tests {
     fn zipf_over_one_or_two_keys_stays_in_range() {
         for keys in [1, 2, 3] {
             let mut stream = KeyStream::new(Distribution::Zipf { theta: 0.5 }, keys, 1);
-            assert!((0..1000).all(|_| stream.next() < keys));
+            assert!((0..1000).all(|_| stream.draw_key() < keys));
         }
     }
 
@@ -317,7 +316,7 @@ mod tests {
     fn same_seed_gives_the_same_stream() {
         let mut a = KeyStream::new(Distribution::Uniform, 1 << 20, 3);
         let mut b = KeyStream::new(Distribution::Uniform, 1 << 20, 3);
-        assert!((0..100).all(|_| a.next() == b.next()));
+        assert!((0..100).all(|_| a.draw_key() == b.draw_key()));
     }
 
     #[test]

@@ -12,13 +12,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::background::Worker;
 use super::client::Client;
-use super::keys::KeyStream;
 use super::replies::ReplyCounts;
-use super::request::Ring;
-use crate::measure::cpu::ThreadCoreWait;
+use super::request::Requests;
+use super::worker::Worker;
 use crate::measure::latency::Latencies;
+use crate::measure::process::ThreadClock;
 
 /// The longest sleep, so that a client soon notices that it must stop.
 const NAP: Duration = Duration::from_millis(100);
@@ -28,46 +27,37 @@ const NAP: Duration = Duration::from_millis(100);
 pub(crate) struct Waits {
     /// How long each request waited for its reply.
     pub(crate) latencies: Latencies,
-    /// Requests that waited at least as long as the given limit.
-    pub(crate) long: u64,
     /// Counts of all replies.
     pub(crate) counts: ReplyCounts,
 }
 
 impl Waits {
-    /// No requests yet.
-    ///
-    /// # Errors
-    /// Never, unless the bounds of the histogram are invalid.
-    pub(crate) fn none() -> Result<Self> {
-        Ok(Self {
-            latencies: Latencies::new()?,
-            long: 0,
+    fn none() -> Self {
+        Self {
+            latencies: Latencies::new(),
             counts: ReplyCounts::default(),
-        })
+        }
     }
 
-    /// Adds the requests of another client.
-    ///
-    /// # Errors
-    /// Never, because all histograms have the same bounds.
-    pub(crate) fn add(&mut self, other: Self) -> Result<()> {
-        self.latencies.add(&other.latencies)?;
-        self.long += other.long;
-        self.counts.add(other.counts);
-        Ok(())
+    /// Stops clients and adds up what they have measured.
+    pub(crate) fn of(clients: Vec<Worker<Self>>) -> Result<Self> {
+        let mut all = Self::none();
+        for client in clients {
+            let waits = client.finish()?;
+            all.latencies.add(&waits.latencies)?;
+            all.counts.add(waits.counts);
+        }
+        Ok(all)
     }
 }
 
-/// When a client sends, and which waits count as long.
+/// When a client sends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     /// The time from one request to the next.
     pub(crate) interval: Duration,
     /// When the first request is due, counted from the start.
     pub(crate) first: Duration,
-    /// The shortest long wait.
-    pub(crate) long: Duration,
     /// What happens to requests that become due while another one waits for its reply.
     pub(crate) overdue: Overdue,
 }
@@ -81,28 +71,15 @@ pub(crate) enum Overdue {
     Skipped,
 }
 
-/// A client that runs in the background.
-#[derive(Debug)]
-pub(crate) struct PacedClient {
-    thread: Worker<Waits>,
-}
-
-impl PacedClient {
-    /// Connects and starts to send the requests of `ring`, one at a time.
-    ///
-    /// # Errors
-    /// If the server does not accept the connection.
-    pub(crate) fn start(
-        addr: SocketAddr,
-        pace: Pace,
-        mut ring: Ring,
-        mut keys: KeyStream,
-    ) -> Result<Self> {
+impl Pace {
+    /// Connects and starts to send one request at a time. After the worker was asked to stop, it still sends the
+    /// requests that are due, because they have waited.
+    pub(crate) fn send_to(self, addr: SocketAddr, mut requests: Requests) -> Result<Worker<Waits>> {
         let mut client = Client::connect(addr)?;
-        let thread = Worker::start(move |stop| {
-            let without_core = ThreadCoreWait::of_this_thread()?;
-            let mut waits = Waits::none()?;
-            let mut schedule = Schedule::of(pace);
+        Ok(Worker::start(move |stop| {
+            let clock = ThreadClock::of_this_thread()?;
+            let mut waits = Waits::none();
+            let mut schedule = Schedule::of(self);
             let mut request = Vec::new();
             let begin = Instant::now();
             let mut end = Duration::MAX;
@@ -119,15 +96,15 @@ impl PacedClient {
                     continue;
                 }
                 request.clear();
-                ring.next().write(&mut keys, &mut request);
-                let own_before = without_core.read()?;
+                requests.write_batch(&mut request);
+                let before = clock.times()?;
                 let sent = Instant::now();
-                client.write(&request)?;
-                client.collect(1, &mut waits.counts)?;
+                client.send_requests(&request)?;
+                client.count_replies(1, &mut waits.counts)?;
                 let took = sent.elapsed();
-                let own = Duration::from_nanos(without_core.read()?.saturating_sub(own_before));
-                let took = took.saturating_sub(own);
-                let wait = match pace.overdue {
+                let without_core = Duration::from_nanos(clock.times()?.since(before).wait_ns);
+                let took = took.saturating_sub(without_core);
+                let wait = match self.overdue {
                     Overdue::Queued => schedule.answered(took),
                     Overdue::Skipped => {
                         schedule.skip_until(begin.elapsed());
@@ -135,23 +112,8 @@ impl PacedClient {
                     }
                 };
                 waits.latencies.record(wait, 1);
-                waits.long += u64::from(wait >= pace.long);
             }
-        });
-        Ok(Self { thread })
-    }
-
-    /// Tells the client to stop, and does not wait for it.
-    pub(crate) fn ask_to_stop(&self) {
-        self.thread.ask_to_stop();
-    }
-
-    /// Stops the client. It still sends the requests that are due, because they have waited.
-    ///
-    /// # Errors
-    /// If the server closed the connection or sent something that is not RESP.
-    pub(crate) fn finish(self) -> Result<Waits> {
-        self.thread.finish()
+        }))
     }
 }
 
@@ -194,12 +156,7 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
-    use rand::SeedableRng as _;
-    use rand::rngs::SmallRng;
-
     use super::*;
-    use crate::load::keys::Distribution;
-    use crate::load::request::{MixOrder, Request};
 
     const MS: fn(u64) -> Duration = Duration::from_millis;
 
@@ -208,7 +165,7 @@ mod tests {
         let mut schedule = Schedule::of(Pace {
             interval: MS(10),
             first: MS(3),
-            long: MS(10),
+
             overdue: Overdue::Queued,
         });
         let took = [1, 25, 1, 1, 1, 1];
@@ -224,21 +181,14 @@ mod tests {
     #[test]
     fn stopped_client_sends_all_requests_that_are_due() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let ping = [(Request::of(1).arg(b"PING"), 1)];
-        let mut rng = SmallRng::seed_from_u64(1);
+        let pings = Requests::of_command("PING", 0, 1, 1, 1).unwrap();
         let pace = Pace {
             interval: Duration::from_micros(100),
             first: Duration::ZERO,
-            long: Duration::ZERO,
+
             overdue: Overdue::Queued,
         };
-        let client = PacedClient::start(
-            listener.local_addr().unwrap(),
-            pace,
-            Ring::new(&ping, 1, MixOrder::AsGiven, &mut rng),
-            KeyStream::new(Distribution::Uniform, 1, 1),
-        );
-        let client = client.unwrap();
+        let client = pace.send_to(listener.local_addr().unwrap(), pings).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         let mut request = [0; b"*1\r\n$4\r\nPING\r\n".len()];
         server.read_exact(&mut request).unwrap();
@@ -256,20 +206,21 @@ mod tests {
         }
         let waits = client.finish().unwrap();
         assert!(answered > 10, "{answered}");
-        assert_eq!((waits.counts.replies, waits.long), (answered, answered));
+        assert_eq!(waits.counts.replies, answered);
     }
 
     #[test]
     fn waits_of_several_clients_are_added() {
-        let mut all = Waits::none().unwrap();
-        for (wait, long) in [(MS(1), 0), (MS(50), 1)] {
-            let mut one = Waits::none().unwrap();
-            one.latencies.record(wait, 1);
-            one.long = long;
-            one.counts.replies = 1;
-            all.add(one).unwrap();
-        }
-        assert_eq!((all.long, all.counts.replies), (1, 2));
+        let client = |wait| {
+            Worker::start(move |_| {
+                let mut one = Waits::none();
+                one.latencies.record(MS(wait), 1);
+                one.counts.replies = 1;
+                Ok(one)
+            })
+        };
+        let all = Waits::of(vec![client(1), client(50)]).unwrap();
+        assert_eq!((all.latencies.at_least(MS(10)), all.counts.replies), (1, 2));
         let points = all.latencies.percentiles();
         assert!(points.p50 < 1_010.0 && points.max >= 50_000.0, "{points:?}");
     }

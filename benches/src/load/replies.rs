@@ -18,16 +18,27 @@ pub(crate) struct ReplyCounts {
     pub(crate) errors: u64,
     /// Nil bulk strings and arrays.
     pub(crate) nils: u64,
+    /// Replies that are the number 0.
+    pub(crate) zeros: u64,
     /// The text of the first error.
     pub(crate) first_error: Option<String>,
 }
 
 impl ReplyCounts {
+    /// Fails if there was an error reply.
+    pub(crate) fn ensure_accepted(&self) -> anyhow::Result<()> {
+        match &self.first_error {
+            Some(error) => anyhow::bail!("the server refused a request: {error}"),
+            None => Ok(()),
+        }
+    }
+
     /// Adds the counts of another connection.
     pub(crate) fn add(&mut self, other: Self) {
         self.replies += other.replies;
         self.errors += other.errors;
         self.nils += other.nils;
+        self.zeros += other.zeros;
         self.first_error = self.first_error.take().or(other.first_error);
     }
 }
@@ -144,7 +155,11 @@ impl Scanner {
             self.open = 1;
         }
         match kind {
-            b'+' | b':' | b'_' | b'#' | b',' | b'(' => self.element_done(counts),
+            b':' => {
+                counts.zeros += u64::from(body == b"0");
+                self.element_done(counts);
+            }
+            b'+' | b'_' | b'#' | b',' | b'(' => self.element_done(counts),
             b'-' => {
                 count_error(body, counts);
                 self.element_done(counts);

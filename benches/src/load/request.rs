@@ -1,12 +1,12 @@
 //! Requests that are encoded before the load starts. Sending a batch copies it and fills in the key
 //! numbers.
 
-use rand::Rng;
+use anyhow::{Context as _, Result, bail, ensure};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng as _};
 
-use super::keys::{DIGITS, KEY_BYTES, KeyStream, PREFIX_BYTES, write_digits};
-use super::workload::value;
+use super::keys::{DIGITS, Distribution, KeyStream, write_digits};
 
 /// The meaning of a number that is filled in when a request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Starts a request of `args` arguments, the command's name included. [`Self::arg`] and
-    /// [`Self::key`] append them.
+    /// Starts a request of `args` arguments, the command's name included. [`Self::arg`] appends them.
     pub(crate) fn of(args: usize) -> Self {
         let bytes = format!("*{args}\r\n").into_bytes();
         Self {
@@ -48,11 +47,9 @@ impl Request {
     ///
     /// # Errors
     /// With a message for the user.
-    pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
         let words = words(text)?;
-        if words.is_empty() {
-            return Err("an empty command".to_owned());
-        }
+        ensure!(!words.is_empty(), "an empty command");
         let data = value(value_bytes);
         let mut request = Self::of(words.len());
         for word in words {
@@ -91,14 +88,9 @@ impl Request {
     }
 
     /// The command's name.
-    pub(crate) fn name(&self) -> &[u8] {
+    pub(crate) fn command_name(&self) -> &[u8] {
         let lines = self.bytes.split(|&byte| byte == b'\n');
         lines.map(<[u8]>::trim_ascii_end).nth(2).unwrap_or_default()
-    }
-
-    /// The length in bytes.
-    pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
     }
 
     /// Appends a literal argument.
@@ -109,28 +101,17 @@ impl Request {
         self.bytes.extend_from_slice(b"\r\n");
         self
     }
-
-    /// Appends a key: `prefix`, and digits that are filled in when the request is sent.
-    pub(crate) fn key(mut self, prefix: &[u8; PREFIX_BYTES]) -> Self {
-        self.bytes
-            .extend_from_slice(format!("${KEY_BYTES}\r\n").as_bytes());
-        self.bytes.extend_from_slice(prefix);
-        self.digits.push((self.bytes.len(), Placeholder::Key));
-        self.bytes.extend_from_slice(&[b'0'; DIGITS]);
-        self.bytes.extend_from_slice(b"\r\n");
-        self
-    }
 }
 
 /// Splits a command at spaces, except within double or single quotes.
-fn words(text: &str) -> Result<Vec<String>, String> {
+fn words(text: &str) -> Result<Vec<String>> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let (word, after) = match first {
             '"' | '\'' => rest[1..]
                 .split_once(first)
-                .ok_or_else(|| format!("a quote is not closed in '{text}'"))?,
+                .with_context(|| format!("a quote is not closed in '{text}'"))?,
             _ => rest.split_once(' ').unwrap_or((rest, "")),
         };
         words.push(word.to_owned());
@@ -141,7 +122,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 
 /// Replaces the placeholders of a word by zeros, and `__data__` by `data`. Returns the bytes and the
 /// places of the numbers.
-fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets), String> {
+fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets)> {
     let mut arg = Vec::new();
     let mut digits = PlaceholderOffsets::new();
     let mut rest = word;
@@ -149,7 +130,7 @@ fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets), Str
         arg.extend_from_slice(before.as_bytes());
         let (name, tail) = after
             .split_once("__")
-            .ok_or_else(|| format!("'{word}' has a placeholder that is not closed"))?;
+            .with_context(|| format!("'{word}' has a placeholder that is not closed"))?;
         rest = tail;
         if name == "data" {
             arg.extend_from_slice(data);
@@ -160,9 +141,9 @@ fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets), Str
             None if name == "last" => Placeholder::Last,
             Some(("rand", count)) => match count.parse() {
                 Ok(count @ 1..) => Placeholder::Below(count),
-                _ => return Err(format!("'{count}' is not a positive number")),
+                _ => bail!("'{count}' is not a positive number"),
             },
-            _ => return Err(format!("'__{name}__' is not a known placeholder")),
+            _ => bail!("'__{name}__' is not a known placeholder"),
         };
         digits.push((arg.len(), placeholder));
         arg.extend_from_slice(&[b'0'; DIGITS]);
@@ -173,14 +154,14 @@ fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets), Str
 
 /// Several encoded requests that are sent together.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Batch {
+struct Batch {
     bytes: Vec<u8>,
     digits: PlaceholderOffsets,
     requests: u64,
 }
 
 impl Batch {
-    fn push(&mut self, request: &Request) {
+    fn add_request(&mut self, request: &Request) {
         let base = self.bytes.len();
         self.bytes.extend_from_slice(&request.bytes);
         self.digits.extend(
@@ -192,21 +173,16 @@ impl Batch {
         self.requests += 1;
     }
 
-    /// Requests in the batch.
-    pub(crate) fn requests(&self) -> u64 {
-        self.requests
-    }
-
     /// Appends the batch to `out` with keys drawn from `keys`.
     #[inline]
-    pub(crate) fn write(&self, keys: &mut KeyStream, out: &mut Vec<u8>) {
+    fn write_with(&self, keys: &mut KeyStream, out: &mut Vec<u8>) {
         let base = out.len();
         out.extend_from_slice(&self.bytes);
         let copy = &mut out[base..];
         for &(at, placeholder) in &self.digits {
             let number = match placeholder {
-                Placeholder::Key => keys.next(),
-                Placeholder::Last => keys.last(),
+                Placeholder::Key => keys.draw_key(),
+                Placeholder::Last => keys.last_number(),
                 Placeholder::Below(count) => keys.below(count),
             };
             write_digits(&mut copy[at..at + DIGITS], number);
@@ -230,55 +206,75 @@ pub(crate) enum MixOrder {
     AsGiven,
 }
 
-/// Batches that are sent in turn, in which each command has its share of the mix.
+/// An endless sequence of requests: a ring of batches, in which each command has its share of a mix, and the keys for them.
 #[derive(Clone, Debug)]
-pub(crate) struct Ring {
+pub(crate) struct Requests {
     batches: Vec<Batch>,
     next: usize,
+    keys: KeyStream,
 }
 
-impl Ring {
-    /// Makes batches of `depth` requests, in which the share of each request follows its weight in
-    /// `mix`.
+impl Requests {
+    /// Makes batches of `depth` requests, in which the share of each request follows its weight in `mix`.
     pub(crate) fn new(
         mix: &[(Request, u32)],
-        depth: usize,
         order: MixOrder,
-        rng: &mut SmallRng,
+        depth: usize,
+        keys: KeyStream,
+        seed: u64,
     ) -> Self {
-        let depth = depth.max(1);
-        let mut weighted_indices = match order {
-            MixOrder::Shuffled => weighted_indices(mix),
-            MixOrder::AsGiven => (0..mix.len()).collect(),
-        };
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut indices: Vec<usize> = (0..mix.len()).collect();
         if order == MixOrder::Shuffled {
-            weighted_indices.shuffle(rng);
+            indices = weighted_indices(mix);
+            indices.shuffle(&mut rng);
         }
-        let rounds = depth / gcd(weighted_indices.len(), depth);
-        let batches = weighted_indices.len() * rounds / depth;
-        let mut indices = weighted_indices.iter().cycle();
-        let batches = (0..batches)
-            .map(|_| {
-                let mut batch = Batch::default();
-                for &&index in indices.by_ref().take(depth).collect::<Vec<_>>().iter() {
-                    batch.push(&mix[index].0);
-                }
-                batch
-            })
-            .collect::<Vec<_>>();
+        let mut batches = vec![Batch::default(); indices.len() / gcd(indices.len(), depth)];
+        for (at, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
+            batches[at / depth].add_request(&mix[index].0);
+        }
         let next = rng.random_range(0..batches.len());
-        Self { batches, next }
+        Self {
+            batches,
+            next,
+            keys,
+        }
     }
 
-    /// The next batch.
+    /// One command with placeholders, `depth` times in each batch. All keys have the same probability.
+    pub(crate) fn of_command(
+        command: &str,
+        value_bytes: usize,
+        depth: usize,
+        keys: u32,
+        seed: u64,
+    ) -> Result<Self> {
+        let mix = [(Request::parse(command, value_bytes)?, 1)];
+        let keys = KeyStream::new(Distribution::Uniform, keys, seed);
+        Ok(Self::new(&mix, MixOrder::AsGiven, depth, keys, seed))
+    }
+
+    /// Appends the next batch to `out`, and returns the number of its requests.
     #[inline]
-    pub(crate) fn next(&mut self) -> &Batch {
+    pub(crate) fn write_batch(&mut self, out: &mut Vec<u8>) -> u64 {
         self.next += 1;
         if self.next >= self.batches.len() {
             self.next = 0;
         }
-        &self.batches[self.next]
+        let batch = &self.batches[self.next];
+        batch.write_with(&mut self.keys, out);
+        batch.requests
     }
+}
+
+/// A value of `bytes` bytes that does not compress well.
+pub(crate) fn value(bytes: usize) -> Vec<u8> {
+    let mut state: u32 = 0x9e37_79b9;
+    let letter = |_| {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"[(state >> 26) as usize]
+    };
+    (0..bytes).map(letter).collect()
 }
 
 /// The indices of the requests in the mix, each repeated according to its weight.
@@ -311,13 +307,20 @@ fn gcd(a: usize, b: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use rand::SeedableRng;
-
     use super::*;
-    use crate::load::keys::Distribution;
 
     fn get() -> Request {
-        Request::of(2).arg(b"GET").key(b"key:")
+        Request::parse("GET key:__key__", 0).unwrap()
+    }
+
+    fn ring(mix: &[(Request, u32)], depth: usize, order: MixOrder) -> Requests {
+        Requests::new(
+            mix,
+            order,
+            depth,
+            KeyStream::new(Distribution::Uniform, 1, 5),
+            5,
+        )
     }
 
     fn ping() -> Request {
@@ -336,18 +339,18 @@ mod tests {
     #[test]
     fn batch_fills_in_key_numbers() {
         let mut batch = Batch::default();
-        batch.push(&get());
-        batch.push(&ping());
-        batch.push(&get());
+        batch.add_request(&get());
+        batch.add_request(&ping());
+        batch.add_request(&get());
         let mut keys = KeyStream::new(Distribution::Uniform, 1, 1);
         let mut out = b"before".to_vec();
-        batch.write(&mut keys, &mut out);
+        batch.write_with(&mut keys, &mut out);
         let one = "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000000\r\n";
         let text = format!("before{one}*1\r\n$4\r\nPING\r\n{one}");
         assert_eq!(String::from_utf8(out).unwrap(), text);
         let mut keys = KeyStream::new(Distribution::Uniform, u32::MAX, 1);
         let mut out = Vec::new();
-        batch.write(&mut keys, &mut out);
+        batch.write_with(&mut keys, &mut out);
         assert_eq!(out.len(), batch.bytes.len());
         assert_ne!(out, batch.bytes);
     }
@@ -398,27 +401,32 @@ mod tests {
     }
 
     #[test]
+    fn values_have_the_requested_size() {
+        assert_eq!(value(16).len(), 16);
+        assert_ne!(value(16)[..8], value(16)[8..]);
+        assert!(value(0).is_empty());
+    }
+
+    #[test]
     fn unshuffled_mix_keeps_its_order() {
-        let mut rng = SmallRng::seed_from_u64(5);
-        let mut ring = Ring::new(&[(get(), 1), (ping(), 1)], 1, MixOrder::AsGiven, &mut rng);
-        let kinds: Vec<usize> = (0..4).map(|_| ring.next().digits.len()).collect();
+        let mut ring = ring(&[(get(), 1), (ping(), 1)], 1, MixOrder::AsGiven);
+        let kinds: Vec<usize> = (0..4)
+            .map(|_| {
+                let mut out = Vec::new();
+                ring.write_batch(&mut out);
+                usize::from(out.starts_with(b"*2"))
+            })
+            .collect();
         assert!(kinds == [0, 1, 0, 1] || kinds == [1, 0, 1, 0], "{kinds:?}");
     }
 
     #[test]
     fn ring_has_the_exact_shares_of_the_mix() {
         for depth in [1, 3, 16, 64] {
-            let mut rng = SmallRng::seed_from_u64(5);
-            let mut ring = Ring::new(
-                &[(get(), 80), (ping(), 20)],
-                depth,
-                MixOrder::Shuffled,
-                &mut rng,
-            );
+            let ring = ring(&[(get(), 80), (ping(), 20)], depth, MixOrder::Shuffled);
             let (mut gets, mut all) = (0, 0);
-            for _ in 0..ring.batches.len() {
-                let batch = ring.next();
-                assert_eq!(batch.requests(), depth as u64);
+            for batch in &ring.batches {
+                assert_eq!(batch.requests, depth as u64);
                 gets += batch.digits.len();
                 all += depth;
             }
@@ -428,20 +436,17 @@ mod tests {
 
     #[test]
     fn single_command_needs_one_batch() {
-        let mut rng = SmallRng::seed_from_u64(5);
         assert_eq!(
-            Ring::new(&[(ping(), 1)], 64, MixOrder::Shuffled, &mut rng)
-                .batches
-                .len(),
+            ring(&[(ping(), 1)], 64, MixOrder::Shuffled).batches.len(),
             1
         );
     }
 
     #[test]
     fn ring_of_large_values_stays_within_its_size() {
-        let large = Request::of(3).arg(b"SET").key(b"key:").arg(&[b'x'; 65536]);
-        let mut rng = SmallRng::seed_from_u64(5);
-        let ring = Ring::new(&[(large, 1), (get(), 1)], 4, MixOrder::Shuffled, &mut rng);
+        let large = Request::parse("SET key:__key__ __data__", 65536).unwrap();
+
+        let ring = ring(&[(large, 1), (get(), 1)], 4, MixOrder::Shuffled);
         let bytes: usize = ring.batches.iter().map(|batch| batch.bytes.len()).sum();
         assert!(bytes < 2 * RING_BYTES, "{bytes}");
     }

@@ -1,390 +1,314 @@
-//! The table of workloads: which commands a load sends, in which mix and order.
+//! The workloads: which commands a load sends, in which mix and order, and the data that must exist before.
 
-use std::borrow::Cow;
+use anyhow::{Context as _, Result, bail};
 
-use super::commands::{COMMANDS, Command, Preload};
-use super::generator::Limit;
+use super::client::SET;
+use super::generator::{Limit, WARM_UP};
 use super::keys::Distribution;
 use super::recorded;
 use super::request::{MixOrder, Request};
-use crate::null::can_answer;
-use crate::scenario::wire::WARM_UP;
 
-/// How requests and replies alternate.
+/// The channel of the workload `pubsub`, and the number of its subscribers.
+pub(crate) const CHANNEL: &str = "news";
+pub(crate) const SUBSCRIBERS: usize = 100;
+
+/// How often a command is sent before a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pattern {
-    /// Every connection sends a batch, waits for all its replies, and sends the next.
-    CallAndAnswer,
-    /// One connection publishes and waits until all subscribers have received every message.
-    /// Deliveries are counted, not requests.
-    FanOut,
+pub(crate) enum Times {
+    /// Once for each key of the load.
+    Keys,
+    /// This many times.
+    Fixed(u32),
+    /// This many times before every measurement, because the load consumes the data.
+    Always(u32),
 }
 
-/// One kind of load: a row of [`WORKLOADS`].
-#[derive(Debug)]
-pub(crate) struct WorkloadRow {
-    /// The name on the command line.
-    pub(crate) name: &'static str,
-    /// Command names and their weights.
-    pub(crate) mix: &'static [(&'static str, u32)],
-    /// The distribution of keys, if the workload requires one.
-    pub(crate) distribution: Option<Distribution>,
-    /// How requests and replies alternate.
-    pub(crate) pattern: Pattern,
-    /// The number of connections, if the workload requires one.
-    pub(crate) connections: Option<usize>,
-    /// The order of the commands in the mix.
-    pub(crate) order: MixOrder,
+/// Commands that write data before a load, so that its commands find them and the dataset does not grow during the
+/// measurement. `__key__` counts up from 0.
+type Preloads = &'static [(&'static str, Times)];
+
+macro_rules! ten {
+    ($text:expr) => {
+        concat!(
+            $text, $text, $text, $text, $text, $text, $text, $text, $text, $text
+        )
+    };
 }
 
-const fn plain(name: &'static str, mix: &'static [(&'static str, u32)]) -> WorkloadRow {
-    WorkloadRow {
-        name,
-        mix,
-        distribution: None,
-        pattern: Pattern::CallAndAnswer,
-        connections: None,
-        order: MixOrder::Shuffled,
-    }
+macro_rules! ten_fields {
+    ($head:literal) => {
+        concat!(
+            $head,
+            " f0 __data__ f1 __data__ f2 __data__ f3 __data__ f4 __data__",
+            " f5 __data__ f6 __data__ f7 __data__ f8 __data__ f9 __data__"
+        )
+    };
 }
 
-/// Every workload that has a name.
-pub(crate) static WORKLOADS: &[WorkloadRow] = &[
-    plain("ping", &[("ping", 1)]),
-    plain("get", &[("get", 1)]),
-    plain("set", &[("set", 1)]),
-    plain("incr", &[("incr", 1)]),
-    plain("mset10", &[("mset10", 1)]),
-    plain("mget10", &[("mget10", 1)]),
-    WorkloadRow {
-        distribution: Some(Distribution::Zipf { theta: 0.99 }),
-        ..plain("mixed80:20", &[("get", 80), ("set", 20)])
-    },
-    WorkloadRow {
-        pattern: Pattern::FanOut,
-        connections: Some(101),
-        ..plain("pubsub", &[("publish", 1)])
-    },
-    plain("lpush", &[("lpush", 1)]),
-    plain("lpop", &[("lpop", 1)]),
-    plain("lrange100", &[("lrange100", 1)]),
-    plain("sadd", &[("sadd", 1)]),
-    plain("hset", &[("hset", 1)]),
-    plain("hget", &[("hget", 1)]),
-    plain("zadd", &[("zadd", 1)]),
-    plain("zrange10", &[("zrange10", 1)]),
-    plain("zadd-1Mset", &[("zadd-1Mset", 1)]),
-    plain("zrank-1Mset", &[("zrank-1Mset", 1)]),
-    plain("zrangebyscore10-1Mset", &[("zrangebyscore10-1Mset", 1)]),
-    plain("hsetex", &[("hsetex", 1)]),
-    plain("hgetex", &[("hgetex", 1)]),
-    plain("xadd", &[("xadd", 1)]),
-    plain("xadd-maxlen", &[("xadd-maxlen", 1)]),
-    plain("xrange100", &[("xrange100", 1)]),
-    // The group goes back to entries that it has read, so that there are always enough. Each of the two
-    // requests counts.
-    WorkloadRow {
-        order: MixOrder::AsGiven,
-        ..plain("xreadgroup10", &[("xgroup-setid", 1), ("xreadgroup10", 1)])
-    },
-    plain("pfcount8", &[("pfcount8", 1)]),
-    plain("geosearch100-1Mset", &[("geosearch100-1Mset", 1)]),
-    // Locks are taken and released alternately. Each of the two requests counts.
-    WorkloadRow {
-        order: MixOrder::AsGiven,
-        ..plain("lock", &[("lock-take", 1), ("lock-release", 1)])
-    },
-    plain("eval-cad", &[("eval-cad", 1)]),
-    plain("set-evicting", &[("set-evicting", 1)]),
+/// Compare-and-delete: the script with which client libraries release a lock.
+macro_rules! compare_and_delete {
+    ($tail:literal) => {
+        concat!(
+            "EVAL \"if redis.call('get',KEYS[1]) == ARGV[1] then return ",
+            "redis.call('del',KEYS[1]) else return 0 end\" 1 ",
+            $tail
+        )
+    };
+}
+
+const STRINGS: Preloads = &[(SET, Times::Keys)];
+/// A thousand lists of about 4,000 elements: more than a measurement pops.
+const POPPED: Preloads = &[
+    ("DEL list:__key__", Times::Always(1_000)),
+    (
+        concat!("RPUSH list:__rand:1000__", ten!(ten!(" __data__"))),
+        Times::Always(40_000),
+    ),
+];
+/// A thousand lists of a hundred elements.
+const LISTS: Preloads = &[
+    ("DEL hundred:__key__", Times::Fixed(1_000)),
+    (
+        concat!("RPUSH hundred:__key__", ten!(ten!(" __data__"))),
+        Times::Fixed(1_000),
+    ),
+];
+const HASHES: Preloads = &[(ten_fields!("HSET hash:__key__"), Times::Fixed(100_000))];
+const SESSIONS: Preloads = &[(ten_fields!("HSET session:__key__"), Times::Fixed(100_000))];
+const ZSET: Preloads = &[(
+    "ZADD zset __rand:1000000__ member:__key__",
+    Times::Fixed(10_000),
+)];
+const MILLION: Preloads = &[(
+    "ZADD million __rand:1000000__ member:__key__",
+    Times::Fixed(1_000_000),
+)];
+/// A stream with a consumer group.
+const ENTRIES: Preloads = &[
+    ("DEL entries", Times::Fixed(1)),
+    (
+        "XADD entries __key__-1 f0 __data__ f1 __data__ f2 __data__",
+        Times::Fixed(100_000),
+    ),
+    ("XGROUP CREATE entries group 0", Times::Fixed(1)),
+];
+/// Eight HyperLogLogs of a hundred thousand elements each.
+const ESTIMATES: Preloads = &[(
+    "PFADD estimate:__rand:8__ element:__key__",
+    Times::Fixed(800_000),
+)];
+/// A million places between the meridians 0 and 180, and the latitudes 0 and 85.
+const PLACES: Preloads = &[(
+    "GEOADD places __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
+    Times::Fixed(1_000_000),
+)];
+/// More values of 100 bytes than fit into `maxmemory`. The server keeps this limit for the rest of the round.
+const FULL: Preloads = &[
+    (
+        "CONFIG SET maxmemory 200mb maxmemory-policy allkeys-lru",
+        Times::Fixed(1),
+    ),
+    ("SET full:__key__ __data__", Times::Fixed(2_000_000)),
 ];
 
-/// One command of a workload.
-#[derive(Clone, Debug)]
-pub(crate) enum MixCommand {
-    /// A command of [`COMMANDS`].
-    Known(&'static Command),
-    /// A command that the user gave, as text.
-    Custom(String),
-    /// A request of a recording.
-    Recorded(Request),
-}
+/// Every command that has a name: the request (see [`Request::parse`]), and its data. Each is a workload, and can be
+/// part of a mix.
+#[rustfmt::skip]
+const COMMANDS: &[(&str, &str, Preloads)] = &[
+    ("ping", "PING", &[]),
+    ("get", "GET key:__key__", STRINGS),
+    ("set", SET, STRINGS),
+    ("incr", "INCR cnt:__key__", &[("SET cnt:__key__ 10000000", Times::Keys)]),
+    ("mset10", concat!("MSET", ten!(" key:__key__ __data__")), STRINGS),
+    ("mget10", concat!("MGET", ten!(" key:__key__")), STRINGS),
+    ("publish", "PUBLISH news __data__", &[]),
+    // One list that starts empty and grows.
+    ("lpush", "LPUSH list __data__", &[("DEL list", Times::Always(1))]),
+    ("lpop", "LPOP list:__rand:1000__", POPPED),
+    ("lrange100", "LRANGE hundred:__rand:1000__ 0 99", LISTS),
+    ("sadd", "SADD set member:__rand:1000000__", &[("SADD set member:__key__", Times::Fixed(1_000_000))]),
+    ("hset", "HSET hash:__rand:100000__ f7 __data__", HASHES),
+    ("hget", "HGET hash:__rand:100000__ f7", HASHES),
+    // Existing members get a new score and move.
+    ("zadd", "ZADD zset __rand:1000000__ member:__rand:10000__", ZSET),
+    ("zrange10", "ZRANGE zset 0 9", ZSET),
+    ("zadd-1Mset", "ZADD million __rand:1000000__ member:__rand:1000000__", MILLION),
+    ("zrank-1Mset", "ZRANK million member:__rand:1000000__", MILLION),
+    ("zrangebyscore10-1Mset", "ZRANGEBYSCORE million __rand:999000__ +inf LIMIT 0 10", MILLION),
+    ("hsetex", "HSETEX session:__rand:100000__ EX 3600 FIELDS 1 f7 __data__", SESSIONS),
+    ("hgetex", "HGETEX session:__rand:100000__ EX 3600 FIELDS 1 f7", SESSIONS),
+    // One stream that starts empty and grows.
+    ("xadd", "XADD stream * f0 __data__ f1 __data__ f2 __data__", &[("DEL stream", Times::Always(1))]),
+    // Each entry displaces the oldest one.
+    ("xadd-maxlen", "XADD capped MAXLEN = 1000 * f0 __data__ f1 __data__ f2 __data__", &[]),
+    ("xrange100", "XRANGE entries __rand:99000__ + COUNT 100", ENTRIES),
+    ("xgroup-setid", "XGROUP SETID entries group __rand:99000__", ENTRIES),
+    ("xreadgroup10", "XREADGROUP GROUP group consumer COUNT 10 STREAMS entries >", ENTRIES),
+    ("pfcount8", "PFCOUNT estimate:000000000000 estimate:000000000001 estimate:000000000002 estimate:000000000003 \
+        estimate:000000000004 estimate:000000000005 estimate:000000000006 estimate:000000000007", ESTIMATES),
+    // About a hundred places.
+    ("geosearch100-1Mset", "GEOSEARCH places FROMLONLAT __rand:180000000__e-6 45 BYRADIUS 65 km", PLACES),
+    ("lock-take", "SET lock:__rand:10000__ token NX PX 30000", &[]),
+    ("lock-release", compare_and_delete!("lock:__last__ token"), &[]),
+    // Another client holds the lock, so the script reads, compares, and returns 0; the lock stays.
+    ("eval-cad", compare_and_delete!("held:__rand:100000__ token"), &[("SET held:__key__ another", Times::Fixed(100_000))]),
+    // Nearly always a new key, so the server must evict another one.
+    ("set-evicting", "SET full:__rand:100000000__ __data__", FULL),
+];
 
-/// A workload chosen for a run.
+/// The mixes that have a name. Each request of a mix counts.
+#[rustfmt::skip]
+const MIXES: &[(&str, &str, MixOrder)] = &[
+    ("mixed80:20", "get:80+set:20", MixOrder::Shuffled),
+    ("pubsub", "publish", MixOrder::AsGiven),
+    // The group goes back to entries that it has read, so that there are always enough.
+    ("xreadgroup10", "xgroup-setid+xreadgroup10", MixOrder::AsGiven),
+    ("lock", "lock-take+lock-release", MixOrder::AsGiven),
+];
+
+/// A workload chosen for a measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
-    /// The name in the table, or the text of the user's mix or command.
-    pub(crate) name: String,
-    /// Commands and their weights.
-    pub(crate) mix: Vec<(MixCommand, u32)>,
+    /// The requests and their weights.
+    pub(crate) mix: Vec<(Request, u32)>,
+    /// The order of the requests.
+    pub(crate) order: MixOrder,
+    /// The commands that write its data, without duplicates.
+    pub(crate) preloads: Vec<(String, Times)>,
     /// The distribution of keys, if the workload requires one.
     pub(crate) distribution: Option<Distribution>,
-    /// How requests and replies alternate.
-    pub(crate) pattern: Pattern,
-    /// The number of connections, if the workload requires one.
-    pub(crate) connections: Option<usize>,
-    /// The order of the commands in the mix.
-    pub(crate) order: MixOrder,
-    user_preloads: Vec<Preload>,
+    /// Whether one client publishes to [`CHANNEL`], and [`SUBSCRIBERS`] others receive the messages.
+    pub(crate) has_subscribers: bool,
+    /// How long the load runs before it is measured.
+    pub(crate) warm_up: Limit,
 }
 
 impl Workload {
-    /// The workload of that name, or one made from a mix such as `get:80+set:20`.
-    ///
-    /// # Errors
-    /// With a message for the user.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        if let Some(row) = WORKLOADS.iter().find(|row| row.name == text) {
-            let mix = row
-                .mix
-                .iter()
-                .map(|&(name, weight)| Ok((MixCommand::Known(command(name)?), weight)));
-            return Ok(Self {
-                name: row.name.to_owned(),
-                mix: mix.collect::<Result<_, String>>()?,
-                distribution: row.distribution,
-                pattern: row.pattern,
-                connections: row.connections,
-                order: row.order,
-                user_preloads: Vec::new(),
-            });
-        }
-        if recorded::is_path(text) {
-            return Self::recorded(text);
-        }
-        let mix = text
-            .split('+')
-            .map(parse_share)
-            .collect::<Result<Vec<_>, _>>()?;
-        Ok(Self::plain(text, mix))
-    }
-
-    /// A workload of one command that the user gave. `preloads` are sent once per key before the
-    /// load.
-    ///
-    /// # Errors
-    /// With a message for the user.
-    pub(crate) fn of_command(text: &str, preloads: &[String]) -> Result<Self, String> {
-        Request::parse(text, 1)?;
-        let mut workload = Self::plain(text, vec![(MixCommand::Custom(text.to_owned()), 1)]);
-        for preload in preloads {
-            Request::parse(preload, 1)?;
-            workload.user_preloads.push(Preload::Command {
-                text: Cow::Owned(preload.clone()),
-                times: None,
-            });
-        }
-        Ok(workload)
-    }
-
-    /// The requests of a file, in their order.
-    fn recorded(path: &str) -> Result<Self, String> {
-        let recording = recorded::read(path)?;
+    /// The workload for a name, a mix such as `get:80+set:20`, the path of a recording, or a command with arguments.
+    pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
+        let named = MIXES.iter().find(|(name, ..)| *name == text);
+        let (shares, order) = named.map_or((text, MixOrder::Shuffled), |&(_, shares, order)| {
+            (shares, order)
+        });
         let mut workload = Self {
-            order: MixOrder::AsGiven,
-            ..Self::plain(path, Vec::new())
+            mix: Vec::new(),
+            order,
+            preloads: Vec::new(),
+            distribution: (text == "mixed80:20").then_some(Distribution::Zipf { theta: 0.99 }),
+            has_subscribers: text == "pubsub",
+            warm_up: Limit::Time(WARM_UP),
         };
-        if recording.keys > 0 {
-            workload.user_preloads.push(Preload::Command {
-                text: Cow::Borrowed("SET key:__key__ __data__"),
-                times: Some(recording.keys),
-            });
+        if text.contains(' ') && !std::path::Path::new(text).is_file()
+            || text.bytes().all(|byte| byte.is_ascii_uppercase())
+        {
+            workload.mix.push((Request::parse(text, value_bytes)?, 1));
+        } else if named.is_none() && recorded::is_path(text) {
+            let recording = recorded::read(text).map_err(anyhow::Error::msg)?;
+            // A recording runs once before it is measured, so that its keys exist.
+            workload.warm_up = Limit::Requests(recording.requests.len() as u64);
+            workload.order = MixOrder::AsGiven;
+            workload
+                .preloads
+                .push((SET.to_owned(), Times::Fixed(recording.keys)));
+            workload
+                .mix
+                .extend(recording.requests.into_iter().map(|request| (request, 1)));
+        } else {
+            for share in shares.split('+') {
+                workload.add_share(share, value_bytes)?;
+            }
         }
-        let requests = recording.requests.into_iter();
-        workload.mix = requests
-            .map(|request| (MixCommand::Recorded(request), 1))
-            .collect();
         Ok(workload)
     }
 
-    /// How long the load runs before it is measured. A recording runs once, so that its keys exist.
-    pub(crate) fn warm_up(&self) -> Limit {
-        match self.mix.first() {
-            Some((MixCommand::Recorded(_), _)) => Limit::Requests(self.mix.len() as u64),
-            _ => Limit::Time(WARM_UP),
-        }
-    }
-
-    fn plain(name: &str, mix: Vec<(MixCommand, u32)>) -> Self {
-        Self {
-            name: name.to_owned(),
-            mix,
-            distribution: None,
-            pattern: Pattern::CallAndAnswer,
-            connections: None,
-            order: MixOrder::Shuffled,
-            user_preloads: Vec::new(),
-        }
-    }
-
-    fn rows(&self) -> impl Iterator<Item = &'static Command> {
-        self.mix.iter().filter_map(|(command, _)| match command {
-            MixCommand::Known(row) => Some(*row),
-            MixCommand::Custom(_) | MixCommand::Recorded(_) => None,
-        })
-    }
-
-    /// Data that must exist before the load, without duplicates.
-    pub(crate) fn preloads(&self) -> Vec<Preload> {
-        let mut kinds: Vec<Preload> = Vec::new();
-        let all = self
-            .rows()
-            .flat_map(|row| row.preload)
-            .chain(&self.user_preloads);
-        for kind in all {
-            if !kinds.contains(kind) {
-                kinds.push(kind.clone());
-            }
-        }
-        kinds
-    }
-
-    /// Data that are written again before every measurement.
-    pub(crate) fn per_round_preloads(&self) -> Vec<Preload> {
-        self.rows()
-            .flat_map(|row| row.per_round_preloads)
-            .cloned()
-            .collect()
-    }
-
-    /// The requests and their weights, with values of `value_bytes`.
-    pub(crate) fn requests(&self, value_bytes: usize) -> Vec<(Request, u32)> {
-        let request = |command: &MixCommand| match command {
-            MixCommand::Known(row) => row.request(value_bytes),
-            MixCommand::Custom(text) => {
-                let request = Request::parse(text, value_bytes);
-                request.expect("the text was parsed when the workload was created")
-            }
-            MixCommand::Recorded(request) => request.clone(),
+    fn add_share(&mut self, share: &str, value_bytes: usize) -> Result<()> {
+        let (name, weight) = share.split_once(':').unwrap_or((share, "1"));
+        let row = COMMANDS.iter().find(|(known, ..)| *known == name);
+        let (_, command, preloads) = row.with_context(|| {
+            format!(
+                "'{name}' is neither a workload ({}), nor a command in capitals, nor the path of a recording",
+                names().join(", ")
+            )
+        })?;
+        let Ok(weight @ 1..=1000) = weight.parse() else {
+            bail!("'{weight}': the weight of {name} must be between 1 and 1000");
         };
         self.mix
-            .iter()
-            .map(|(command, share)| (request(command), *share))
-            .collect()
-    }
-
-    /// Whether the null responder can answer this workload.
-    pub(crate) fn suits_null_responder(&self) -> bool {
-        self.pattern == Pattern::CallAndAnswer
-            && self
-                .requests(1)
-                .iter()
-                .all(|(request, _)| can_answer(request.name()))
+            .push((Request::parse(command, value_bytes)?, weight));
+        for &(command, times) in *preloads {
+            let preload = (command.to_owned(), times);
+            if !self.preloads.contains(&preload) {
+                self.preloads.push(preload);
+            }
+        }
+        Ok(())
     }
 }
 
-/// The names of all workloads, for messages.
-pub(crate) fn names() -> String {
-    let names: Vec<_> = WORKLOADS.iter().map(|row| row.name).collect();
-    names.join(", ")
-}
-
-fn command(name: &str) -> Result<&'static Command, String> {
-    COMMANDS.iter().find(|row| row.name == name).ok_or_else(|| {
-        let known: Vec<_> = COMMANDS.iter().map(|row| row.name).collect();
-        format!(
-            "'{name}' is neither a workload ({}), nor a command of a mix such as get:80+set:20 ({}), nor the \
-             path of a recording",
-            names(),
-            known.join(", ")
-        )
-    })
-}
-
-fn parse_share(text: &str) -> Result<(MixCommand, u32), String> {
-    let (name, weight) = text.split_once(':').unwrap_or((text, "1"));
-    let command = command(name)?;
-    match weight.parse() {
-        Ok(weight @ 1..=1000) => Ok((MixCommand::Known(command), weight)),
-        _ => Err(format!(
-            "'{weight}': the weight of {name} must be between 1 and 1000"
-        )),
+impl Times {
+    /// The number for a load with so many keys.
+    pub(crate) fn with_keys(self, keys: u32) -> u32 {
+        match self {
+            Self::Keys => keys,
+            Self::Fixed(times) | Self::Always(times) => times,
+        }
     }
 }
 
-/// A value of `bytes` bytes that does not compress well.
-pub(crate) fn value(bytes: usize) -> Vec<u8> {
-    let mut state: u32 = 0x9e37_79b9;
-    let letter = |_| {
-        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"[(state >> 26) as usize]
-    };
-    (0..bytes).map(letter).collect()
+/// The names of all workloads.
+pub(crate) fn names() -> Vec<&'static str> {
+    let mut names: Vec<&str> = COMMANDS.iter().map(|row| row.0).collect();
+    names.retain(|name| MIXES.iter().all(|mix| mix.0 != *name));
+    names.extend(MIXES.iter().map(|mix| mix.0));
+    names
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_workload_uses_known_commands() {
-        for row in WORKLOADS {
-            let workload = Workload::parse(row.name).unwrap();
-            assert_eq!(workload.mix.len(), row.mix.len(), "{}", row.name);
-            assert!(!workload.requests(16).is_empty());
-        }
-    }
+    use crate::null::can_answer;
 
     #[test]
     fn mix_of_commands_is_accepted_as_a_workload() {
-        let workload = Workload::parse("get:7+incr:3").unwrap();
+        let workload = Workload::parse("get:7+incr:3+set", 16).unwrap();
         let shares: Vec<_> = workload
             .mix
             .iter()
-            .map(|(_, share)| *share)
-            .zip(workload.rows().map(|row| row.name))
+            .map(|(request, share)| (request.command_name(), *share))
             .collect();
-        assert_eq!(shares, [(7, "get"), (3, "incr")]);
-        assert_eq!(workload.preloads(), [Preload::Strings, Preload::Counters]);
+        assert_eq!(shares, [(&b"GET"[..], 7), (b"INCR", 3), (b"SET", 1)]);
+        assert_eq!(workload.preloads.len(), 2);
     }
 
-    /// Commands whose replies have a shape that the null responder does not know.
-    const NOT_ANSWERED: &[&str] = &[
-        "hgetex",
-        "xadd",
-        "xadd-maxlen",
-        "xrange100",
-        "xgroup-setid",
-        "xreadgroup10",
-        "geosearch100-1Mset",
-    ];
-
     #[test]
-    fn table_commands_are_valid_and_known_to_the_null_responder() {
-        for command in COMMANDS {
-            let request = command.request(16);
-            let is_answered = !NOT_ANSWERED.contains(&command.name);
-            assert_eq!(can_answer(request.name()), is_answered, "{}", command.name);
-            for preload in command.preload.iter().chain(command.per_round_preloads) {
-                if let Preload::Command { text, .. } = preload {
-                    assert!(Request::parse(text, 16).is_ok(), "{text}");
-                }
+    fn workloads_are_valid_and_known_to_the_null_responder() {
+        for name in names() {
+            let workload = Workload::parse(name, 16).unwrap();
+            let is_answered = !name.starts_with(['x', 'g']) && name != "hgetex" || name == "get";
+            assert_eq!(
+                can_answer(workload.mix[0].0.command_name()),
+                is_answered,
+                "{name}"
+            );
+            for (command, _) in &workload.preloads {
+                assert!(Request::parse(command, 16).is_ok(), "{command}");
             }
         }
     }
 
     #[test]
     fn user_command_is_accepted_as_a_workload() {
-        let preloads = ["SET k:__key__ 1".to_owned()];
-        let workload = Workload::of_command("OBJECT ENCODING k:__rand__", &preloads).unwrap();
-        assert_eq!(workload.preloads().len(), 1);
-        assert!(!workload.suits_null_responder());
-        assert!(Workload::of_command("GET __x__", &[]).is_err());
+        let workload = Workload::parse("OBJECT ENCODING a/k:__rand__", 16).unwrap();
+        assert_eq!(workload.mix[0].0.command_name(), b"OBJECT");
+        assert!(Workload::parse("RANDOMKEY", 16).is_ok());
+        assert!(Workload::parse("GET __x__", 16).is_err());
     }
 
     #[test]
     fn unknown_name_or_weight_gets_a_helpful_message() {
-        assert!(
-            Workload::parse("frobnicate")
-                .unwrap_err()
-                .contains("mixed80:20")
-        );
-        assert!(Workload::parse("get:0").unwrap_err().contains("weight"));
-    }
-
-    #[test]
-    fn values_have_the_requested_size() {
-        assert_eq!(value(16).len(), 16);
-        assert_ne!(value(16)[..8], value(16)[8..]);
-        assert!(value(0).is_empty());
+        for (text, part) in [("frobnicate", "mixed80:20"), ("get:0", "weight")] {
+            let error = Workload::parse(text, 16).unwrap_err().to_string();
+            assert!(error.contains(part), "{error}");
+        }
     }
 }

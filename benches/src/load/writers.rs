@@ -8,18 +8,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use dovetail_base::ConnId;
-use dovetail_resp::{ReplyBuf, Value, ValueReader};
-use dovetail_seam::poller::{Event, Poller};
+use anyhow::{Result, ensure};
 
 use super::client::encode;
-use super::generator::{REPLY_TIMEOUT, index_by_slot, open_connections, wait_options};
+use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::keys::{DIGITS, write_digits};
+use super::replies::ReplyCounts;
 use crate::measure::latency::Latencies;
-
-/// The longest reply, in bytes.
-const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// The timeout of WAIT, in milliseconds.
 const WAIT_MS: &str = "1000";
@@ -54,27 +49,22 @@ pub(crate) struct Written {
 
 /// All writers of a run and their connections.
 #[derive(Debug)]
-pub(crate) struct Writers<P> {
-    poller: P,
+pub(crate) struct Writers {
+    connections: Connections,
     writers: Vec<Writer>,
-    index_by_slot: Vec<usize>,
+    replies_per_write: u64,
 }
 
 #[derive(Debug)]
 struct Writer {
-    conn: ConnId,
-    reader: ValueReader,
     /// The encoded SET, and the WAIT after it if there is one. Each write fills in the next number.
     request: Vec<u8>,
     number_at: usize,
-    replies_per_write: u32,
     number: u32,
-    last: u32,
-    pending_replies: u32,
-    refusal: Option<String>,
-    is_open: bool,
     sent: Instant,
-    batch: ReplyBuf,
+    /// The replies to the current write; `None` while no write is in flight.
+    replies: Option<ReplyCounts>,
+    is_open: bool,
 }
 
 /// The key that a writer overwrites.
@@ -82,165 +72,119 @@ pub(crate) fn key(writer: usize) -> String {
     format!("writer:{writer:09}")
 }
 
-impl<P: Poller> Writers<P> {
+impl Writers {
     /// Opens all connections.
-    ///
-    /// # Errors
-    /// If the server does not accept a connection.
     pub(crate) fn connect(
         addr: SocketAddr,
         connections: usize,
         acknowledged: Acknowledged,
     ) -> Result<Self> {
-        let mut poller = P::open(connections)?;
-        let conns = open_connections(&mut poller, addr, connections)?;
-        let index_by_slot = index_by_slot(&conns);
-        let writers = conns.into_iter().enumerate();
+        let waits = acknowledged == Acknowledged::ByWait;
+        let writer = |index| {
+            let mut request = Vec::new();
+            encode(&["SET", &key(index), &"0".repeat(DIGITS)], &mut request);
+            let number_at = request.len() - DIGITS - 2;
+            if waits {
+                encode(&["WAIT", "1", WAIT_MS], &mut request);
+            }
+            Writer {
+                request,
+                number_at,
+                number: 0,
+                sent: Instant::now(),
+                replies: None,
+                is_open: true,
+            }
+        };
         Ok(Self {
-            poller,
-            writers: writers
-                .map(|(index, conn)| Writer::new(conn, &key(index), acknowledged))
-                .collect(),
-            index_by_slot,
+            connections: Connections::open(addr, connections)?,
+            writers: (0..connections).map(writer).collect(),
+            replies_per_write: 1 + u64::from(waits),
         })
     }
 
     /// Writes until `is_over` returns true or the server closes a connection. Then waits for the
     /// outstanding replies, which do not count any more.
-    ///
-    /// # Errors
-    /// If the server stops answering or sends something that is not RESP.
-    pub(crate) fn run(&mut self, is_over: &dyn Fn() -> bool) -> Result<Written> {
+    pub(crate) fn write_until(&mut self, is_over: &dyn Fn() -> bool) -> Result<Written> {
         let begin = Instant::now();
         let mut written = Written {
-            last: Vec::new(),
+            last: vec![0; self.writers.len()],
             count: 0,
-            latencies: Latencies::new()?,
+            latencies: Latencies::new(),
             elapsed: Duration::ZERO,
             refused: 0,
             first_refusal: None,
             closed_connections: 0,
         };
-        let mut last_event = begin;
+        let (mut last_event, mut waiting) = (begin, 0);
         let mut ready: Vec<usize> = (0..self.writers.len()).collect();
-        let mut waiting = 0;
         loop {
-            if written.closed_connections > 0 || is_over() {
-                ready.clear();
+            if written.closed_connections == 0 && !is_over() {
+                waiting += ready.len();
+                ready.iter().for_each(|&index| self.send_write(index));
             }
-            for index in ready.drain(..) {
-                let writer = &mut self.writers[index];
-                writer.write();
-                self.poller.send(writer.conn, &mut writer.batch);
-                waiting += 1;
-            }
+            ready.clear();
             if waiting == 0 {
-                break;
+                written.elapsed = last_event.duration_since(begin);
+                return Ok(written);
             }
-            self.poller.wait(wait_options())?;
-            while let Some(event) = self.poller.next() {
+            self.connections.await_events(LONG_WAIT)?;
+            let mut came = ReplyCounts::default();
+            while let Some(arrival) = self.connections.arrival(&mut came)? {
                 last_event = Instant::now();
-                let (conn, bytes) = match event {
-                    Event::Received { conn, bytes } => (conn, Some(bytes)),
-                    Event::EndOfInput { conn } | Event::Closed { conn, .. } => (conn, None),
-                    _ => continue,
-                };
-                let index = self.index_by_slot[conn.index()];
+                let (Arrival::Replies(index, _) | Arrival::End(index)) = arrival;
                 let writer = &mut self.writers[index];
-                if let Some(bytes) = bytes {
-                    if writer.read(bytes)? {
-                        waiting -= 1;
-                        ready.push(index);
-                        if !is_over() {
-                            written.record(writer, last_event);
-                        }
-                    }
-                } else if std::mem::replace(&mut writer.is_open, false) {
-                    written.closed_connections += 1;
-                    waiting -= usize::from(writer.pending_replies > 0);
+                if let Arrival::End(_) = arrival {
+                    written.closed_connections += usize::from(std::mem::take(&mut writer.is_open));
+                    waiting -= usize::from(writer.replies.take().is_some());
+                    continue;
+                }
+                let mut replies = std::mem::take(&mut came);
+                let earlier = writer.replies.take();
+                ensure!(
+                    earlier.is_some(),
+                    "the server sent more replies than there were requests"
+                );
+                replies.add(earlier.unwrap_or_default());
+                if replies.replies < self.replies_per_write {
+                    writer.replies = Some(replies);
+                    continue;
+                }
+                waiting -= 1;
+                ready.push(index);
+                if !is_over() {
+                    written.count_write(index, writer, replies, last_event);
                 }
             }
-            if last_event.elapsed() > REPLY_TIMEOUT {
-                bail!(
-                    "the server has not answered for {} s",
-                    REPLY_TIMEOUT.as_secs()
-                );
-            }
+            ensure_answers(last_event)?;
         }
-        written.elapsed = last_event.duration_since(begin);
-        written.last = self.writers.iter().map(|writer| writer.last).collect();
-        Ok(written)
+    }
+
+    fn send_write(&mut self, index: usize) {
+        let writer = &mut self.writers[index];
+        writer.number += 1;
+        writer.replies = Some(ReplyCounts::default());
+        write_digits(&mut writer.request[writer.number_at..], writer.number);
+        self.connections
+            .output_of(index)
+            .extend_from_slice(&writer.request);
+        writer.sent = Instant::now();
+        self.connections.send_output(index);
     }
 }
 
 impl Written {
-    /// Counts a write that was answered.
-    fn record(&mut self, writer: &mut Writer, now: Instant) {
-        if let Some(refusal) = writer.refusal.take() {
+    fn count_write(&mut self, index: usize, writer: &Writer, replies: ReplyCounts, now: Instant) {
+        let unconfirmed =
+            (replies.zeros > 0).then(|| "no replica confirmed the write in time".to_owned());
+        if let Some(refusal) = replies.first_error.or(unconfirmed) {
             self.refused += 1;
             self.first_refusal.get_or_insert(refusal);
             return;
         }
-        writer.last = writer.number;
+        self.last[index] = writer.number;
         self.count += 1;
         self.latencies.record(now.duration_since(writer.sent), 1);
-    }
-}
-
-impl Writer {
-    fn new(conn: ConnId, key: &str, acknowledged: Acknowledged) -> Self {
-        let mut request = Vec::new();
-        encode(&["SET", key, &"0".repeat(DIGITS)], &mut request);
-        let number_at = request.len() - DIGITS - 2;
-        let replies_per_write = match acknowledged {
-            Acknowledged::ByReply => 1,
-            Acknowledged::ByWait => {
-                encode(&["WAIT", "1", WAIT_MS], &mut request);
-                2
-            }
-        };
-        Self {
-            conn,
-            reader: ValueReader::new(REPLY_BYTES_MAX),
-            request,
-            number_at,
-            replies_per_write,
-            number: 0,
-            last: 0,
-            pending_replies: 0,
-            refusal: None,
-            is_open: true,
-            sent: Instant::now(),
-            batch: ReplyBuf::new(),
-        }
-    }
-
-    fn write(&mut self) {
-        self.number += 1;
-        self.pending_replies = self.replies_per_write;
-        self.refusal = None;
-        write_digits(&mut self.request[self.number_at..], self.number);
-        self.batch.tail().extend_from_slice(&self.request);
-        self.sent = Instant::now();
-    }
-
-    /// Reads received bytes. Returns whether the current write is now completely answered.
-    fn read(&mut self, bytes: &[u8]) -> Result<bool> {
-        self.reader.push(bytes);
-        let was_missing = self.pending_replies > 0;
-        while let Some(value) = self.reader.pull()? {
-            if self.pending_replies == 0 {
-                bail!("the server sent more replies than there were requests");
-            }
-            self.pending_replies -= 1;
-            let refusal = match value {
-                Value::Error(text) => Some(String::from_utf8_lossy(&text).into_owned()),
-                Value::Integer(..=0) => Some("no replica confirmed the write in time".to_owned()),
-                _ => None,
-            };
-            self.refusal = self.refusal.take().or(refusal);
-        }
-        Ok(was_missing && self.pending_replies == 0)
     }
 }
 
@@ -249,8 +193,6 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
     use std::thread;
-
-    use dovetail_backends::poller::epoll::Epoll;
 
     use super::*;
 
@@ -272,8 +214,8 @@ mod tests {
     }
 
     fn written(answers: &'static [&'static str], acknowledged: Acknowledged) -> Written {
-        let mut writers = Writers::<Epoll>::connect(server(answers), 1, acknowledged).unwrap();
-        writers.run(&|| false).unwrap()
+        let mut writers = Writers::connect(server(answers), 1, acknowledged).unwrap();
+        writers.write_until(&|| false).unwrap()
     }
 
     #[test]
@@ -295,11 +237,10 @@ mod tests {
     #[test]
     fn write_answered_after_the_end_of_the_run_does_not_count() {
         let mut writers =
-            Writers::<Epoll>::connect(server(&["+OK\r\n", "+OK\r\n"]), 1, Acknowledged::ByReply)
-                .unwrap();
+            Writers::connect(server(&["+OK\r\n", "+OK\r\n"]), 1, Acknowledged::ByReply).unwrap();
         let looks = std::cell::Cell::new(0);
         let written = writers
-            .run(&|| {
+            .write_until(&|| {
                 looks.set(looks.get() + 1);
                 looks.get() > 1
             })

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
-use serde::Serialize;
 
 /// The longest latency that is recorded exactly; longer ones count as this one.
 const LONGEST: Duration = Duration::from_secs(120);
@@ -20,12 +19,16 @@ pub(crate) struct Latencies {
 
 impl Latencies {
     /// An empty histogram.
-    ///
-    /// # Errors
-    /// If the constants above do not form a valid histogram.
-    pub(crate) fn new() -> Result<Self> {
-        let histogram = Histogram::new_with_bounds(1, nanos(LONGEST), DIGITS)?;
-        Ok(Self { histogram })
+    pub(crate) fn new() -> Self {
+        let histogram = Histogram::new_with_bounds(1, nanos(LONGEST), DIGITS);
+        Self {
+            histogram: histogram.expect("the constants are valid bounds"),
+        }
+    }
+
+    /// How many requests took this long or longer.
+    pub(crate) fn at_least(&self, latency: Duration) -> u64 {
+        self.histogram.count_between(nanos(latency), u64::MAX)
     }
 
     /// Records that `count` requests took `latency` each.
@@ -42,12 +45,11 @@ impl Latencies {
         Ok(self.histogram.add(&other.histogram)?)
     }
 
-    /// The mean, the usual percentiles, and the maximum.
+    /// The usual percentiles, and the maximum.
     pub(crate) fn percentiles(&self) -> Percentiles {
         let micros = |nanos: u64| nanos as f64 / 1_000.0;
         let at = |quantile| micros(self.histogram.value_at_quantile(quantile));
         Percentiles {
-            mean: self.histogram.mean() / 1_000.0,
             p50: at(0.5),
             p99: at(0.99),
             p999: at(0.999),
@@ -57,10 +59,8 @@ impl Latencies {
 }
 
 /// Percentiles in microseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Percentiles {
-    /// The mean.
-    pub(crate) mean: f64,
     /// Half of the latencies are at most this long.
     pub(crate) p50: f64,
     /// 99 % of the latencies are at most this long.
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn percentiles_have_three_correct_digits() {
-        let mut latencies = Latencies::new().unwrap();
+        let mut latencies = Latencies::new();
         for us in 1..=1000 {
             latencies.record(Duration::from_micros(us), 2);
         }
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn latencies_above_the_limit_count_as_the_limit() {
-        let mut latencies = Latencies::new().unwrap();
+        let mut latencies = Latencies::new();
         latencies.record(Duration::from_secs(1 << 40), 1);
         assert!(latencies.percentiles().max >= 1e8);
     }

@@ -1,9 +1,7 @@
 //! The median and the range of a few repeated measurements.
 
-use serde::Serialize;
-
 /// The median, minimum and maximum of repeated measurements.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Stats {
     /// The middle value, or the mean of the two middle values.
     pub(crate) median: f64,

@@ -5,9 +5,9 @@
 
 use std::fmt::Write as _;
 
+use super::comparison::{Comparison, Line, Score};
 use super::page::escape;
 use super::{number, thousands};
-use crate::measure::comparison::{Comparison, Row};
 use crate::server::systems::Kind;
 
 /// Heights of a group's title and of a bar with the space below it, in pixels.
@@ -66,25 +66,20 @@ impl Theme {
 
 /// The groups of a comparison. The remark says how many times better Dovetail is than the best peer.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
-    let group = |row: &Row| {
-        let bars = row.scores.iter().map(|score| {
-            let stats = score.stats();
-            Bar {
-                name: score.system.clone(),
-                value: stats.median,
-                range: (score.values.len() > 1).then_some((stats.low, stats.high)),
-                is_own: matches!(score.kind, Kind::Dovetail(_)),
-            }
-        });
-        Group {
-            title: row.name.clone(),
-            note: row
-                .advantage(comparison.better)
-                .map_or_else(String::new, |times| format!("{times:.2} x peer")),
-            bars: bars.collect(),
-        }
+    let bar = |score: &Score| Bar {
+        name: score.system.clone(),
+        value: score.stats.median,
+        range: (score.values.len() > 1).then_some((score.stats.low, score.stats.high)),
+        is_own: matches!(score.kind, Kind::Dovetail(_)),
     };
-    comparison.rows.iter().map(group).collect()
+    let group = |line: &Line| Group {
+        title: line.load.short_name(),
+        note: comparison
+            .advantage(line)
+            .map_or_else(String::new, |times| format!("{times:.2} x peer")),
+        bars: line.scores.iter().map(bar).collect(),
+    };
+    comparison.lines.iter().map(group).collect()
 }
 
 impl Group {

@@ -75,15 +75,6 @@ pub(crate) struct Mark {
     pub(crate) text: String,
 }
 
-/// Whether a legend above the plot names the lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Legend {
-    /// With a legend.
-    Shown,
-    /// Without a legend.
-    Omitted,
-}
-
 /// A chart.
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
@@ -101,8 +92,6 @@ pub(crate) struct Chart {
     pub(crate) series: Vec<Series>,
     /// Horizontal lines at values of interest.
     pub(crate) marks: Vec<Mark>,
-    /// Whether there is a legend.
-    pub(crate) legend: Legend,
 }
 
 impl Axis {
@@ -313,9 +302,7 @@ impl Chart {
     /// The rows of the legend: each line with its horizontal position.
     fn legend_rows(&self) -> Vec<Vec<(&Series, f64)>> {
         let mut rows: Vec<Vec<(&Series, f64)>> = Vec::new();
-        if self.legend == Legend::Omitted {
-            return rows;
-        }
+
         let mut x = self.width;
         for series in &self.series {
             let width = 46.0 + LETTER * series.name.len() as f64;
@@ -402,7 +389,6 @@ mod tests {
                 at: 10.0,
                 text: "goal".to_owned(),
             }],
-            legend: Legend::Shown,
         }
     }
 
@@ -466,8 +452,6 @@ mod tests {
         let mut chart = chart(vec![]);
         chart.series = vec![chart.series[0].clone(); 30];
         assert!(chart.legend_rows().len() > 1);
-        chart.legend = Legend::Omitted;
-        assert!(chart.legend_rows().is_empty());
     }
 
     #[test]

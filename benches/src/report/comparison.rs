@@ -1,117 +1,247 @@
-//! The table of a comparison: one column for each server.
+//! One figure of all systems under all loads: which system is the best, and the table that shows it.
 
 use super::{Table, number, optional};
-use crate::measure::comparison::{Comparison, Score, Verdict};
+use crate::measure::stats::{MIN_ROUNDS, Stats, is_noise, ratio};
+use crate::record::distinct;
+use crate::record::row::{Row, Shown};
+use crate::server::systems::Kind;
+use crate::words::Load;
 
-/// The table, with its title, for the terminal.
-pub(crate) fn comparison_text(comparison: &Comparison) -> String {
-    format!(
-        "\n{}{}",
-        comparison.what,
-        comparison_table(comparison).print()
-    )
+/// One figure of all systems under all loads.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Comparison {
+    /// What was measured, with the unit.
+    pub(super) what: String,
+    /// Whether large values are better than small ones.
+    pub(super) is_more_better: bool,
+    /// A line for each load.
+    pub(super) lines: Vec<Line>,
 }
 
-/// A line for each row and a column for each server. Further columns compare Dovetail with the best peer (above 1,
-/// Dovetail is better) and name the best server, as far as there are peers and enough rounds.
-pub(super) fn comparison_table(comparison: &Comparison) -> Table {
-    let systems = comparison.systems();
-    let verdicts = comparison.rows.iter();
-    let verdicts: Vec<String> = verdicts
-        .map(|row| verdict_text(&row.verdict(comparison.better), row.scores.len()))
-        .collect();
-    let has_verdict = verdicts.iter().any(|verdict| !verdict.is_empty());
-    let advantages = comparison.rows.iter();
-    let advantages: Vec<Option<f64>> = advantages
-        .map(|row| row.advantage(comparison.better))
-        .collect();
-    let has_peers = advantages.iter().any(Option::is_some);
-    let mut header = vec![""];
-    header.extend(&systems);
-    header.extend(has_peers.then_some("x peer"));
-    header.extend(has_verdict.then_some("best"));
-    let mut table = Table::new(&header);
-    for ((row, verdict), advantage) in comparison.rows.iter().zip(verdicts).zip(advantages) {
-        let medians = systems.iter().map(|system| {
-            let score = row.score(system);
-            score.map_or("-".to_owned(), median_text)
-        });
-        let mut cells = vec![row.name.clone()];
-        cells.extend(medians);
-        cells.extend(has_peers.then(|| optional(advantage)));
-        cells.extend(has_verdict.then_some(verdict));
-        table.row(cells);
+/// One load and the results of all systems.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Line {
+    /// The words in which the load differs from the others.
+    pub(super) load: Load,
+    /// The results of each system.
+    pub(super) scores: Vec<Score>,
+}
+
+/// The results of one system under one load.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Score {
+    /// The name of the system.
+    pub(super) system: String,
+    /// The type of the system.
+    pub(super) kind: Kind,
+    /// One value for each round.
+    pub(super) values: Vec<f64>,
+    /// Their median and range.
+    pub(super) stats: Stats,
+}
+
+/// A comparison for each figure of the rows that is not a detail.
+pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
+    let figures = rows.iter().flat_map(|row| &row.figures);
+    let figures =
+        figures.filter(|one| matches!(one.shown, Shown::LessIsBetter | Shown::MoreIsBetter));
+    let loads = distinct(rows.iter().map(|row| &row.load));
+    let comparison = |(what, shown): (&String, Shown)| {
+        let score = |row: &Row| {
+            let values = row
+                .figures
+                .iter()
+                .find(|one| one.what == *what)?
+                .values
+                .clone();
+            let stats = Stats::of(values.iter().copied());
+            Some(Score {
+                system: row.system.clone(),
+                kind: row.kind.clone(),
+                values,
+                stats,
+            })
+        };
+        let line = |load: &&Load| {
+            let rows = rows.iter().filter(|row| row.load == **load);
+            Line {
+                load: (*load).clone(),
+                scores: rows.filter_map(score).collect(),
+            }
+        };
+        let lines = loads
+            .iter()
+            .map(line)
+            .filter(|line| !line.scores.is_empty());
+        Comparison {
+            what: what.clone(),
+            is_more_better: shown == Shown::MoreIsBetter,
+            lines: lines.collect(),
+        }
+    };
+    distinct(figures.map(|one| (&one.what, one.shown)))
+        .into_iter()
+        .map(comparison)
+        .collect()
+}
+
+impl Comparison {
+    /// The results of all systems under all loads.
+    pub(super) fn all_scores(&self) -> impl Iterator<Item = &Score> + Clone {
+        self.lines.iter().flat_map(|line| &line.scores)
     }
-    table
+
+    /// The names of all systems, in the order of their first line.
+    pub(super) fn system_names(&self) -> Vec<&str> {
+        distinct(self.all_scores().map(|score| score.system.as_str()))
+    }
+
+    /// How many times better the first score is than the second.
+    fn times_better(&self, one: &Score, other: &Score) -> Option<f64> {
+        match self.is_more_better {
+            true => ratio(one.stats.median, other.stats.median),
+            false => ratio(other.stats.median, one.stats.median),
+        }
+    }
+
+    /// The systems that compete, the best first. Null responders and reference policies do not take part.
+    fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
+        let rivals = line
+            .scores
+            .iter()
+            .filter(|score| !matches!(score.kind, Kind::Null(_)));
+        let mut rivals: Vec<&Score> = rivals.collect();
+        let sign = if self.is_more_better { -1.0 } else { 1.0 };
+        rivals.sort_by(|one, other| {
+            (sign * one.stats.median).total_cmp(&(sign * other.stats.median))
+        });
+        rivals
+    }
+
+    /// How many times better Dovetail is than the best peer. If there are several servers of Dovetail, the first counts.
+    pub(super) fn advantage(&self, line: &Line) -> Option<f64> {
+        let own = line
+            .scores
+            .iter()
+            .find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
+        let peer = self
+            .ranking(line)
+            .into_iter()
+            .find(|score| score.kind == Kind::Peer)?;
+        self.times_better(own, peer)
+    }
+
+    /// The best system and its lead, or all systems that differ from the best only within the noise. Empty if there are
+    /// too few rounds, or there is nothing to compare.
+    fn verdict(&self, line: &Line) -> String {
+        let rivals = self.ranking(line);
+        if rivals.len() < 2 || rivals.iter().any(|score| score.values.len() < MIN_ROUNDS) {
+            return String::new();
+        }
+        let equal = rivals
+            .iter()
+            .take_while(|score| is_noise(&rivals[0].values, &score.values));
+        let equal: Vec<&str> = equal.map(|score| score.system.as_str()).collect();
+        match self.times_better(rivals[0], rivals[1]) {
+            Some(times) if equal.len() < 2 => format!("{}, {times:.2} x", rivals[0].system),
+            _ if equal.len() == line.scores.len() => "no difference".to_owned(),
+            _ => equal.join(" or "),
+        }
+    }
+
+    /// A line for each load and a column for each system. Further columns compare Dovetail with the best peer (above 1,
+    /// Dovetail is better) and name the best system, as far as there are peers and enough rounds.
+    pub(super) fn to_table(&self) -> Table {
+        let systems = self.system_names();
+        let has_verdict = self.lines.iter().any(|line| !self.verdict(line).is_empty());
+        let has_peers = self.lines.iter().any(|line| self.advantage(line).is_some());
+        let mut header = vec![""];
+        header.extend(&systems);
+        header.extend(has_peers.then_some("x peer"));
+        header.extend(has_verdict.then_some("best"));
+        let mut table = Table::new(&header);
+        for line in &self.lines {
+            let mut cells = vec![line.load.short_name()];
+            cells.extend(
+                systems
+                    .iter()
+                    .map(|system| line.score_of(system).map_or("-".to_owned(), median_text)),
+            );
+            cells.extend(has_peers.then(|| optional(self.advantage(line))));
+            cells.extend(has_verdict.then(|| self.verdict(line)));
+            table.row(cells);
+        }
+        table
+    }
+}
+
+impl Line {
+    /// The results of one system.
+    pub(super) fn score_of(&self, system: &str) -> Option<&Score> {
+        self.scores.iter().find(|score| score.system == system)
+    }
 }
 
 /// The median, and half of the range of all rounds in percent of it.
 fn median_text(score: &Score) -> String {
-    let stats = score.stats();
-    let median = number(stats.median);
+    let median = number(score.stats.median);
     if score.values.len() < 2 {
         return median;
     }
-    format!("{median} \u{b1}{:.0}%", 50.0 * stats.spread())
-}
-
-fn verdict_text(verdict: &Verdict<'_>, systems: usize) -> String {
-    match verdict {
-        Verdict::Unknown => String::new(),
-        Verdict::Best(system, times) => format!("{system}, {times:.2} x"),
-        Verdict::Equal(best) if best.len() == systems => "no difference".to_owned(),
-        Verdict::Equal(best) => best.join(" or "),
-    }
+    format!("{median} \u{b1}{:.0}%", 50.0 * score.stats.spread())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::record::row::row;
 
-    fn own() -> Kind {
-        Kind::Dovetail("epoll".to_owned())
-    }
-
-    fn rows(comparison: &Comparison) -> Vec<Vec<String>> {
-        let text = comparison_text(comparison);
-        let lines = text.lines().skip(2);
-        let words = lines.map(|line| line.split("  ").map(str::trim).map(str::to_owned));
-        let words = words.map(|words| words.filter(|word| !word.is_empty()).collect());
-        words.collect()
+    fn lines(comparison: &Comparison) -> Vec<String> {
+        comparison
+            .to_table()
+            .rows
+            .iter()
+            .map(|cells| cells.join("|"))
+            .collect()
     }
 
     #[test]
-    fn missing_results_are_dashes() {
-        let mut comparison = Comparison::less("us");
-        comparison.add("get", "dovetail", &own(), [2.0]);
-        comparison.add("get", "redis", &Kind::Peer, [5.0]);
-        comparison.add("hsetex", "dovetail", &own(), [3.0]);
-        let rows = rows(&comparison);
-        assert_eq!(rows[0], ["dovetail", "redis", "x peer"]);
-        assert_eq!(rows[1], ["get", "2.00", "5.00", "2.50"]);
-        assert_eq!(rows[2], ["hsetex", "3.00", "-", "-"]);
+    fn dovetail_is_compared_with_the_best_peer_and_missing_results_are_dashes() {
+        let rows = [
+            ("w=get", "dovetail", 2.0),
+            ("w=get", "redis", 5.0),
+            ("w=get", "redis-8", 3.0),
+            ("w=hsetex", "dovetail", 3.0),
+        ];
+        let mut comparison =
+            comparisons(&rows.map(|(load, system, value)| row(load, system, "us", &[value])))
+                .remove(0);
+        let expected = [
+            "|dovetail|redis|redis-8|x peer",
+            "get|2.00|5.00|3.00|1.50",
+            "hsetex|3.00|-|-|-",
+        ];
+        assert_eq!(lines(&comparison), expected);
+        comparison.is_more_better = true;
+        assert_eq!(comparison.advantage(&comparison.lines[0]), Some(0.4));
     }
 
     #[test]
-    fn enough_rounds_show_which_system_is_the_best() {
-        let mut comparison = Comparison::less("us");
-        for (row, other) in [("get", [4.0, 4.0, 4.0, 4.0]), ("set", [2.0, 2.1, 1.9, 2.0])] {
-            comparison.add(row, "epoll", &own(), [2.0, 2.1, 1.9, 2.0]);
-            comparison.add(row, "poll", &own(), other);
-        }
-        let rows = rows(&comparison);
-        assert_eq!(rows[0], ["epoll", "poll", "best"]);
+    fn best_system_is_named_only_if_it_is_not_noise() {
+        let (two, four) = ([2.0, 2.1, 1.9, 2.0], [4.0; 4]);
+        let verdict = |all: &[&[f64]]| {
+            let rows = all
+                .iter()
+                .zip(["a", "b", "c"])
+                .map(|(values, system)| row("w=get", system, "us", values));
+            lines(&comparisons(&rows.collect::<Vec<_>>())[0]).remove(1)
+        };
         assert_eq!(
-            rows[1],
-            ["get", "2.00 \u{b1}5%", "4.00 \u{b1}0%", "epoll, 2.00 x"]
+            verdict(&[&two, &four]),
+            "get|2.00 \u{b1}5%|4.00 \u{b1}0%|a, 2.00 x"
         );
-        assert_eq!(rows[2][3], "no difference");
-        comparison.add("set", "select", &own(), [9.0, 9.1, 9.2, 9.3]);
-        let text = comparison_text(&comparison);
-        assert!(
-            text.contains("epoll or poll") || text.contains("poll or epoll"),
-            "{text}"
-        );
+        assert!(verdict(&[&two, &two]).ends_with("|no difference"));
+        assert!(verdict(&[&two, &two, &four]).ends_with("|a or b"));
+        assert!(verdict(&[&two, &four[1..]]).ends_with("|4.00 \u{b1}0%"));
     }
 }

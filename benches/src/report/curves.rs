@@ -1,120 +1,109 @@
-//! Curves of a comparison whose rows differ in a number, such as the size of the data or the number of clients.
+//! Line charts: of comparisons whose loads differ in a number, and of the curves that subjects draw.
 
-use std::collections::BTreeSet;
-
-use super::chart::{Axis, Chart, HALF, Legend, Scale, Series, plain, short};
-use crate::measure::comparison::{Comparison, Row};
-use crate::scenario::compare::question::{LoadWords, number};
+use super::chart::{
+    Axis, COLOURS, Chart, HALF, Mark, Scale, Series, WIDE, decades, micros, plain, short,
+};
+use super::comparison::{Comparison, Line};
+use crate::measure::stats::Stats;
+use crate::record::distinct;
+use crate::record::row::{Curve, Plot, Row};
+use crate::words::{Load, number};
 
 /// The fewest points of a curve.
 const POINTS: usize = 3;
+
 /// The horizontal axis is logarithmic if its last value is at least this many times the first.
 const WIDE_RANGE: f64 = 20.0;
 
-/// A chart for each combination of the other words, with a line for each system; `None` if no word has enough
-/// numbers. `common` has the words that are the same in all rows.
-pub(super) fn curves(comparison: &Comparison, common: &LoadWords) -> Option<Vec<Chart>> {
-    let rows = || comparison.rows.iter();
-    let words: BTreeSet<&String> = rows().flat_map(|row| row.load.keys()).collect();
-    let varying = || {
-        words
-            .iter()
-            .copied()
-            .filter(|word| !common.contains_key(*word))
-    };
-    let values = |word: &String| -> Option<Vec<f64>> {
-        let mut values: Vec<f64> = rows()
-            .map(|row| number(row.load.get(word)?))
+/// A chart for each combination of the other words, with a line for each system; `None` if no word has enough numbers.
+pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
+    let lines = || comparison.lines.iter();
+    let values = |word: &String| {
+        let mut values: Vec<f64> = lines()
+            .map(|line| number(line.load.given(word)?))
             .collect::<Option<_>>()?;
         values.sort_by(f64::total_cmp);
-        values.dedup();
-        Some(values)
+        Some(distinct(values))
     };
-    let numbers = varying().filter_map(|word| Some((word, values(word)?)));
-    let (word, values) = numbers.max_by_key(|(_, values)| values.len())?;
-    if values.len() < POINTS {
-        return None;
-    }
-    let title = |row: &Row| {
-        let others = varying().filter(|other| *other != word);
-        let others = others.filter_map(|other| Some(format!("{other} {}", row.load.get(other)?)));
-        others.collect::<Vec<_>>().join(", ")
-    };
-    let mut titles: Vec<String> = Vec::new();
-    for title in rows().map(title) {
-        if !titles.contains(&title) {
-            titles.push(title);
-        }
-    }
-    let height = vertical(comparison);
-    let chart = |name: &String| Chart {
-        title: name.clone(),
-        width: HALF,
-        height: 210.0,
-        x: horizontal(word, &values),
-        y: height.clone(),
-        series: lines(comparison, word, &|row| title(row) == *name),
-        marks: Vec::new(),
-        legend: Legend::Shown,
-    };
-    Some(titles.iter().map(chart).collect())
-}
-
-fn lines(comparison: &Comparison, word: &str, is_shown: &dyn Fn(&Row) -> bool) -> Vec<Series> {
-    let line = |(colour, system): (usize, &str)| {
-        let mut points: Vec<(f64, [f64; 3])> = comparison
-            .rows
-            .iter()
-            .filter(|row| is_shown(row))
-            .filter_map(|row| {
-                let stats = row.score(system)?.stats();
-                let x = number(row.load.get(word)?)?;
-                Some((x, [stats.median, stats.low, stats.high]))
-            })
-            .collect();
-        points.sort_by(|one, other| one.0.total_cmp(&other.0));
-        Series {
-            name: system.to_owned(),
-            colour,
-            points: points
-                .iter()
-                .map(|(x, [median, ..])| (*x, *median))
-                .collect(),
-            ranges: points
-                .iter()
-                .map(|(_, [_, low, high])| (*low, *high))
-                .collect(),
-        }
-    };
-    comparison
-        .systems()
-        .into_iter()
-        .enumerate()
-        .map(line)
-        .collect()
-}
-
-fn horizontal(word: &str, values: &[f64]) -> Axis {
+    let numbers = lines()
+        .next()?
+        .load
+        .0
+        .iter()
+        .filter_map(|(word, _)| Some((word, values(word)?)));
+    let (word, values) = numbers
+        .max_by_key(|(_, values)| values.len())
+        .filter(|(_, values)| values.len() >= POINTS)?;
     let (first, last) = (values[0], values[values.len() - 1]);
-    let is_wide = first > 0.0 && last / first >= WIDE_RANGE;
-    Axis {
-        title: match word {
-            "cache" => "cache, % of the size of all keys".to_owned(),
-            other => other.to_owned(),
+    let x = Axis {
+        title: if word == "cache" {
+            "cache, % of the size of all keys"
+        } else {
+            word
+        }
+        .to_owned(),
+        scale: if first > 0.0 && last / first >= WIDE_RANGE {
+            Scale::Log
+        } else {
+            Scale::Linear
         },
-        scale: if is_wide { Scale::Log } else { Scale::Linear },
         range: (first, last),
-        marked: values.to_vec(),
+        marked: values,
         label: short,
+    };
+    let y = from_zero("", comparison.all_scores().map(|score| score.stats.high));
+    let title = |line: &Line| line.load.only(|other| other != word).short_name();
+    let chart = |name: String| {
+        let series = |(colour, system): (usize, &str)| {
+            let shown = lines().filter(|line| title(line) == name);
+            let points = shown
+                .filter_map(|line| Some((line.load.number_of(word), line.score_of(system)?.stats)));
+            with_ranges(system, colour, points.collect())
+        };
+        let series = comparison
+            .system_names()
+            .into_iter()
+            .enumerate()
+            .map(series)
+            .collect();
+        Chart {
+            title: name,
+            width: HALF,
+            height: 210.0,
+            x: x.clone(),
+            y: y.clone(),
+            series,
+            marks: Vec::new(),
+        }
+    };
+    Some(
+        distinct(lines().map(title))
+            .into_iter()
+            .map(chart)
+            .collect(),
+    )
+}
+
+/// A line through medians, with their ranges.
+fn with_ranges(name: &str, colour: usize, mut points: Vec<(f64, Stats)>) -> Series {
+    points.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let (points, ranges) = points
+        .iter()
+        .map(|&(x, y)| ((x, y.median), (y.low, y.high)))
+        .unzip();
+    Series {
+        name: name.to_owned(),
+        colour,
+        points,
+        ranges,
     }
 }
 
 /// From zero to the largest measurement, so that a small difference does not look large.
-fn vertical(comparison: &Comparison) -> Axis {
-    let scores = comparison.rows.iter().flat_map(|row| &row.scores);
-    let most = scores.map(|score| score.stats().high).fold(0.0, f64::max);
+fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
+    let most = values.fold(0.0, f64::max);
     Axis {
-        title: String::new(),
+        title: title.to_owned(),
         scale: Scale::Linear,
         range: (0.0, if most > 0.0 { 1.05 * most } else { 1.0 }),
         marked: Vec::new(),
@@ -122,33 +111,140 @@ fn vertical(comparison: &Comparison) -> Axis {
     }
 }
 
+/// The charts that the rows have curves for, each group with its title.
+pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
+    let curves = || {
+        rows.iter()
+            .flat_map(|row| row.curves.iter().map(move |curve| (row, curve)))
+    };
+    let place = |(row, curve): (&Row, &Curve)| {
+        (
+            curve.plot.clone(),
+            row.load.only(|word| word != curve.plot.x),
+        )
+    };
+    let systems = distinct(rows.iter().map(|row| &row.system));
+    let group = |at: (Plot, Load)| {
+        let mut all = Vec::new();
+        for (colour, &system) in systems.iter().enumerate() {
+            for is_computed in [true, false] {
+                let parts = curves().filter(|&(row, curve)| {
+                    row.system == *system
+                        && curve.is_computed == is_computed
+                        && place((row, curve)) == at
+                });
+                let parts: Vec<&Curve> = parts.map(|(_, curve)| curve).collect();
+                let mut line = with_ranges(
+                    system,
+                    colour % COLOURS,
+                    parts.iter().flat_map(|curve| points_of(curve)).collect(),
+                );
+                if is_computed {
+                    // The same colour with dashes.
+                    line.colour += COLOURS;
+                    line.name += ", computed";
+                }
+                if is_computed || line.points.len() > parts.len() {
+                    line.ranges.clear();
+                }
+                all.extend((!line.points.is_empty()).then_some(line));
+            }
+        }
+        let (plot, load) = at;
+        let title = format!("{}, {}", plot.title, load.short_name());
+        (title.trim_end_matches(", ").to_owned(), charts(&plot, all))
+    };
+    distinct(curves().map(place))
+        .into_iter()
+        .map(group)
+        .collect()
+}
+
+/// The medians and ranges if all rounds have their points at the same places. Otherwise the round whose end is the median.
+fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
+    let mut rounds: Vec<&Vec<(f64, f64)>> = curve.rounds.iter().collect();
+    let end = |points: &[(f64, f64)]| points.last().map_or(0.0, |point| point.0);
+    rounds.sort_by(|one, other| end(one).total_cmp(&end(other)));
+    let Some(&middle) = rounds.get(rounds.len().saturating_sub(1) / 2) else {
+        return Vec::new();
+    };
+    rounds.retain(|points| {
+        points
+            .iter()
+            .map(|point| point.0)
+            .eq(middle.iter().map(|point| point.0))
+    });
+    let point = |at: usize| {
+        (
+            middle[at].0,
+            Stats::of(rounds.iter().map(|points| points[at].1)),
+        )
+    };
+    (0..middle.len()).map(point).collect()
+}
+
+/// One chart with all lines, or one for each line with the same axes.
+fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
+    let points = || lines.iter().flat_map(|line| &line.points);
+    let across = Stats::of(points().map(|point| point.0));
+    let x = Axis {
+        range: (across.low, across.high.max(across.low + 1.0)),
+        ..from_zero(&plot.x, std::iter::empty())
+    };
+    let mut y = from_zero(&plot.y, points().map(|point| point.1));
+    if plot.is_log {
+        y.scale = Scale::Log;
+        y.range = decades(points().map(|point| point.1.max(1.0))).unwrap_or((1.0, 10.0));
+    }
+    if let Some(title) = plot.y.strip_suffix(", us") {
+        (y.title, y.label) = (title.to_owned(), micros);
+    }
+    let goal = plot.goal.map(|at| Mark {
+        at,
+        text: format!("goal: {}", (y.label)(at)),
+    });
+    let chart = |series: &[Series]| Chart {
+        title: if plot.is_apart {
+            series[0].name.clone()
+        } else {
+            String::new()
+        },
+        width: WIDE,
+        height: if plot.is_apart { 110.0 } else { 280.0 },
+        x: x.clone(),
+        y: y.clone(),
+        series: series.to_vec(),
+        marks: goal.iter().cloned().collect(),
+    };
+    lines
+        .chunks(if plot.is_apart { 1 } else { usize::MAX })
+        .map(chart)
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::record::row::row;
+    use crate::report::comparison::comparisons;
 
-    fn comparison(clients: &[&str]) -> Comparison {
-        let own = Kind::Dovetail("epoll".to_owned());
-        let mut comparison = Comparison::less("us");
-        for workload in ["get", "set"] {
-            for clients in clients {
-                let row = format!("{workload} {clients}");
-                comparison.add(&row, "epoll", &own, [1.0, 3.0]);
-                let load = [
-                    ("workload", workload.to_owned()),
-                    ("clients", (*clients).to_owned()),
-                ];
-                comparison.describe(&row, load);
-            }
-        }
-        comparison
+    fn charts(clients: &[u32]) -> Option<Vec<Chart>> {
+        let loads = ["get", "set"].iter().flat_map(|name| {
+            clients
+                .iter()
+                .map(move |count| format!("workload={name} clients={count}"))
+        });
+        let rows: Vec<Row> = loads
+            .map(|load| row(&load, "epoll", "us", &[1.0, 3.0]))
+            .collect();
+        of_comparison(&comparisons(&rows)[0])
     }
 
     #[test]
     fn each_other_word_has_its_own_chart() {
-        let charts = curves(&comparison(&["64", "1", "16"]), &LoadWords::new()).unwrap();
+        let charts = charts(&[64, 1, 16]).unwrap();
         let titles: Vec<&str> = charts.iter().map(|chart| chart.title.as_str()).collect();
-        assert_eq!(titles, ["workload get", "workload set"]);
+        assert_eq!(titles, ["get", "set"]);
         let line = &charts[0].series[0];
         assert_eq!(line.points, [(1.0, 2.0), (16.0, 2.0), (64.0, 2.0)]);
         assert_eq!(line.ranges[0], (1.0, 3.0));
@@ -157,7 +253,22 @@ mod tests {
 
     #[test]
     fn two_values_are_no_curve() {
-        assert!(curves(&comparison(&["1", "16"]), &LoadWords::new()).is_none());
-        assert!(curves(&Comparison::less("us"), &LoadWords::new()).is_none());
+        assert!(charts(&[1, 16]).is_none());
+    }
+
+    #[test]
+    fn rows_along_the_axis_share_a_line_and_uneven_rounds_show_the_middle_one() {
+        let plot = Plot {
+            x: "threads".to_owned(),
+            ..Plot::default()
+        };
+        let mut rows = ["threads=1", "threads=2"].map(|load| row(load, "a", "", &[]));
+        for value in [7.0, 9.0, 8.0] {
+            rows[0].draw_curve(&plot, false, vec![(1.0, value)]);
+            rows[1].draw_curve(&plot, false, vec![(value, value)]);
+        }
+        let line = &of_subject(&rows)[0].1[0].series[0];
+        assert_eq!(line.points, [(1.0, 8.0), (8.0, 8.0)]);
+        assert_eq!(line.ranges, [(7.0, 9.0), (8.0, 8.0)]);
     }
 }

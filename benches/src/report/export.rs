@@ -1,4 +1,4 @@
-//! The results of `compare` as files for a paper: charts as SVG, tables as CSV and LaTeX.
+//! The results as files for a paper: charts as SVG, tables as CSV and LaTeX.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,14 +7,10 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use super::bars::{self, Theme};
-use super::comparison::comparison_table;
-use super::curves::curves;
+use super::blocks::blocks;
 use super::page::chart_file;
-use super::traces::{distribution_table, facts_table, over_traces};
 use super::{Table, capital, write_text};
-use crate::measure::comparison::Comparison;
-use crate::scenario::compare::question::LoadWords;
-use crate::scenario::compare::record::{Record, Section};
+use crate::record::{Record, Section};
 
 /// Writes the files of all sections into a folder, which is created if it is missing.
 ///
@@ -40,78 +36,42 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
 type File = (String, &'static str, String);
 
 fn files(section: &Section) -> Vec<File> {
-    let (comparisons, common) = section.shortened();
     let mut files = Vec::new();
-    let mut add = |title: &str, values: &Table, shown: &Table| {
-        files.push((title.to_owned(), "csv", csv(values)));
-        files.push((
-            title.to_owned(),
-            "tex",
-            latex(shown, &[title, &section.command]),
-        ));
-    };
-    if !section.traces.is_empty() {
-        let facts = facts_table(&section.traces);
-        add("traces", &facts, &facts);
-    }
-    for comparison in &comparisons {
-        add(
-            &comparison.what,
-            &values(comparison),
-            &comparison_table(comparison),
-        );
-    }
-    let all = over_traces(&comparisons, &common);
-    if let Some(all) = &all {
-        let table = distribution_table(all);
-        add(&all.what, &table, &table);
-    }
-    for comparison in comparisons.iter().chain(&all) {
-        files.extend(charts(comparison, &common));
-    }
-    files
-}
-
-/// The charts that the page has.
-fn charts(comparison: &Comparison, common: &LoadWords) -> Vec<File> {
-    let what = &comparison.what;
-    let Some(charts) = curves(comparison, common) else {
-        let text = bars::file("", &capital(what), &bars::groups(comparison), Theme::Light);
-        return vec![(what.clone(), "svg", text)];
-    };
-    let files = charts.into_iter().map(|mut chart| {
-        // On the page a caption says this.
-        chart.y.title.clone_from(what);
-        chart.height = 280.0;
-        (format!("{what} {}", chart.title), "svg", chart_file(&chart))
-    });
-    files.collect()
-}
-
-/// A row for each system under each load, with numbers that are not rounded.
-fn values(comparison: &Comparison) -> Table {
-    let words = comparison.rows.iter().flat_map(|row| row.load.keys());
-    let words: BTreeSet<&str> = words.map(String::as_str).collect();
-    let mut header = vec!["row"];
-    header.extend(&words);
-    header.extend(["system", "median", "lowest", "highest", "rounds"]);
-    let mut table = Table::new(&header);
-    for row in &comparison.rows {
-        for score in &row.scores {
-            let stats = score.stats();
-            let mut cells = vec![row.name.clone()];
-            cells.extend(
-                words
-                    .iter()
-                    .map(|&word| row.load.get(word).cloned().unwrap_or_default()),
-            );
-            cells.push(score.system.clone());
-            cells.extend([stats.median, stats.low, stats.high].map(|value| value.to_string()));
-            cells.push(score.values.len().to_string());
-            table.row(cells);
+    for block in blocks(section) {
+        let title = &block.title;
+        if let Some(table) = &block.table {
+            files.push((
+                title.clone(),
+                "csv",
+                csv(block.exact.as_ref().unwrap_or(table)),
+            ));
+            files.push((
+                title.clone(),
+                "tex",
+                latex(table, &[title, &section.command]),
+            ));
+        }
+        if !block.bars.is_empty() {
+            files.push((
+                title.clone(),
+                "svg",
+                bars::file("", &capital(title), &block.bars, Theme::Light),
+            ));
+        }
+        for mut chart in block.charts {
+            // On the page a caption says this.
+            if chart.y.title.is_empty() {
+                chart.y.title.clone_from(title);
+                chart.height = 280.0;
+            }
+            files.push((
+                format!("{title} {}", chart.title),
+                "svg",
+                chart_file(&chart),
+            ));
         }
     }
-    table
+    files
 }
 
 /// The words of a title, joined by hyphens.
@@ -159,29 +119,32 @@ fn latex(table: &Table, comments: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::record::row::row;
 
     fn files_of(sizes: &[&str]) -> Vec<File> {
-        let mut hits = Comparison::more("hits, %");
-        for size in sizes {
-            let row = format!("a_\"b\", {size}");
-            hits.add(&row, "R&D", &Kind::Peer, [1.5, 2.03125, 3.5]);
-            hits.describe(&row, [("cache", (*size).to_owned())]);
-        }
+        let row = |size| {
+            row(
+                &format!("trace=a_\"b\",c cache={size}"),
+                "R&D",
+                "hits, %",
+                &[1.5, 2.03125, 3.5],
+            )
+        };
         files(&Section {
             command: "dovetail-bench compare".to_owned(),
-            comparisons: vec![hits],
+            rows: sizes.iter().map(row).collect(),
             ..Section::default()
         })
     }
 
     #[test]
     fn csv_has_exact_values_and_latex_the_table_of_the_page() {
-        let files = files_of(&["1"]);
-        let csv = "row,cache,system,median,lowest,highest,rounds\n\"a_\"\"b\"\", 1\",1,R&D,2.03125,1.5,3.5,3\n";
+        let files = files_of(&["1k"]);
+        let csv = "row,trace,cache,system,median,lowest,highest,rounds\n\
+            \"a_\"\"b\"\",c\",\"a_\"\"b\"\",c\",1000,R&D,2.03125,1.5,3.5,3\n";
         assert_eq!(files[0], ("hits, %".to_owned(), "csv", csv.to_owned()));
         let latex = "% hits, %\n% dovetail-bench compare\n\\begin{tabular}{lr}\n\\hline\n & R\\&D \\\\\n\\hline\n\
-                     a\\_\"b\", 1 & 2.03 $\\pm$49\\% \\\\\n\\hline\n\\end{tabular}\n";
+            a\\_\"b\",c & 2.03 $\\pm$49\\% \\\\\n\\hline\n\\end{tabular}\n";
         assert_eq!(files[1].2, latex);
         assert_eq!(
             file_name("Eviction hits, % ../web12"),

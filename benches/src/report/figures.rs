@@ -16,10 +16,11 @@ use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 
 use super::bars::{Bar, Group, Theme, file};
-use super::comparison::comparison_table;
+use super::blocks::shortened;
+use super::comparison::comparisons;
 use super::{Table, capital, print_text, write_text};
 use crate::measure::stats::ratio;
-use crate::scenario::compare::record::Record;
+use crate::record::Record;
 
 /// The documents with marked places.
 const DOCUMENTS: [&str; 3] = ["README.md", "docs/figures.md", "docs/operations/cluster.md"];
@@ -298,8 +299,8 @@ fn run_text(record: &Record) -> String {
             "\n### {}\n\n{}\n\n    {}\n",
             section.title, section.text, section.command
         ));
-        for comparison in &section.comparisons {
-            let table = markdown(&comparison_table(comparison));
+        for comparison in comparisons(&shortened(section).0) {
+            let table = markdown(&comparison.to_table());
             text.push_str(&format!("\n{}:\n\n{table}", capital(&comparison.what)));
         }
     }

@@ -120,6 +120,9 @@ impl Page {
 
     /// Appends charts, beside each other if the page is wide enough.
     pub(super) fn charts(&mut self, charts: &[Chart]) {
+        if charts.is_empty() {
+            return;
+        }
         self.body.push_str("<div class=\"charts\">\n");
         for chart in charts {
             self.body.push_str("<div>");
@@ -132,6 +135,9 @@ impl Page {
 
     /// Appends groups of bars, beside each other if the page is wide enough.
     pub(super) fn bars(&mut self, groups: &[Group]) {
+        if groups.is_empty() {
+            return;
+        }
         self.body.push_str("<div class=\"groups\">\n");
         for group in groups {
             self.body.push_str(&group.svg());

@@ -1,10 +1,14 @@
-//! What `compare` says about all traces together: their facts, and the misses of each policy against those of FIFO.
+//! What is said about all traces together: their facts, and how each policy compares with FIFO and Belady.
 
+use super::comparison::{Comparison, comparisons};
 use super::{Table, optional};
-use crate::measure::comparison::{Comparison, Row};
-use crate::scenario::compare::question::{LoadWords, number};
-use crate::scenario::policy::AGAINST_FIFO;
+use crate::record::distinct;
+use crate::record::row::Row;
+use crate::subjects::eviction::{
+    ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
+};
 use crate::trace::facts::Facts;
+use crate::words::Load;
 
 /// A row for each trace.
 pub(super) fn facts_table(all: &[Facts]) -> Table {
@@ -34,34 +38,30 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
     table
 }
 
-/// The misses against FIFO with a row for each size of the cache. Its values are not those of rounds, but one median
-/// for each trace. `None` unless several traces were measured. `common` has the words that are the same in all rows.
-pub(super) fn over_traces(comparisons: &[Comparison], common: &LoadWords) -> Option<Comparison> {
-    let misses = comparisons.iter().find(|one| one.what == AGAINST_FIFO)?;
-    let mut all = Comparison::less(&format!("{AGAINST_FIFO}, over all traces"));
-    for row in &misses.rows {
-        let mut load = row.load.clone();
-        load.retain(|word, _| word == "cache" || word == "rate");
-        let shown = |word: &String| word == "cache" || !common.contains_key(word);
-        let words = load.iter().filter(|(word, _)| shown(word));
-        let words = words.map(|(word, value)| format!("{word} {value}"));
-        let name = words.collect::<Vec<_>>().join(", ");
-        for score in &row.scores {
-            all.add(&name, &score.system, &score.kind, [score.stats().median]);
-        }
-        all.rows.iter_mut().find(|row| row.name == name)?.load = load;
+/// The misses against FIFO with a line for each size of the cache. Its values are not those of rounds, but one median for
+/// each trace. `None` unless several traces were measured.
+pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
+    let what = format!("{AGAINST_FIFO}, over all traces");
+    let mut merged = crate::record::Section::default();
+    for row in rows {
+        let mut one = Row {
+            figures: Vec::new(),
+            ..row.clone()
+        };
+        one.load = row.load.only(|word| word != "trace");
+        one.load.0.extend(common.only(|word| word == "cache").0);
+        one.less(&what, row.value_of(AGAINST_FIFO));
+        merged.add_results(vec![one], Vec::new(), Vec::new());
     }
     // The first trace may lack the small sizes.
-    let size = |row: &Row| {
-        row.load
-            .get("cache")
-            .and_then(|size| number(size))
-            .unwrap_or(0.0)
-    };
-    all.rows
-        .sort_by(|one, other| size(one).total_cmp(&size(other)));
-    let mut scores = all.rows.iter().flat_map(|row| &row.scores);
-    scores.any(|score| score.values.len() > 1).then_some(all)
+    merged.rows.sort_by(|one, other| {
+        one.load
+            .number_of("cache")
+            .total_cmp(&other.load.number_of("cache"))
+    });
+    let all = comparisons(&merged.rows).pop()?;
+    let has_several = all.all_scores().any(|score| score.values.len() > 1);
+    has_several.then_some(all)
 }
 
 /// How the values of [`over_traces`] are distributed.
@@ -78,8 +78,8 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
         "worst",
         "worse than FIFO",
     ]);
-    for row in &all.rows {
-        for score in &row.scores {
+    for line in &all.lines {
+        for score in &line.scores {
             let mut values = score.values.clone();
             values.sort_by(f64::total_cmp);
             let count = values.len();
@@ -89,11 +89,15 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
                 mean,
                 rank(0),
                 rank(10),
-                score.stats().median,
+                score.stats.median,
                 rank(90),
                 rank(100),
             ];
-            let mut cells = vec![row.name.clone(), score.system.clone(), count.to_string()];
+            let mut cells = vec![
+                line.load.short_name(),
+                score.system.clone(),
+                count.to_string(),
+            ];
             cells.extend(figures.map(|value| optional(Some(value))));
             cells.push(
                 values
@@ -108,29 +112,88 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
     table
 }
 
+/// A line for each policy, with all traces and sizes together; `None` for another subject.
+pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
+    rows.first()?.value_of(BELOW_BELADY)?;
+    let mut table = Table::new(&[
+        "",
+        BELOW_BELADY,
+        "worst",
+        GAP,
+        "worst",
+        "B/key",
+        "CPU ns",
+        MOST_STEPS,
+        "worst at",
+    ]);
+    for policy in distinct(rows.iter().map(|row| &row.system)) {
+        let own = || rows.iter().filter(|row| row.system == *policy);
+        let all = |what: &'static str| own().filter_map(move |row| row.value_of(what));
+        let mean =
+            |what| Some(all(what).reduce(|sum, value| sum + value)? / all(what).count() as f64);
+        let below = |row: &Row| row.value_of(BELOW_BELADY).unwrap_or(0.0);
+        let worst = own().max_by(|one, other| below(one).total_cmp(&below(other)))?;
+        let gained = mean(ABOVE_FIFO)?;
+        let way = gained + mean(BELOW_BELADY)?;
+        let figures = [
+            mean(BELOW_BELADY),
+            Some(below(worst)),
+            (way > 0.0).then(|| 100.0 * gained / way),
+            all(GAP).reduce(f64::min),
+            mean(MEMORY),
+            mean(CPU),
+            all(MOST_STEPS).reduce(f64::max),
+        ];
+        let mut cells = vec![policy.clone()];
+        cells.extend(figures.map(optional));
+        cells.push(if below(worst) > 0.0 {
+            worst.load.short_name()
+        } else {
+            "-".to_owned()
+        });
+        table.row(cells);
+    }
+    Some(table)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::record::row::row;
 
-    fn misses(medians: impl Iterator<Item = u32>) -> Comparison {
-        let mut misses = Comparison::less(AGAINST_FIFO);
-        for median in medians {
-            let (trace, median) = (format!("t{median}"), f64::from(median));
-            misses.add(&trace, "lru", &Kind::Peer, [0.0, median, 500.0]);
-            misses.describe(
-                &trace,
-                [("trace", trace.clone()), ("cache", "10".to_owned())],
-            );
-        }
-        misses
+    fn misses(medians: impl Iterator<Item = u32>) -> Option<Comparison> {
+        let row = |median| {
+            row(
+                &format!("trace=t{median}"),
+                "lru",
+                AGAINST_FIFO,
+                &[0.0, f64::from(median), 500.0],
+            )
+        };
+        over_traces(
+            &medians.map(row).collect::<Vec<_>>(),
+            &crate::words::load("cache=10"),
+        )
     }
 
     #[test]
     fn each_trace_counts_once_with_its_median() {
-        assert_eq!(over_traces(&[misses(90..91)], &LoadWords::new()), None);
-        let all = over_traces(&[misses((83..102).chain([152]).rev())], &LoadWords::new()).unwrap();
+        assert_eq!(misses(90..91), None);
+        let all = misses((83..102).chain([152]).rev()).unwrap();
         let expected = "cache 10|lru|20|95.00|83.00|84.00|92.50|100.00|152.00|2";
         assert_eq!(distribution_table(&all).rows[1].join("|"), expected);
+    }
+
+    #[test]
+    fn summary_has_mean_and_worst_values() {
+        let rows = [("trace=a", 10.0, 10.0), ("trace=b", 30.0, 0.0)].map(|(load, below, above)| {
+            let mut row = row(load, "lru", BELOW_BELADY, &[below]);
+            row.detail(ABOVE_FIFO, above);
+            row
+        });
+        assert_eq!(
+            summary_table(&rows).unwrap().rows[1].join("|"),
+            "lru|20.00|30.00|20.00|-|-|-|-|b"
+        );
     }
 }

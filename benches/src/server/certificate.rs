@@ -88,7 +88,7 @@ impl Certificate {
     ///
     /// # Errors
     /// If the cipher suite is unknown.
-    pub(crate) fn client(
+    pub(crate) fn client_config(
         &self,
         handshake: Handshake,
         key_exchange: KeyExchange,

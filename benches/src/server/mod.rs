@@ -2,8 +2,10 @@
 //! stopped.
 
 pub(crate) mod certificate;
-pub(crate) mod peers;
-pub(crate) mod pinning;
+mod peers;
 pub(crate) mod process;
+pub(crate) mod programs;
+pub(crate) mod saves;
+pub(crate) mod stage;
 pub(crate) mod systems;
 pub(crate) mod variants;

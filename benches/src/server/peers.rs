@@ -34,7 +34,7 @@ pub(crate) fn installed() -> Vec<System> {
     }
     found
         .into_iter()
-        .map(|(name, program)| peer(name, program.display().to_string()))
+        .map(|(name, program)| System::new(&name, Kind::Peer, [&*program.to_string_lossy()]))
         .collect()
 }
 
@@ -43,29 +43,13 @@ pub(crate) fn installed() -> Vec<System> {
 /// # Errors
 /// If the text does not have this form.
 pub(crate) fn parse(text: &str) -> Result<System> {
-    let Some((name, command)) = text.split_once('=') else {
-        bail!("'{text}' is not of the form name=COMMAND");
-    };
-    let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if words.is_empty() || name.is_empty() || !name.chars().all(is_plain) {
-        bail!("'{text}' is not of the form name=COMMAND");
-    }
-    Ok(System {
-        name: name.to_owned(),
-        kind: Kind::Peer,
-        words,
-        options: Vec::new(),
-    })
-}
+    let (name, command) = text.split_once('=').unwrap_or_default();
 
-fn peer(name: String, program: String) -> System {
-    System {
-        name,
-        kind: Kind::Peer,
-        words: vec![program],
-        options: Vec::new(),
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if command.trim().is_empty() || name.is_empty() || !name.chars().all(is_plain) {
+        bail!("'{text}' is not of the form name=COMMAND");
     }
+    Ok(System::new(name, Kind::Peer, command.split_whitespace()))
 }
 
 fn subdirectories(directory: std::ffi::OsString) -> Vec<PathBuf> {

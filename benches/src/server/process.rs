@@ -3,19 +3,21 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
-use super::pinning::Pinning;
+use super::programs::{Running, server_prefix};
 use super::systems::System;
 use crate::load::client::{Client, Reply};
+use crate::load::worker::wait_until;
+use crate::measure::process::Process;
 
-/// How long a server may take to answer its first PING.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
-
+/// How long a server may take to answer its first PING: with an empty directory, and with data.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a server may take to exit after SHUTDOWN.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,31 +33,19 @@ const ATTEMPTS: usize = 3;
 /// A temporary directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct ScratchDir {
-    path: PathBuf,
+    /// The absolute path.
+    pub(crate) path: PathBuf,
 }
 
 impl ScratchDir {
-    /// Creates a directory among the system's temporary files.
-    ///
-    /// # Errors
-    /// The error of the operating system.
-    pub(crate) fn create() -> Result<Self> {
-        Self::create_in(&std::env::temp_dir())
-    }
-
-    /// Creates a directory inside `directory`, so that the data lie on its disk.
-    ///
-    /// # Errors
-    /// The error of the operating system.
-    pub(crate) fn create_in(directory: &Path) -> Result<Self> {
-        let path = directory.join(format!("dovetail-bench-{}", std::process::id()));
-        fs::create_dir_all(&path).with_context(|| format!("creating {}", path.display()))?;
+    /// Creates a directory inside `parent`, so that the data lie on its disk.
+    pub(crate) fn create_in(parent: &Path) -> Result<Self> {
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let path = std::path::absolute(parent)?
+            .join(format!("dovetail-bench-{}-{number}", std::process::id()));
+        fs::create_dir(&path).with_context(|| format!("creating {}", path.display()))?;
         Ok(Self { path })
-    }
-
-    /// The path.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 }
 
@@ -66,258 +56,136 @@ impl Drop for ScratchDir {
     }
 }
 
-/// Options for the start of a server.
-#[derive(Clone, Debug)]
-pub(crate) struct StartOptions<'a> {
-    /// The working directory. It is created if it is missing, and keeps its files after the server
-    /// has stopped.
-    pub(crate) directory: PathBuf,
-    /// Options at the end of the command.
-    pub(crate) options: &'a [String],
-    /// How long the server may take until it replies to PING without an error.
-    pub(crate) timeout: Duration,
-}
-
-/// A running server.
+/// A running server. On drop it is killed, and its directory is removed.
 #[derive(Debug)]
 pub(crate) struct Server {
-    name: String,
-    version: String,
-    addr: SocketAddr,
-    child: Child,
-    directory: PathBuf,
-    ready_after: Duration,
+    /// The address on which it listens.
+    pub(crate) addr: SocketAddr,
+    /// The time from the start of the process to the first PONG.
+    pub(crate) ready_after: Duration,
+    child: Running,
+    directory: ScratchDir,
 }
 
 impl Server {
-    /// Starts `system` and waits until it answers.
-    ///
-    /// # Errors
-    /// If the server does not answer, with the end of its log.
-    pub(crate) fn start(system: &System, pinning: &Pinning, scratch: &ScratchDir) -> Result<Self> {
-        Self::start_with(system, pinning, scratch, &[])
-    }
-
-    /// The same with `options` at the end of the command.
-    ///
-    /// # Errors
-    /// If the server does not answer, with the end of its log.
-    pub(crate) fn start_with(
+    /// Starts `system` and waits until it answers. An error has the end of the server's log.
+    pub(crate) fn start(
         system: &System,
-        pinning: &Pinning,
-        scratch: &ScratchDir,
-        options: &[String],
+        mut directory: ScratchDir,
+        core: Option<usize>,
     ) -> Result<Self> {
-        let start = |port| StartOptions {
-            directory: scratch.path().join(format!("{}-{port}", system.name)),
-            options,
-            timeout: START_TIMEOUT,
+        let has_data = size_of_path(&directory.path) > 0;
+        let timeout = if has_data {
+            LOAD_TIMEOUT
+        } else {
+            START_TIMEOUT
         };
-        Self::start_anywhere(system, pinning, &start)
-    }
-
-    /// Starts `system` with the given directory and options, and waits until it answers.
-    ///
-    /// # Errors
-    /// If the server does not answer, with the end of its log.
-    pub(crate) fn start_in(
-        system: &System,
-        pinning: &Pinning,
-        start: &StartOptions<'_>,
-    ) -> Result<Self> {
-        Self::start_anywhere(system, pinning, &|_| start.clone())
-    }
-
-    fn start_anywhere<'a>(
-        system: &System,
-        pinning: &Pinning,
-        start: &dyn Fn(u16) -> StartOptions<'a>,
-    ) -> Result<Self> {
         let mut attempt = 1;
         loop {
-            let port = free_port()?;
-            match Self::start_on_port(system, pinning, port, &start(port)) {
-                Err(error) if attempt < ATTEMPTS && format!("{error:#}").contains("in use") => {
-                    attempt += 1;
+            let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+            let mut words = server_prefix(core);
+            words.extend(system.command_on(addr.port()));
+            let log = File::create(directory.path.join(LOG))?;
+            let mut command = Command::new(&words[0]);
+            command.args(&words[1..]).current_dir(&directory.path);
+            command
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log);
+            let begin = Instant::now();
+            let child = command
+                .spawn()
+                .with_context(|| format!("starting {}", words.join(" ")))?;
+            let mut server = Self {
+                addr,
+                ready_after: Duration::ZERO,
+                child: Running(child),
+                directory,
+            };
+            let ready = wait_until(timeout, "the server does not answer PING", || {
+                server.answers_ping()
+            });
+            server.ready_after = begin.elapsed();
+            match ready {
+                Ok(()) => return Ok(server),
+                Err(_) if attempt < ATTEMPTS && server.log_tail().contains("in use") => {
+                    attempt += 1
                 }
-                outcome => return outcome,
+                Err(error) => bail!("{error:#}; the end of its log:\n{}", server.log_tail()),
             }
+            directory = server.directory;
         }
     }
 
-    fn start_on_port(
-        system: &System,
-        pinning: &Pinning,
-        port: u16,
-        start: &StartOptions<'_>,
-    ) -> Result<Self> {
-        let directory = start.directory.clone();
-        fs::create_dir_all(&directory)?;
-        let mut words = pinning.server_prefix();
-        words.extend(system.command(port, start.options));
-        let (program, args) = words.split_first().context("the command is empty")?;
-        let output = File::create(directory.join(LOG))?;
-        let begin = Instant::now();
-        let child = Command::new(program)
-            .args(args)
-            .current_dir(&directory)
-            .stdin(Stdio::null())
-            .stdout(output.try_clone()?)
-            .stderr(output)
-            .spawn()
-            .with_context(|| format!("starting {}: {}", system.name, words.join(" ")))?;
-        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let name = system.name.clone();
-        let mut server = Self {
-            name,
-            version: String::new(),
-            addr,
-            child,
-            directory,
-            ready_after: Duration::ZERO,
-        };
-        server.wait_until_ready(begin + start.timeout)?;
-        server.ready_after = begin.elapsed();
-        server.version = server.ask_version()?;
-        Ok(server)
+    fn answers_ping(&mut self) -> Result<bool> {
+        if let Some(status) = self.child.0.try_wait()? {
+            bail!("it has exited with {status}");
+        }
+        let reply = self.client().and_then(|mut client| client.ask(&["PING"]));
+        Ok(matches!(reply, Ok(Reply::Text(Some(text))) if text == b"PONG"))
     }
 
-    /// The name of the system.
-    pub(crate) fn name(&self) -> &str {
-        &self.name
+    /// The process, whose CPU time and memory can be read.
+    pub(crate) fn process(&self) -> Process {
+        Process(self.child.0.id())
     }
 
-    /// The product and version according to INFO.
-    pub(crate) fn version(&self) -> &str {
-        &self.version
-    }
-
-    /// The address on which it listens.
-    pub(crate) fn addr(&self) -> SocketAddr {
-        self.addr
-    }
-
-    /// The process ID.
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The time from the start of the process to the first PONG.
-    pub(crate) fn ready_after(&self) -> Duration {
-        self.ready_after
+    /// Opens a connection to the server.
+    pub(crate) fn client(&self) -> Result<Client> {
+        Client::connect(self.addr).context("connecting to the server")
     }
 
     /// The size of the files in its directory without the log, in bytes.
     pub(crate) fn data_bytes(&self) -> u64 {
-        size_of_path(&self.directory).saturating_sub(size_of_path(&self.directory.join(LOG)))
+        let path = &self.directory.path;
+        size_of_path(path).saturating_sub(size_of_path(&path.join(LOG)))
     }
 
-    /// Stops the server with SHUTDOWN NOSAVE: the append-only file is complete on disk, but no
-    /// snapshot is made.
-    ///
-    /// # Errors
-    /// If the server does not exit, or exits with an error.
-    pub(crate) fn shut_down(mut self) -> Result<()> {
+    /// Stops the server with SHUTDOWN NOSAVE: the append-only file is complete on disk, but no snapshot is made. Returns
+    /// the directory with its files.
+    pub(crate) fn shut_down(mut self) -> Result<ScratchDir> {
         // The server closes the connection, or replies with an error if it refuses to stop.
         let reply = self.client()?.ask(&["SHUTDOWN", "NOSAVE"]).ok();
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while Instant::now() < deadline {
-            if let Some(status) = self.child.try_wait()? {
-                return self.expect_success(status);
-            }
-            thread::sleep(Duration::from_millis(5));
-        }
-        bail!(
-            "{} does not exit after SHUTDOWN; it replied {reply:?}",
-            self.name
-        )
+        let otherwise = format!("the server replied {reply:?} to SHUTDOWN and does not exit");
+        wait_until(STOP_TIMEOUT, &otherwise, || {
+            Ok(self.child.0.try_wait()?.is_some())
+        })?;
+        let status = self.child.0.wait()?;
+        ensure!(
+            status.success(),
+            "the server exited with {status}; the end of its log:\n{}",
+            self.log_tail()
+        );
+        Ok(self.directory)
     }
 
-    /// Kills the server and returns at once. Its clients notice when the kernel closes their
-    /// connections.
-    ///
-    /// # Errors
-    /// If the server has already exited.
-    pub(crate) fn kill(&mut self) -> Result<()> {
+    /// Kills the server and returns at once. Its clients notice when the kernel closes their connections.
+    pub(crate) fn kill_now(&mut self) -> Result<()> {
         self.ensure_alive()?;
-        Ok(self.child.kill()?)
+        Ok(self.child.0.kill()?)
     }
 
-    fn expect_success(&self, status: ExitStatus) -> Result<()> {
-        if status.success() {
-            return Ok(());
-        }
-        let log = self.log_tail();
-        bail!(
-            "{} exited with {status}; the end of its log:\n{log}",
-            self.name
-        )
+    /// Runs `work`. If the server has exited meanwhile, the error says that instead of what the clients have noticed.
+    pub(crate) fn watched<T>(&mut self, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        let result = work(self);
+        self.ensure_alive()?;
+        result
     }
 
-    /// Opens a connection to the server.
-    ///
-    /// # Errors
-    /// If the server does not accept the connection.
-    pub(crate) fn client(&self) -> Result<Client> {
-        Client::connect(self.addr).with_context(|| format!("connecting to {}", self.name))
-    }
-
-    /// Fails if the server has exited.
-    ///
-    /// # Errors
-    /// With the exit status and the end of the log.
-    pub(crate) fn ensure_alive(&mut self) -> Result<()> {
-        match self.child.try_wait()? {
+    fn ensure_alive(&mut self) -> Result<()> {
+        match self.child.0.try_wait()? {
             None => Ok(()),
-            Some(status) => {
-                let log = self.log_tail();
-                bail!(
-                    "{} has exited with {status}; the end of its log:\n{log}",
-                    self.name
-                )
-            }
+            Some(status) => bail!(
+                "the server has exited with {status}; the end of its log:\n{}",
+                self.log_tail()
+            ),
         }
-    }
-
-    fn wait_until_ready(&mut self, deadline: Instant) -> Result<()> {
-        loop {
-            self.ensure_alive()?;
-            if let Ok(mut client) = Client::connect(self.addr)
-                && let Ok(Reply::Text(Some(text))) = client.ask(&["PING"])
-                && text == b"PONG"
-            {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                let log = self.log_tail();
-                bail!(
-                    "{} does not answer PING; the end of its log:\n{log}",
-                    self.name
-                );
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    fn ask_version(&self) -> Result<String> {
-        let Reply::Text(Some(info)) = self.client()?.ask(&["INFO", "server"])? else {
-            return Ok("none".to_owned());
-        };
-        Ok(version_from(&String::from_utf8_lossy(&info)))
     }
 
     fn log_tail(&self) -> String {
-        let log = fs::read_to_string(self.directory.join(LOG)).unwrap_or_default();
+        let log = fs::read_to_string(self.directory.path.join(LOG)).unwrap_or_default();
         let from = log.len().saturating_sub(LOG_SHOWN);
         log.get(from..).unwrap_or(&log).trim().to_owned()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Its data are not needed. Both calls fail only if the server has already exited.
-        self.child.kill().ok();
-        self.child.wait().ok();
     }
 }
 
@@ -342,56 +210,34 @@ pub(crate) fn free_port() -> Result<u16> {
     Ok(listener.local_addr()?.port())
 }
 
-/// The most specific version in the text of `INFO server`: compatible servers also report a version
-/// of Redis.
-fn version_from(info: &str) -> String {
-    for product in ["dovetail", "valkey", "redis"] {
-        let field = format!("{product}_version:");
-        if let Some(version) = info.lines().find_map(|line| line.strip_prefix(&field)) {
-            return format!("{product} {}", version.trim());
-        }
-    }
-    "none".to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::server::systems::Kind;
 
-    #[test]
-    fn own_version_is_preferred_to_the_redis_version() {
-        let info = "# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.2\r\n";
-        assert_eq!(version_from(info), "valkey 9.1.2");
-        assert_eq!(version_from("redis_version:7.0.15\r\n"), "redis 7.0.15");
-        assert_eq!(version_from(""), "none");
+    fn scratch() -> ScratchDir {
+        ScratchDir::create_in(&std::env::temp_dir()).unwrap()
     }
 
     #[test]
     fn directory_size_includes_files_in_subdirectories() {
-        let name = format!("dovetail-bench-bytes-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        let below = directory.join("appendonlydir");
+        let directory = scratch();
+        let below = directory.path.join("appendonlydir");
         fs::create_dir_all(&below).unwrap();
         fs::write(below.join("base"), [0; 7]).unwrap();
         fs::write(below.join("tail"), [0; 5]).unwrap();
-        let sizes =
-            [&directory, &below.join("tail"), &below.join("none")].map(|at| size_of_path(at));
-        fs::remove_dir_all(&directory).unwrap();
-        assert_eq!(sizes, [12, 5, 0]);
+        let paths = [&directory.path, &below.join("tail"), &below.join("none")];
+        assert_eq!(paths.map(|at| size_of_path(at)), [12, 5, 0]);
     }
 
     #[test]
     fn error_for_an_exited_server_contains_its_log() {
-        let words = ["sh", "-c", "echo no such luck; exit 3", "{port}"].map(str::to_owned);
-        let system = System {
-            name: "sick".to_owned(),
-            kind: Kind::Peer,
-            words: words.to_vec(),
-            options: Vec::new(),
-        };
-        let scratch = ScratchDir::create().unwrap();
-        let error = Server::start(&system, &Pinning::default(), &scratch).unwrap_err();
+        let system = System::new(
+            "sick",
+            Kind::Peer,
+            ["sh", "-c", "echo no such luck; exit 3", "{port}"],
+        );
+        let error = Server::start(&system, scratch(), None).unwrap_err();
         assert!(error.to_string().contains("no such luck"), "{error:#}");
     }
 }

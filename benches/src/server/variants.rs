@@ -1,52 +1,26 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
+use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_config::{Config, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
-use crate::own;
-use crate::scenario::persist::Setting;
+use crate::own::{self, NO_LINK};
 
-/// The name that stands for several directives at once: the kind of persistence.
-pub(crate) const PERSISTENCE: &str = "persistence";
-/// The name whose values are the replication links of another crate.
-pub(crate) const LINK: &str = "link";
-/// The value of [`LINK`] for a server without such a link.
-pub(crate) const NO_LINK: &str = "none";
-/// The directive whose values may come from another crate.
-const POLLER: &str = "poller";
+/// The word that selects servers by the beginnings of their names.
+pub(crate) const SERVER: &str = "server";
+/// The words that choose systems, apart from the names of directives.
+pub(crate) const WORDS: [&str; 6] = [
+    SERVER,
+    "poller",
+    "link",
+    "persistence",
+    "snapshot",
+    "threads",
+];
 
-/// The values of one directive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Variants {
-    /// The text of the user: `NAME=VALUE,VALUE`.
-    pub(crate) text: String,
-    values: Vec<Value>,
-}
-
-/// Which servers have a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scope {
-    /// Dovetail.
-    Own,
-    /// Dovetail and its peers.
-    All,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Value {
-    /// How it appears in the name of the system.
-    name: String,
-    /// Which servers have it.
-    scope: Scope,
-    /// The options for the server's command.
-    options: Vec<String>,
-    /// The poller, if this is one.
-    poller: Option<String>,
-}
-
-/// Whether [`Variants::parse`] knows a name.
-pub(crate) fn is_known(name: &str) -> bool {
-    name == PERSISTENCE || name == LINK || find(name.as_bytes()).is_some()
+/// Whether the values of a word are systems.
+pub(crate) fn is_known(word: &str) -> bool {
+    WORDS.contains(&word) || find(word.as_bytes()).is_some()
 }
 
 /// The directive with the name that is most like `name`, for messages.
@@ -60,216 +34,253 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     (shared(best) >= 4).then_some(best)
 }
 
-impl Variants {
-    /// Parses `NAME=VALUE,VALUE`.
-    ///
-    /// # Errors
-    /// If the directive does not exist or refuses a value.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let (name, values) = text
-            .split_once('=')
-            .ok_or_else(|| format!("'{text}' is not of the form DIRECTIVE=VALUE,VALUE"))?;
-        let values = values.split(',').map(|value| match name {
-            PERSISTENCE => persistence(value),
-            LINK => link(value),
-            POLLER => poller(value),
-            _ => directive(name, value),
-        });
-        Ok(Self {
-            text: text.to_owned(),
-            values: values.collect::<Result<_, _>>()?,
-        })
-    }
+/// The options for a kind of persistence: `aof-` with a value of `appendfsync`, or `hybrid`, which has a snapshot as the
+/// base of its log. Other kinds have none. Automatic rewrites are off, so that they happen only when a subject asks.
+pub(crate) fn log_options(kind: &str) -> Vec<&str> {
+    let (sync, preamble) = match kind.strip_prefix("aof-") {
+        Some(sync) => (sync, "no"),
+        None if kind == "hybrid" => ("everysec", "yes"),
+        None => return Vec::new(),
+    };
+    let log = ["--appendonly", "yes", "--appendfsync", sync];
+    [
+        log,
+        [
+            "--aof-use-rdb-preamble",
+            preamble,
+            "--auto-aof-rewrite-percentage",
+            "0",
+        ],
+    ]
+    .concat()
+}
 
-    /// The system with each of the values that it has, or unchanged if it has none.
-    fn of(&self, system: System) -> Vec<System> {
-        let applies = |value: &&Value| match system.kind {
-            Kind::Dovetail(_) => true,
-            Kind::Peer => value.scope == Scope::All,
-            Kind::Null(_) => false,
-        };
-        if !self.values.iter().any(|value| applies(&value)) {
-            return vec![system];
+/// Each system with all combinations of the values of `words` that it has, as far as the word `server` selects it.
+pub(crate) fn combine(
+    mut systems: Vec<System>,
+    words: &[(String, Vec<String>)],
+) -> Result<Vec<System>> {
+    let (chosen, varied): (Vec<_>, Vec<_>) = words.iter().partition(|(word, _)| word == SERVER);
+    let usual = ("poller".to_owned(), vec!["epoll".to_owned()]);
+    for (word, texts) in if varied.is_empty() {
+        vec![&usual]
+    } else {
+        varied
+    } {
+        let mut values = Vec::new();
+        for text in texts {
+            values.extend(Value::parse(word, text)?);
         }
-        let with = |value: &Value| {
-            let mut system = system.clone();
-            system.name = format!("{}-{}", system.name, value.name);
-            system.options.extend(value.options.iter().cloned());
-            if let Some(poller) = &value.poller {
-                let mut words = system.words.iter_mut();
-                if words.any(|word| word == "--poller")
-                    && let Some(word) = words.next()
-                {
-                    word.clone_from(poller);
-                }
-                system.kind = Kind::Dovetail(poller.clone());
+        let variants = |system: System| {
+            let variants: Vec<System> = values
+                .iter()
+                .filter_map(|value| value.applied_to(&system))
+                .collect();
+            if variants.is_empty() {
+                vec![system]
+            } else {
+                variants
             }
-            system
         };
-        self.values.iter().filter(applies).map(with).collect()
+        systems = systems.into_iter().flat_map(variants).collect();
     }
-}
-
-/// Each system with all combinations of the values.
-pub(crate) fn combine(systems: Vec<System>, variants: &[Variants]) -> Vec<System> {
-    let step = |systems: Vec<System>, variants: &Variants| {
-        let each = systems.into_iter().flat_map(|system| variants.of(system));
-        each.collect::<Vec<System>>()
-    };
-    variants.iter().fold(systems, step)
-}
-
-fn poller(value: &str) -> Result<Value, String> {
-    let known = crate::null::poller_names();
-    if !known.iter().any(|name| name == value) {
-        let known = known.join(", ");
-        return Err(format!("unknown poller '{value}'; known are {known}"));
+    for (_, beginnings) in chosen {
+        let known: Vec<&str> = systems.iter().map(|one| one.name.as_str()).collect();
+        for beginning in beginnings {
+            ensure!(
+                known.iter().any(|name| name.starts_with(beginning)),
+                "no server's name begins with '{beginning}'; there are {}",
+                known.join(", ")
+            );
+        }
+        systems.retain(|system| beginnings.iter().any(|one| system.name.starts_with(one)));
     }
-    own::poller(value).map_err(|error| format!("{error:#}"))?;
-    Ok(Value {
-        name: value.to_owned(),
-        scope: Scope::Own,
-        options: Vec::new(),
-        poller: Some(value.to_owned()),
-    })
+    Ok(systems)
 }
 
-fn directive(name: &str, value: &str) -> Result<Value, String> {
-    let Some((_, row)) = find(name.as_bytes()) else {
-        let hint =
-            similar(name).map_or_else(String::new, |other| format!("; did you mean {other}?"));
-        return Err(format!("Dovetail has no directive '{name}'{hint}"));
-    };
-    let set = row.set(
-        &mut Config::default(),
-        &[value.as_bytes()],
-        Source::FirstLine,
-    );
-    set.map_err(|error| format!("{name} '{value}': {error}"))?;
-    Ok(Value {
-        name: value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-"),
-        scope: Scope::Own,
-        options: vec![format!("--{name}"), value.to_owned()],
-        poller: None,
-    })
+/// One value of a word.
+#[derive(Clone, Debug)]
+struct Value {
+    /// How it appears in the name of the system.
+    name: String,
+    effect: Effect,
 }
 
-fn persistence(value: &str) -> Result<Value, String> {
-    // Without a running rewrite, `hybrid` is the same as `aof-everysec`.
-    let stored = [
-        Setting::Rdb,
-        Setting::AofNo,
-        Setting::AofEverysec,
-        Setting::AofAlways,
-    ];
-    let built_in = |setting: Setting| Value {
-        name: setting.name(),
-        scope: Scope::All,
-        options: match setting {
-            Setting::Rdb => ["--save", "1 1"].map(str::to_owned).to_vec(),
-            other => other.options(),
-        },
-        poller: None,
-    };
-    let mut known = vec![built_in(Setting::None)];
-    known.extend(stored.map(built_in));
-    for own in &own::added().persistence {
-        for mut value in stored.map(built_in) {
-            value.name = format!("{}-{}", own.name, value.name.trim_start_matches("aof-"));
-            value.scope = Scope::Own;
-            value
-                .options
-                .extend([own::PERSISTENCE_OPTION, own.name].map(str::to_owned));
-            known.push(value);
+#[derive(Clone, Debug)]
+enum Effect {
+    /// The name is the poller of Dovetail and of the null responder.
+    Poller,
+    /// Options for Dovetail.
+    Own(Vec<String>),
+    /// Options for Dovetail and its peers.
+    All(Vec<String>),
+}
+
+impl Value {
+    /// One value, or several for `poller=all`.
+    fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
+        let known = match word {
+            "poller" => own::pollers()
+                .map(|row| Self {
+                    name: row.name.to_owned(),
+                    effect: Effect::Poller,
+                })
+                .collect(),
+            "persistence" => kinds_of_persistence(),
+            "link" => {
+                let links = own::added()
+                    .links
+                    .iter()
+                    .map(|(name, _)| Self::own(name, &[own::LINK_OPTION, name]));
+                [Self::own(NO_LINK, &[])].into_iter().chain(links).collect()
+            }
+            "snapshot" => return Self::of_directive("snapshot-by", text),
+            "threads" => return Self::of_directive("io-threads", text),
+            _ => return Self::of_directive(word, text),
+        };
+        if (word, text) == ("poller", "all") {
+            return Ok(known
+                .into_iter()
+                .filter(|value| own::poller(&value.name).is_ok())
+                .collect());
+        }
+        let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
+        let found = known.iter().find(|value| value.name == text);
+        let found = found
+            .with_context(|| format!("unknown {word} '{text}'; known are {}", names.join(", ")))?;
+        if word == "poller" {
+            own::poller(text)?;
+        }
+        Ok(vec![found.clone()])
+    }
+
+    fn own(name: &str, options: &[&str]) -> Self {
+        Self {
+            name: name.to_owned(),
+            effect: Effect::Own(options.iter().map(|&word| word.to_owned()).collect()),
         }
     }
-    one_of(known, PERSISTENCE, value)
+
+    fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
+        let (_, row) =
+            find(name.as_bytes()).with_context(|| format!("Dovetail has no directive '{name}'"))?;
+        let set = row.set(
+            &mut Config::default(),
+            &[value.as_bytes()],
+            Source::FirstLine,
+        );
+        set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
+        let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        Ok(vec![Self::own(&shown, &[&format!("--{name}"), value])])
+    }
+
+    /// The system with this value; `None` if the system does not have it.
+    fn applied_to(&self, system: &System) -> Option<System> {
+        let mut variant = system.clone();
+        match (&self.effect, &mut variant.kind) {
+            (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
+                poller.clone_from(&self.name)
+            }
+            (Effect::Own(options), Kind::Dovetail(_))
+            | (Effect::All(options), Kind::Dovetail(_) | Kind::Peer) => {
+                variant = system.with_options(options)
+            }
+            _ => return None,
+        }
+        variant.name = format!("{}-{}", system.name, self.name);
+        Some(variant)
+    }
 }
 
-fn link(value: &str) -> Result<Value, String> {
-    let with = |name: &str, options: &[&str]| Value {
-        name: name.to_owned(),
-        scope: Scope::Own,
-        options: options.iter().map(|&word| word.to_owned()).collect(),
-        poller: None,
+/// The values of the word `persistence`. Without a running rewrite, `hybrid` would be the same as `aof-everysec`.
+fn kinds_of_persistence() -> Vec<Value> {
+    let kinds = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
+    let options = |kind| {
+        if kind == "rdb" {
+            vec!["--save", "1 1"]
+        } else {
+            log_options(kind)
+        }
     };
-    let mut known = vec![with(NO_LINK, &[])];
-    let links = own::added().links.iter();
-    known.extend(links.map(|(name, _)| with(name, &[own::LINK_OPTION, name])));
-    one_of(known, LINK, value)
-}
-
-/// The value with this name, or an error that names all.
-fn one_of(known: Vec<Value>, word: &str, name: &str) -> Result<Value, String> {
-    let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
-    let error = format!("unknown {word} '{name}'; known are {}", names.join(", "));
-    let found = known.into_iter().find(|value| value.name == name);
-    found.ok_or(error)
+    let built_in = kinds.map(|kind| Value {
+        name: kind.to_owned(),
+        effect: Effect::All(options(kind).into_iter().map(str::to_owned).collect()),
+    });
+    let mut known = built_in.to_vec();
+    for added in &own::added().persistence {
+        for kind in &kinds[1..] {
+            let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
+            known.push(Value::own(
+                &name,
+                &[options(kind), vec![own::PERSISTENCE_OPTION, added.name]].concat(),
+            ));
+        }
+    }
+    known
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn system(name: &str, kind: Kind) -> System {
-        System {
-            name: name.to_owned(),
-            kind,
-            words: ["server", "--poller", "epoll"].map(str::to_owned).to_vec(),
-            options: Vec::new(),
-        }
-    }
-
-    fn names(texts: &[&str]) -> Vec<String> {
-        let own = system("dovetail", Kind::Dovetail("epoll".to_owned()));
-        let systems = vec![own, system("redis", Kind::Peer)];
-        let variants: Vec<Variants> = texts
-            .iter()
-            .map(|text| Variants::parse(text).unwrap())
-            .collect();
-        let systems = combine(systems, &variants).into_iter();
-        systems.map(|system| system.name).collect()
+    fn systems(texts: &str) -> Result<Vec<System>> {
+        let own = System::new("dovetail", Kind::Dovetail("epoll".to_owned()), ["server"]);
+        let words = crate::words::parse_words(texts.split_whitespace())?;
+        combine(
+            vec![own, System::new("redis", Kind::Peer, ["server"])],
+            &words,
+        )
     }
 
     #[test]
     fn only_dovetail_has_its_own_directives() {
-        let expected = ["dovetail-fork", "dovetail-slices", "redis"];
-        assert_eq!(names(&["snapshot-by=fork,slices"]), expected);
-        let expected = [
-            "dovetail-none",
-            "dovetail-aof-always",
-            "redis-none",
-            "redis-aof-always",
-        ];
-        assert_eq!(names(&["persistence=none,aof-always"]), expected);
-        assert_eq!(names(&["hz=10,100", "snapshot-by=fork,slices"]).len(), 5);
+        for (texts, expected) in [
+            ("", "dovetail-epoll redis"),
+            (
+                "snapshot=fork,slices",
+                "dovetail-fork dovetail-slices redis",
+            ),
+            (
+                "persistence=none,rdb",
+                "dovetail-none dovetail-rdb redis-none redis-rdb",
+            ),
+            (
+                "hz=1,9 threads=1,2 server=dovetail-9",
+                "dovetail-9-1 dovetail-9-2",
+            ),
+        ] {
+            let names: Vec<String> = systems(texts)
+                .unwrap()
+                .into_iter()
+                .map(|one| one.name)
+                .collect();
+            assert_eq!(names.join(" "), expected);
+        }
     }
 
     #[test]
     fn values_become_options_of_the_command() {
-        let variants = Variants::parse("persistence=rdb").unwrap();
-        let own = system("dovetail", Kind::Dovetail("epoll".to_owned()));
-        let words = combine(vec![own], &[variants])[0].command(7, &[]);
+        let words = systems("persistence=rdb poller=select").unwrap()[0].command_on(7);
+        assert_eq!(words[..3], ["server", "--poller", "select"]);
         assert_eq!(words[words.len() - 4..], ["--save", "", "--save", "1 1"]);
-        let variants = Variants::parse("poller=select").unwrap();
-        let own = system("dovetail", Kind::Dovetail("epoll".to_owned()));
-        let select = &combine(vec![own], &[variants])[0];
-        assert_eq!(select.words, ["server", "--poller", "select"]);
-        assert_eq!(select.kind, Kind::Dovetail("select".to_owned()));
+        assert!(
+            log_options("hybrid")
+                .join(" ")
+                .contains("everysec --aof-use-rdb-preamble yes")
+        );
     }
 
     #[test]
     fn wrong_names_and_values_are_refused_with_the_known_ones() {
         for (text, part) in [
-            ("snapshot-by", "is not of the form"),
-            ("snapshot-with=fork", "did you mean snapshot-by?"),
             ("snapshot-by=spoon", "fork"),
             ("persistence=tape", "aof-everysec"),
             ("link=pigeon", "unknown link 'pigeon'; known are none"),
             ("xyz=1", "has no directive 'xyz'"),
             ("poller=kqueue", "known are io_uring, epoll, poll, select"),
+            ("server=valkey", "there are dovetail-epoll, redis"),
         ] {
-            let error = Variants::parse(text).unwrap_err();
+            let error = systems(text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

@@ -150,7 +150,7 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
         (None, None, 1) => Columns { key: 0, size: None },
         (None, None, count) => bail!(
             "has {count} columns, and its first line calls none of them {}. Say which have keys and sizes, such as \
-             columns=2 or columns=2:4 (--columns)",
+             columns=2 or columns=2:4 ",
             KEY_NAMES.join(", ")
         ),
     };

@@ -23,8 +23,15 @@ static BUILT_IN: &[(&str, &[u8])] = &[
     ("orm-busy", include_bytes!("../../traces/orm-busy.dvt.zst")),
 ];
 
-/// The notice that the licence requires wherever [`BUILT_IN`] traces are used.
-pub(crate) const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, \
+/// The notice that the licence of a trace requires wherever the trace is used.
+pub(crate) fn attribution(trace: &str) -> Option<&'static str> {
+    BUILT_IN
+        .iter()
+        .any(|(name, _)| *name == trace)
+        .then_some(ATTRIBUTION)
+}
+
+const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, \
      keys renumbered";
 
 /// A sequence of requests to a cache.
@@ -126,14 +133,11 @@ impl TraceSelection {
             if let Some((_, path)) = files.iter().find(|(known, _)| known == name) {
                 self.read(name, path)
             } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
-                Ok(format::parse(
-                    name,
-                    &mut BufReader::new(Frames::new(*bytes)),
-                )?)
+                format::parse(name, &mut BufReader::new(Frames::new(*bytes)))
             } else if let Some(shape) = Shape::ALL.iter().find(|shape| shape.name() == name) {
                 Ok(self.synthetic.make(*shape))
             } else if Path::new(name).is_dir() {
-                bail!("{name} is a folder: for all its traces, write traces={name} (--traces)")
+                bail!("{name} is a folder: for all its traces, write traces={name} ")
             } else if name.contains(['/', '.']) || Path::new(name).exists() {
                 self.read(name, Path::new(name))
             } else {

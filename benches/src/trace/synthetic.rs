@@ -89,7 +89,7 @@ impl Synthetic {
         while keys.len() < requests {
             let mut stream = KeyStream::new(distribution, self.keys, seed);
             let more = (requests - keys.len()).min(STREAM_DRAWS);
-            keys.extend((0..more).map(|_| stream.next()));
+            keys.extend((0..more).map(|_| stream.draw_key()));
             seed = seed.wrapping_add(1 << 32);
         }
         keys
@@ -166,7 +166,7 @@ mod tests {
             assert_eq!(trace.keys.len(), 20_000);
             let bytes = super::super::format::encode(&trace);
             let read = super::super::format::parse(&trace.name, &mut bytes.as_slice());
-            assert_eq!(read.as_ref(), Ok(&trace));
+            assert_eq!(&read.unwrap(), &trace);
             assert_eq!(small(shape), trace, "the same seed, the same trace");
         }
     }

@@ -1,0 +1,145 @@
+//! The command line.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+
+use crate::server::systems::Programs;
+
+/// Starts servers, puts them under the same load, and compares their throughput, latency and cost.
+///
+/// Dovetail's server is expected next to this program. Other servers ("peers") are looked up in PATH and in the
+/// subdirectories of the directory in DOVETAIL_PEERS. Before the name of a subject or plan, `compare` may be left out:
+/// `dovetail-bench memory keys=5M`. `list` shows these names.
+#[derive(Debug, Parser)]
+#[command(name = "dovetail-bench", version, max_term_width = 100)]
+pub(crate) struct CommandLine {
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) task: Task,
+}
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Task {
+    /// Compare parts of Dovetail with each other and with other servers, and write a page of charts
+    Compare(CompareArgs),
+    /// List the plans, subjects, workloads, pollers and servers; or the words of some subjects or plans
+    List {
+        /// Subjects or plans
+        names: Vec<String>,
+        #[command(flatten)]
+        programs: Programs,
+    },
+    /// Write the tables and charts of the documentation from recorded runs
+    Figures {
+        /// The folder of the repository
+        #[arg(long, value_name = "DIR", default_value = ".")]
+        root: PathBuf,
+        /// Only compare the files with what would be written
+        #[arg(long)]
+        check: bool,
+    },
+    /// Run the null responder, which parses and answers requests but stores nothing
+    Null {
+        /// The poller
+        #[arg(long, default_value = "epoll")]
+        poller: String,
+        /// The port on 127.0.0.1
+        #[arg(long)]
+        port: u16,
+    },
+    /// Run Dovetail's server with the parts that another crate has added to this program
+    Serve {
+        /// The options of the server, and --poller, --own-persistence, --own-ack or --own-link with the name of a part
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<OsString>,
+    },
+    /// `compare` with the name of a subject or plan.
+    #[command(external_subcommand)]
+    Named(Vec<OsString>),
+}
+
+/// The options of `compare`.
+#[derive(Debug, Args)]
+pub(crate) struct CompareArgs {
+    /// What to compare, and under which load, such as poller=epoll,io_uring workload=get,set clients=1,16; also names of
+    /// subjects and plans, and files that --json has written, whose results are added if they are comparable [default:
+    /// report]
+    #[arg(value_name = "WORD=VALUES")]
+    pub(crate) words: Vec<String>,
+    /// The servers.
+    #[command(flatten)]
+    pub(crate) programs: Programs,
+    /// Measure for this long; what does not fit is left out, and if there is time left, all is repeated [default: 10 for
+    /// report]
+    #[arg(long, conflicts_with = "rounds")]
+    pub(crate) minutes: Option<f64>,
+    /// Measure each row this many times [default: as `list` shows for the subject]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rounds: Option<u32>,
+    /// A JSON file with a plan, in the form of benches/plans/report.json
+    #[arg(long, value_name = "FILE")]
+    pub(crate) plan: Option<PathBuf>,
+    /// Measure only these sections of the plan
+    #[arg(long = "name", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) names: Vec<String>,
+    /// The core of the servers [default: as the word `cores` says]
+    #[arg(long, value_name = "CORE")]
+    pub(crate) cpu_server: Option<usize>,
+    /// The core of the generator [default: as the word `cores` says]
+    #[arg(long, value_name = "CORE")]
+    pub(crate) cpu_client: Option<usize>,
+    /// Seed of all random choices
+    #[arg(long, default_value_t = 1)]
+    pub(crate) seed: u64,
+    /// Directory for the data of the servers; it selects the disk [default: temporary files]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Write all measurements to this JSON file
+    #[arg(long, value_name = "FILE")]
+    pub(crate) json: Option<PathBuf>,
+    /// The page
+    #[arg(long, value_name = "FILE", default_value = "compare.html")]
+    pub(crate) html: PathBuf,
+    /// Also write each chart as SVG, and each table as CSV and LaTeX, into this folder
+    #[arg(long, value_name = "DIR")]
+    pub(crate) export: Option<PathBuf>,
+}
+
+impl CompareArgs {
+    /// The options that choose programs, cores and the disk, for another command line.
+    pub(crate) fn machine_options(&self) -> Vec<String> {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let core = |core: Option<usize>| core.map(|core| core.to_string());
+        let mut options = vec![
+            ("--server", path(&self.programs.server)),
+            ("--cpu-server", core(self.cpu_server)),
+            ("--cpu-client", core(self.cpu_client)),
+            ("--dir", path(&self.dir)),
+        ];
+        options.extend(
+            self.programs
+                .peers
+                .iter()
+                .map(|peer| ("--peer", Some(peer.clone()))),
+        );
+        let given = options
+            .into_iter()
+            .filter_map(|(name, value)| Some([name.to_owned(), value?]));
+        given.flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn command_line_is_well_formed() {
+        CommandLine::command().debug_assert();
+    }
+}

@@ -1,0 +1,298 @@
+//! Measures what the user has asked, round after round, and writes a page with all results.
+//!
+//! All sections follow each other in every round, so that a disturbance of the machine does not decide a table.
+
+pub(crate) mod plan;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use self::plan::Question;
+use crate::args::CompareArgs;
+use crate::measure::machine::Machine;
+use crate::record::{Record, Section};
+use crate::report::{export, overview, print_text, write_text};
+use crate::round::{Findings, Round};
+use crate::server::programs::Pinning;
+use crate::server::stage::Stage;
+use crate::server::systems::{Kind, System};
+use crate::server::variants;
+use crate::words::{Load, parse_words, shell_line, texts_of, values_of};
+
+/// The minutes for the plan `report` and for a plan in a file, unless the user gives a time or rounds.
+const PLAN_MINUTES: f64 = 10.0;
+
+/// A question, and what is known about its rounds.
+#[derive(Debug)]
+struct Job {
+    question: Question,
+    systems: Vec<System>,
+    pinning: Pinning,
+    /// The loads and systems that have failed.
+    failed: Vec<(Load, String)>,
+    /// Whether a round has failed as a whole or had no results. Then there is no further one.
+    has_ended: bool,
+}
+
+/// Measures, joins recorded runs, writes the files, and prints the tables.
+///
+/// Fails if a recorded run cannot be compared with this one, a server is replaced meanwhile, nothing could be measured, or
+/// a round of the only section fails. Other errors are shown in the tables and on the page.
+pub(crate) fn run(args: &CompareArgs) -> Result<()> {
+    let texts = args.words.iter().map(String::as_str);
+    let (files, texts): (Vec<&str>, Vec<&str>) =
+        texts.partition(|text| text.ends_with(".json") && !text.contains('='));
+    let recorded = files
+        .iter()
+        .map(|file| Ok((*file, Record::read_from(Path::new(file))?)));
+    let mut recorded = recorded.collect::<Result<Vec<_>>>()?;
+    let mut record = if texts.is_empty() && args.plan.is_none() && !recorded.is_empty() {
+        recorded.remove(0).1
+    } else {
+        let machine = Machine::describe();
+        for (file, earlier) in &recorded {
+            machine
+                .ensure_same(&earlier.machine)
+                .context((*file).to_owned())?;
+        }
+        measure(args, &texts, machine)?
+    };
+    for (file, earlier) in recorded {
+        record.join_run(earlier).context(file.to_owned())?;
+    }
+    save(args, &record)?;
+    print_text(&overview::text(&record));
+    print_text(&format!("\nwritten: {}", args.html.display()));
+    if let Some(folder) = &args.export {
+        export::write(folder, &record)?;
+        print_text(&format!(
+            "written: charts and tables in {}",
+            folder.display()
+        ));
+    }
+    let remarks: Vec<String> = record
+        .sections
+        .iter()
+        .flat_map(|one| one.remarks.clone())
+        .collect();
+    ensure!(
+        record.sections.iter().any(|one| !one.rows.is_empty()),
+        "nothing was measured: {}",
+        remarks.join("; ")
+    );
+    Ok(())
+}
+
+fn save(args: &CompareArgs, record: &Record) -> Result<()> {
+    if let Some(path) = &args.json {
+        write_text(path, &serde_json::to_string_pretty(record)?)?;
+    }
+    write_text(&args.html, &overview::page(record))
+}
+
+/// The questions of a command line. Texts without `=` name plans and subjects.
+fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
+    let (words, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
+    let words = parse_words(words)?;
+    let mut entries = args.plan.as_deref().map_or(Ok(Vec::new()), plan::in_file)?;
+    for name in names {
+        entries.extend(plan::named(name)?);
+    }
+    if entries.is_empty() && args.plan.is_none() {
+        entries = if words.is_empty() {
+            plan::named(plan::REPORT)?
+        } else {
+            vec![plan::selected_by(&words)]
+        };
+    }
+    let mut questions = plan::questions(entries, &words)?;
+    plan::keep_named(&mut questions, &args.names)?;
+    Ok(questions)
+}
+
+/// Measures all rounds, and writes the files after each.
+fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
+    let questions = questions(args, texts)?;
+    let sections = questions.iter().map(|one| section(args, one)).collect();
+    let mut record = Record {
+        machine,
+        systems: Vec::new(),
+        sections,
+    };
+    let has_times = questions.iter().all(|one| one.entry.seconds.is_some());
+    let minutes = args
+        .minutes
+        .or((has_times && args.rounds.is_none()).then_some(PLAN_MINUTES));
+    let time = minutes
+        .map(|minutes| Duration::try_from_secs_f64(60.0 * minutes))
+        .transpose();
+    let end = time.context("--minutes")?.map(|time| Instant::now() + time);
+    let servers = args.programs.find_systems()?;
+    let jobs = questions
+        .into_iter()
+        .map(|question| Job::new(args, question, &servers));
+    let mut jobs = jobs.collect::<Result<Vec<_>>>()?;
+    print_text(&overview::about(&record.machine).join("\n"));
+    let is_single = jobs.len() == 1;
+    // The most that a round has taken, divided by the expected time.
+    let mut slowness = 1.0_f64;
+    for number in 0.. {
+        let mut has_run = false;
+        for (index, job) in jobs.iter_mut().enumerate() {
+            let section = &record.sections[index];
+            let expected = job
+                .question
+                .entry
+                .seconds
+                .map(|each| each * job.systems.len().max(1) as f64);
+            let rounds = args.rounds.unwrap_or(job.question.subject.rounds);
+            let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
+            let (fits, rest) = match left {
+                None => (number < rounds, format!("round {} of {rounds}", number + 1)),
+                Some(left) => {
+                    let needed = if number == 0 {
+                        slowness * expected.unwrap_or(0.0)
+                    } else {
+                        section.seconds
+                    };
+                    (
+                        needed < left && section.runs == number,
+                        format!("{left:.0} s left"),
+                    )
+                }
+            };
+            if job.has_ended || !fits {
+                continue;
+            }
+            has_run = true;
+            print_text(&format!("== {} ({rest})", section.title));
+            // Without an expected time, only the first round tells whether all loads fit.
+            let deadline = end.filter(|_| number == 0 && expected.is_none());
+            let ended = job.run_round(args, number, deadline, &mut record, index)?;
+            slowness = slowness
+                .max(expected.map_or(0.0, |expected| record.sections[index].seconds / expected));
+            save(args, &record)?;
+            if is_single {
+                ended?;
+            }
+        }
+        if !has_run {
+            ensure!(number > 0, "the time is too short for any section");
+            break;
+        }
+    }
+    Ok(record)
+}
+
+/// The section for the results of a question.
+fn section(args: &CompareArgs, question: &Question) -> Section {
+    let (subject, entry) = (question.subject, &question.entry);
+    let options = args.machine_options();
+    let mut line = vec!["dovetail-bench".to_owned(), subject.name.to_owned()];
+    line.extend(texts_of(&question.given));
+    line.extend(args.rounds.map(|rounds| format!("--rounds={rounds}")));
+    line.extend(
+        args.minutes
+            .filter(|_| entry.seconds.is_none())
+            .map(|minutes| format!("--minutes={minutes}")),
+    );
+    line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
+    line.extend_from_slice(&options);
+    Section {
+        name: question.section_name(),
+        title: entry.title.as_deref().unwrap_or(subject.title).to_owned(),
+        text: entry.text.as_deref().unwrap_or(subject.text).to_owned(),
+        command: shell_line(&line),
+        subject: subject.name.to_owned(),
+        rivals: question.rival_words(),
+        options,
+        ..Section::default()
+    }
+}
+
+impl Job {
+    fn new(args: &CompareArgs, question: Question, servers: &[System]) -> Result<Self> {
+        let setting = |word| {
+            values_of(&question.words, word)
+                .first()
+                .map_or("", String::as_str)
+        };
+        let mut systems = Vec::new();
+        if question.subject.has_servers {
+            systems = servers.to_vec();
+            systems
+                .retain(|system| !matches!(system.kind, Kind::Null(_)) || setting("null") == "yes");
+            systems = variants::combine(systems, &question.server_words())?;
+        }
+        let pinning = Pinning {
+            server: args.cpu_server,
+            client: args.cpu_client,
+        }
+        .completed(setting("cores"))?;
+        Ok(Self {
+            question,
+            systems,
+            pinning,
+            failed: Vec::new(),
+            has_ended: false,
+        })
+    }
+
+    /// Measures a round, and adds its results to a section of the record. The inner error is that of the subject.
+    fn run_round(
+        &mut self,
+        args: &CompareArgs,
+        number: u32,
+        deadline: Option<Instant>,
+        record: &mut Record,
+        section: usize,
+    ) -> Result<Result<()>> {
+        let subject = self.question.subject;
+        let mut round = Round {
+            subject,
+            words: self.question.words.clone(),
+            systems: self.systems.clone(),
+            stage: Stage::new(
+                self.pinning,
+                args.dir.clone().unwrap_or_else(std::env::temp_dir),
+            ),
+            number,
+            seed: args.seed,
+            deadline,
+            failed: std::mem::take(&mut self.failed),
+            found: Findings::default(),
+        };
+        if !subject.has_servers {
+            let lab = crate::measure::process::Process(std::process::id());
+            let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
+            round
+                .stage
+                .note_version("dovetail-bench", version, Some(lab));
+            round
+                .systems
+                .push(System::new("dovetail", Kind::Dovetail(String::new()), []));
+        }
+        let begin = Instant::now();
+        let ended = self
+            .pinning
+            .on_client_core(|| (subject.measure)(&mut round))?;
+        let Findings {
+            rows,
+            mut remarks,
+            traces,
+        } = round.found;
+        remarks.extend(ended.as_ref().err().map(|error| format!("{error:#}")));
+        self.has_ended = ended.is_err() || rows.is_empty();
+        self.failed = round.failed;
+        let section = &mut record.sections[section];
+        section.seconds = begin.elapsed().as_secs_f64();
+        section.runs += 1;
+        section.add_results(rows, traces, remarks);
+        for system in round.stage.into_versions() {
+            record.add_system(system)?;
+        }
+        Ok(ended)
+    }
+}

@@ -1,0 +1,343 @@
+//! Turns the words of the user into questions: subjects with all their words.
+//!
+//! A plan is a list of subjects with words. The words of the user replace those of the plan.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::Deserialize;
+
+use crate::round::Subject;
+use crate::server::variants::{self, SERVER};
+use crate::subjects::SUBJECTS;
+use crate::words::{Role, Word, Words, parse_words, values_of};
+
+/// The plan with the most important results of all subjects. It runs if the user gives no words.
+pub(crate) const REPORT: &str = "report";
+
+/// The other plans: a name, and the command of each section.
+#[rustfmt::skip]
+pub(crate) const PLANS: &[(&str, &[&str])] = &[
+    ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
+    ("persist", &["writes", "snapshots bytes=16 quiet=yes cores=apart", "restart", "codec"]),
+    ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
+    ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
+    ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
+];
+
+/// Without the name of a subject or plan, the first row whose words are all given selects the subject.
+const SELECTED_BY: &[(&[&str], &str)] = &[
+    (&["policy", SERVER], "cache"),
+    (&["live"], "cache"),
+    (&["policy"], "eviction"),
+    (&["trace"], "eviction"),
+    (&["traces"], "eviction"),
+    (&["cache"], "eviction"),
+    (&["snapshot"], "snapshots"),
+    (&["snapshot-by"], "snapshots"),
+    (&["size"], "snapshots"),
+    (&["ack"], "acknowledgement"),
+    // Only writes depend on persistence and links.
+    (&["persistence"], "requests workload=set"),
+    (&["link"], "requests workload=set"),
+];
+
+/// A section of a plan. Without a name, a title or a text it has those of its subject.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Entry {
+    /// A short name.
+    pub(crate) name: Option<String>,
+    /// The title on the page.
+    pub(crate) title: Option<String>,
+    /// What is measured.
+    pub(crate) text: Option<String>,
+    /// The subject and its words.
+    command: String,
+    /// The expected time of a round for each server, in seconds.
+    pub(crate) seconds: Option<f64>,
+}
+
+/// A subject with its words.
+#[derive(Clone, Debug)]
+pub(crate) struct Question {
+    /// Where it comes from.
+    pub(crate) entry: Entry,
+    /// What is measured.
+    pub(crate) subject: &'static Subject,
+    /// The words that the plan or the user have given.
+    pub(crate) given: Words,
+    /// The same with the usual values of all other words.
+    pub(crate) words: Words,
+}
+
+/// The sections of a plan or a subject with this name.
+pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
+    if name == REPORT {
+        return Ok(serde_json::from_str(include_str!(
+            "../../plans/report.json"
+        ))?);
+    }
+    let plan = PLANS.iter().find(|(known, _)| *known == name);
+    Ok(plan
+        .map_or(&[name][..], |(_, commands)| commands)
+        .iter()
+        .copied()
+        .map(entry)
+        .collect())
+}
+
+/// The sections in a JSON file.
+pub(crate) fn in_file(path: &Path) -> Result<Vec<Entry>> {
+    let text =
+        std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+    serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
+}
+
+/// The section that words select by themselves.
+pub(crate) fn selected_by(words: &Words) -> Entry {
+    let has = |word: &&str| !values_of(words, word).is_empty();
+    let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
+    let command = row.map_or("requests", |(_, command)| command);
+    // A comparison of Dovetail's parts measures other servers only on request: they take most of the time.
+    let compares_parts = words
+        .iter()
+        .any(|(word, _)| word == "ack" || variants::is_known(word));
+    match compares_parts && !["eviction", "cache"].contains(&command) {
+        true => entry(&format!("{command} {SERVER}=dovetail")),
+        false => entry(command),
+    }
+}
+
+fn entry(command: &str) -> Entry {
+    Entry {
+        command: command.to_owned(),
+        ..Entry::default()
+    }
+}
+
+/// The questions of a plan. Each gets those words of the user that its subject understands.
+pub(crate) fn questions(entries: Vec<Entry>, words: &Words) -> Result<Vec<Question>> {
+    let questions = entries.into_iter().map(|entry| Question::new(entry, words));
+    let questions = questions.collect::<Result<Vec<_>>>()?;
+    let first = questions.first().context("the plan is empty")?;
+    for (word, _) in words {
+        if !questions
+            .iter()
+            .any(|question| understands(question.subject, word))
+        {
+            bail!(unknown_word(first.subject, word));
+        }
+    }
+    Ok(questions)
+}
+
+impl Question {
+    fn new(entry: Entry, of_user: &Words) -> Result<Self> {
+        let mut texts = entry.command.split_whitespace();
+        let subject = subject(texts.next().unwrap_or_default())?;
+        let mut given = parse_words(texts)?;
+        if let Some((word, _)) = given.iter().find(|(word, _)| !understands(subject, word)) {
+            bail!(unknown_word(subject, word));
+        }
+        let is_replaced = |name: &str, by: &Words| {
+            by.iter().any(|(word, _)| {
+                word == name || own_word(subject, word).is_some_and(|own| own.replaces == name)
+            })
+        };
+        given.retain(|(word, _)| !is_replaced(word, of_user));
+        given.extend(
+            of_user
+                .iter()
+                .filter(|(word, _)| understands(subject, word))
+                .cloned(),
+        );
+        let mut words = given.clone();
+        let missing = subject
+            .words
+            .iter()
+            .filter(|word| !is_replaced(word.name, &given));
+        words.extend(missing.map(|word| (word.name.to_owned(), word.usual_values())));
+        for (word, values) in &mut words {
+            if let Some(own) = own_word(subject, word) {
+                *values = own.checked(values)?;
+            }
+        }
+        Ok(Self {
+            entry,
+            subject,
+            given,
+            words,
+        })
+    }
+
+    /// The name of its section.
+    pub(crate) fn section_name(&self) -> String {
+        self.entry
+            .name
+            .as_deref()
+            .unwrap_or(self.subject.name)
+            .to_owned()
+    }
+
+    /// The given words that choose servers.
+    pub(crate) fn server_words(&self) -> Words {
+        let given = self.given.iter().cloned();
+        given
+            .filter(|(word, _)| own_word(self.subject, word).is_none())
+            .collect()
+    }
+
+    /// The given words whose values are systems.
+    pub(crate) fn rival_words(&self) -> Words {
+        let is_rival =
+            |word: &str| own_word(self.subject, word).is_none_or(|own| own.role == Role::List);
+        self.given
+            .iter()
+            .filter(|(word, _)| is_rival(word))
+            .cloned()
+            .collect()
+    }
+}
+
+/// The subject with this name.
+pub(crate) fn subject(name: &str) -> Result<&'static Subject> {
+    SUBJECTS.iter().copied().find(|one| one.name == name).with_context(|| {
+        format!("'{name}' is not of the form WORD=VALUE,VALUE, and no subject or plan: see `dovetail-bench list`")
+    })
+}
+
+/// Keeps only the sections with these names; without names all.
+pub(crate) fn keep_named(questions: &mut Vec<Question>, names: &[String]) -> Result<()> {
+    let known: Vec<String> = questions.iter().map(Question::section_name).collect();
+    for name in names {
+        ensure!(
+            known.contains(name),
+            "unknown section '{name}'; known are {}",
+            known.join(", ")
+        );
+    }
+    questions.retain(|question| names.is_empty() || names.contains(&question.section_name()));
+    Ok(())
+}
+
+fn own_word(subject: &Subject, name: &str) -> Option<&'static Word> {
+    subject.words.iter().find(|word| word.name == name)
+}
+
+fn understands(subject: &Subject, word: &str) -> bool {
+    own_word(subject, word).is_some() || (subject.has_servers && variants::is_known(word))
+}
+
+/// The message for a word that does not fit, with the words that do.
+fn unknown_word(subject: &Subject, word: &str) -> String {
+    let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
+    let mut text = format!(
+        "'{word}' does not belong to '{}'. Its words are {}.",
+        subject.title,
+        own.join(", ")
+    );
+    if subject.has_servers {
+        text += &format!(
+            " It can compare {}, or any directive of Dovetail.",
+            variants::WORDS.join(", ")
+        );
+        text.extend(variants::similar(word).map(|other| format!(" Did you mean {other}?")));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::texts_of;
+
+    /// The subject and the given words of each question.
+    fn asked(plan: &str, text: &str) -> Result<Vec<String>> {
+        let words = parse_words(text.split_whitespace())?;
+        let entries = if plan.is_empty() {
+            vec![selected_by(&words)]
+        } else {
+            named(plan)?
+        };
+        let line =
+            |one: &Question| format!("{} {}", one.subject.name, texts_of(&one.given).join(" "));
+        Ok(questions(entries, &words)?.iter().map(line).collect())
+    }
+
+    #[test]
+    fn every_plan_and_every_subject_is_valid() {
+        let plans = PLANS.iter().map(|(name, _)| *name).chain([REPORT]);
+        for name in plans.chain(SUBJECTS.iter().map(|subject| subject.name)) {
+            asked(name, "").expect(name);
+        }
+    }
+
+    #[test]
+    fn words_select_what_is_measured() {
+        for (text, begin) in [
+            ("policy=lfu,s3fifo trace=zipf", "eviction"),
+            ("policy=lfu server=redis", "cache"),
+            (
+                "ack=async,quorum clients=1",
+                "acknowledgement server=dovetail",
+            ),
+            (
+                "snapshot=fork,slices size=1G,2G",
+                "snapshots server=dovetail",
+            ),
+            ("link=none", "requests workload=set server=dovetail"),
+            ("threads=1,2", "requests server=dovetail"),
+            ("server=dovetail,redis", "requests"),
+            ("clients=1", "requests"),
+        ] {
+            assert_eq!(asked("", text).unwrap(), [format!("{begin} {text}")]);
+        }
+    }
+
+    #[test]
+    fn words_of_the_user_replace_those_of_a_plan_where_they_fit() {
+        assert_eq!(
+            asked("policy", "traces=x cache=1").unwrap(),
+            ["eviction traces=x cache=1"]
+        );
+        let persist = asked("persist", "bytes=9 source=aof").unwrap();
+        assert_eq!(persist[2..], ["restart bytes=9 source=aof", "codec "]);
+    }
+
+    #[test]
+    fn sections_are_selected_by_name() {
+        let mut all = questions(named(REPORT).unwrap(), &Words::new()).unwrap();
+        assert!(keep_named(&mut all, &["nosuch".to_owned()]).is_err());
+        keep_named(&mut all, &["tls".to_owned(), "strings".to_owned()]).unwrap();
+        assert_eq!(
+            all.iter().map(Question::section_name).collect::<Vec<_>>(),
+            ["strings", "tls"]
+        );
+    }
+
+    #[test]
+    fn errors_name_the_words_that_would_be_right() {
+        for (plan, text, part) in [
+            ("epoll", "", "is not of the form"),
+            ("", "poller=epoll,", "empty value"),
+            ("", "poller=epoll poller=poll", "given twice"),
+            (
+                "",
+                "pollers=epoll,poll",
+                "threads, or any directive of Dovetail. Did you mean poller?",
+            ),
+            (
+                "",
+                "snapshot=fork clients=1",
+                "Its words are size, keys, bytes, rate",
+            ),
+            ("", "policy=lru poller=epoll", "'poller' does not belong"),
+            ("memory", "shape=round", "known are str16, "),
+            ("cuts", "cut=61", "is not a number from 0 to 60"),
+        ] {
+            let error = asked(plan, text).unwrap_err().to_string();
+            assert!(error.contains(part), "{text}: {error}");
+        }
+    }
+}

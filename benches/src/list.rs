@@ -1,0 +1,73 @@
+//! `dovetail-bench list`: what can be measured, and with which words.
+
+use anyhow::Result;
+
+use crate::compare::plan::{self, PLANS, REPORT};
+use crate::load::workload;
+use crate::own;
+use crate::report::print_text;
+use crate::server::systems::Programs;
+use crate::server::variants;
+use crate::subjects::SUBJECTS;
+use crate::words::{Words, texts_of};
+
+/// Prints the plans, subjects, workloads, pollers and servers.
+pub(crate) fn everything(programs: &Programs) -> Result<()> {
+    let line = |kind: &str, name: &str, text: &str| {
+        print_text(format!("{kind:<10} {name:<16} {text}").trim_end())
+    };
+    line(
+        "plan",
+        REPORT,
+        "the most important results of most subjects, in ten minutes",
+    );
+    for (name, commands) in PLANS {
+        line("plan", name, &commands.join("; "));
+    }
+    for subject in SUBJECTS {
+        line("subject", subject.name, subject.title);
+    }
+    line("workloads", &workload::names().join(" "), "");
+    let pollers: Vec<&str> = own::pollers().map(|row| row.name).collect();
+    line("pollers", &pollers.join(" "), "");
+    for system in variants::combine(programs.find_systems()?, &[])? {
+        line("server", &system.name, &system.words.join(" "));
+    }
+    print_text("\n`dovetail-bench list NAME` shows the words of a subject or plan.");
+    Ok(())
+}
+
+/// Prints the words of subjects or plans, with the values that count unless the user gives others.
+pub(crate) fn words(names: &[String]) -> Result<()> {
+    for name in names {
+        for question in plan::questions(plan::named(name)?, &Words::new())? {
+            let subject = question.subject;
+            print_text(&format!(
+                "{}: {}; rounds: {}\n{}\n",
+                subject.name, subject.title, subject.rounds, subject.text
+            ));
+            for word in subject.words {
+                let values = crate::words::values_of(&question.words, word.name).join(",");
+                let usual = format!("{}={values}", word.name);
+                let allowed = word.allowed_names().join(", ");
+                let allowed = if allowed.is_empty() || word.usual == "all" {
+                    String::new()
+                } else {
+                    format!(" ({allowed})")
+                };
+                print_text(&format!("  {usual:<24} {}{allowed}", word.help));
+            }
+            texts_of(&question.server_words())
+                .iter()
+                .for_each(|text| print_text(&format!("  {text}")));
+            if subject.has_servers {
+                print_text(&format!(
+                    "  It can compare {}, or any directive of Dovetail.",
+                    variants::WORDS.join(", ")
+                ));
+            }
+            print_text("");
+        }
+    }
+    Ok(())
+}

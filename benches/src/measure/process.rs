@@ -1,0 +1,262 @@
+//! The CPU time, the memory and the written bytes of a process, read from `/proc`.
+//!
+//! `schedstat` has the CPU time of each thread in nanoseconds; it is exact while the thread sleeps.
+//! The split into user and system time, and the CPU time of ended children, come from `stat` in
+//! ticks of 10 ms.
+//! Interrupts are not counted separately: without `CONFIG_IRQ_TIME_ACCOUNTING` the kernel charges
+//! the receive path of loopback to the sender. This is the same for every server.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use crate::load::client::Fields;
+
+/// The length of a clock tick in `/proc`, which has 100 ticks per second on every Linux.
+const TICK_S: f64 = 0.01;
+
+/// A process of this machine, by its id. Its values can be read until it ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Process(pub(crate) u32);
+
+/// What a process has used, in seconds unless stated otherwise.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Usage {
+    /// CPU time of the threads that exist now. The value is exact.
+    pub(crate) cpu: f64,
+    /// CPU time in user mode, also of threads that have ended, in steps of 10 ms.
+    pub(crate) user: f64,
+    /// The same in the kernel.
+    pub(crate) system: f64,
+    /// CPU time of the children that have ended and been waited for, in steps of 10 ms.
+    pub(crate) children: f64,
+    /// How often a thread went to sleep voluntarily.
+    pub(crate) sleeps: f64,
+}
+
+impl Usage {
+    /// The difference to an earlier reading.
+    pub(crate) fn since(self, earlier: Self) -> Self {
+        Self {
+            cpu: (self.cpu - earlier.cpu).max(0.0),
+            user: self.user - earlier.user,
+            system: self.system - earlier.system,
+            children: self.children - earlier.children,
+            sleeps: (self.sleeps - earlier.sleeps).max(0.0),
+        }
+    }
+}
+
+impl Process {
+    /// A file such as `status` or `io`.
+    pub(crate) fn fields_of(self, file: &str) -> Result<Fields> {
+        let path = format!("/proc/{}/{file}", self.0);
+        Ok(Fields(
+            fs::read_to_string(&path).with_context(|| format!("reading {path}"))?,
+        ))
+    }
+
+    /// What the process has used since its start.
+    pub(crate) fn usage(self) -> Result<Usage> {
+        let [user, system, children_user, children_system] =
+            times_in(&self.fields_of("stat")?.0).context("stat has no times")?;
+        let mut usage = Usage {
+            user,
+            system,
+            children: children_user + children_system,
+            ..Usage::default()
+        };
+        for (id, times) in self.threads()? {
+            usage.cpu += times.run_ns as f64 / 1e9;
+            // The thread may have ended meanwhile.
+            if let Ok(status) = self.fields_of(&format!("task/{id}/status")) {
+                usage.sleeps += status.integer("voluntary_ctxt_switches")? as f64;
+            }
+        }
+        Ok(usage)
+    }
+
+    /// The result of `work`, and what the process has used meanwhile.
+    pub(crate) fn usage_during<T>(self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
+        let before = self.usage()?;
+        let result = work()?;
+        Ok((result, self.usage()?.since(before)))
+    }
+
+    /// All threads by their ids.
+    pub(crate) fn threads(self) -> Result<BTreeMap<u32, ThreadTimes>> {
+        let mut threads = BTreeMap::new();
+        for task in fs::read_dir(format!("/proc/{}/task", self.0))? {
+            let id = task?.file_name().to_string_lossy().parse()?;
+            // Skip threads that ended since the directory was read.
+            if let Ok(times) = self.clock_of(id).and_then(|clock| clock.times()) {
+                threads.insert(id, times);
+            }
+        }
+        Ok(threads)
+    }
+
+    /// The clock of the thread that has used the most CPU time so far.
+    pub(crate) fn busiest_thread(self) -> Result<ThreadClock> {
+        let busiest = self
+            .threads()?
+            .into_iter()
+            .max_by_key(|(_, times)| times.run_ns);
+        self.clock_of(busiest.context("the process has no threads")?.0)
+    }
+
+    fn clock_of(self, thread: u32) -> Result<ThreadClock> {
+        Ok(ThreadClock(File::open(format!(
+            "/proc/{}/task/{thread}/schedstat",
+            self.0
+        ))?))
+    }
+
+    /// The resident set, in bytes.
+    pub(crate) fn resident_bytes(self) -> Result<u64> {
+        Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
+    }
+
+    /// The resident set, plus the pages that only a child has: those that were copied after a fork, and those that the
+    /// child has allocated. To find these the kernel walks all pages of the child. The kernel never walks those of the
+    /// process itself, whose clients would have to wait.
+    pub(crate) fn bytes_with_children(self) -> Result<u64> {
+        // A child may end before it is read.
+        let children = self
+            .children()?
+            .into_iter()
+            .filter_map(|child| Self(child).private_bytes().ok());
+        Ok(self.resident_bytes()? + children.sum::<u64>())
+    }
+
+    fn private_bytes(self) -> Result<u64> {
+        let pages = self.fields_of("smaps_rollup")?;
+        Ok(1024 * (pages.integer("Private_Clean")? + pages.integer("Private_Dirty")?))
+    }
+
+    /// Every thread has a list of the children that it has started. To look for them among all processes would take
+    /// milliseconds of the core on which the clients measure how long they wait.
+    fn children(self) -> Result<Vec<u32>> {
+        let mut found = Vec::new();
+        for thread in self.threads()?.into_keys() {
+            match self.fields_of(&format!("task/{thread}/children")) {
+                Ok(list) => found.extend(
+                    list.0
+                        .split_whitespace()
+                        .filter_map(|id| id.parse::<u32>().ok()),
+                ),
+                // Some kernels have no such lists.
+                Err(error) if thread == self.0 => return Err(error),
+                // Another thread may have ended.
+                Err(_) => {}
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The seconds in the fields 14 to 17 of `stat`. Fields are counted from the last parenthesis, because the name before it
+/// may contain anything; the first field after it is number 3.
+fn times_in(stat: &str) -> Option<[f64; 4]> {
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(14 - 3);
+    let mut seconds = || Some(TICK_S * fields.next()?.parse::<f64>().ok()?);
+    Some([seconds()?, seconds()?, seconds()?, seconds()?])
+}
+
+/// How long a thread ran, and how long it was ready to run but had no core, in nanoseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ThreadTimes {
+    /// The time on a core. For a running thread the kernel updates it only at clock ticks.
+    pub(crate) run_ns: u64,
+    /// The time without a core.
+    pub(crate) wait_ns: u64,
+}
+
+impl ThreadTimes {
+    /// The difference to an earlier reading.
+    pub(crate) const fn since(self, earlier: Self) -> Self {
+        Self {
+            run_ns: self.run_ns.saturating_sub(earlier.run_ns),
+            wait_ns: self.wait_ns.saturating_sub(earlier.wait_ns),
+        }
+    }
+}
+
+/// The `schedstat` of one thread. The file stays open, so that reading is cheap.
+#[derive(Debug)]
+pub(crate) struct ThreadClock(File);
+
+impl ThreadClock {
+    /// The clock of the calling thread.
+    pub(crate) fn of_this_thread() -> Result<Self> {
+        Ok(Self(File::open("/proc/thread-self/schedstat")?))
+    }
+
+    /// The times since the start of the thread.
+    pub(crate) fn times(&self) -> Result<ThreadTimes> {
+        let mut text = [0; 96];
+        let length = self.0.read_at(&mut text, 0)?;
+        let mut words = std::str::from_utf8(&text[..length])?.split(' ');
+        let mut number = || {
+            words
+                .next()
+                .unwrap_or_default()
+                .parse()
+                .context("schedstat has no times")
+        };
+        Ok(ThreadTimes {
+            run_ns: number()?,
+            wait_ns: number()?,
+        })
+    }
+}
+
+/// CPU time of the calling thread, in nanoseconds. The thread sleeps briefly, so that the kernel updates the value.
+pub(crate) fn thread_cpu_ns() -> u64 {
+    thread::sleep(Duration::from_micros(100));
+    let times = ThreadClock::of_this_thread().and_then(|clock| clock.times());
+    times.unwrap_or_default().run_ns
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn times_are_found_after_a_name_with_parentheses_and_spaces() {
+        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 100 0 0 0 100 200 400 800 20 0 1 0 12 0 0";
+        assert_eq!(times_in(stat), Some([1.0, 2.0, 4.0, 8.0]));
+        assert_eq!(times_in("7 (x) S 1"), None);
+    }
+
+    #[test]
+    fn values_of_this_process_can_be_read() {
+        let own = Process(std::process::id());
+        assert!(thread_cpu_ns() > 0 && own.usage().unwrap().cpu > 0.0);
+        assert!(own.busiest_thread().is_ok());
+        assert!(own.resident_bytes().unwrap() > 4096);
+        assert!(own.fields_of("io").unwrap().integer("write_bytes").is_ok());
+    }
+
+    #[test]
+    fn memory_of_a_child_is_included() {
+        let own = Process(std::process::id());
+        let mut cat = Command::new("cat")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        let private = Process(cat.id()).private_bytes().unwrap();
+        assert!(own.children().unwrap().contains(&cat.id()));
+        assert!(private > 0 && own.bytes_with_children().unwrap() > private);
+        drop(cat.stdin.take());
+        cat.wait().unwrap();
+        assert!(!own.children().unwrap().contains(&cat.id()));
+    }
+}

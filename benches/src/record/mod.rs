@@ -1,0 +1,263 @@
+//! The record of a run, which `--json` writes, and the rules for what may be in one table.
+
+pub(crate) mod row;
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+use self::row::Row;
+use crate::measure::machine::Machine;
+use crate::server::stage::SystemVersion;
+use crate::trace::facts::Facts;
+use crate::words::{Load, Words, shell_line, texts_of};
+
+/// All results of a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// The machine and the time.
+    pub(crate) machine: Machine,
+    /// The measured servers.
+    pub(crate) systems: Vec<SystemVersion>,
+    /// The sections of the page, also those that did not fit into the time.
+    pub(crate) sections: Vec<Section>,
+}
+
+/// A subject with its results.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Section {
+    /// A short name: that of the subject, or of the entry in a plan.
+    pub(crate) name: String,
+    /// The title on the page.
+    pub(crate) title: String,
+    /// What was measured.
+    pub(crate) text: String,
+    /// The command that repeats the measurement.
+    pub(crate) command: String,
+    /// The name of the subject.
+    pub(crate) subject: String,
+    /// The words whose values are systems.
+    pub(crate) rivals: Words,
+    /// The options that choose programs, cores and the disk.
+    pub(crate) options: Vec<String>,
+    /// The time of the last round, in seconds; 0 if there was none.
+    pub(crate) seconds: f64,
+    /// The number of rounds.
+    pub(crate) runs: u32,
+    /// The results.
+    pub(crate) rows: Vec<Row>,
+    /// The traces that were replayed.
+    pub(crate) traces: Vec<Facts>,
+    /// Why values are missing or cannot be compared.
+    pub(crate) remarks: Vec<String>,
+}
+
+impl Record {
+    /// Reads a recorded run.
+    pub(crate) fn read_from(path: &Path) -> Result<Self> {
+        let text =
+            fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("{} is not the record of a comparison", path.display()))
+    }
+
+    /// Adds a server, which must be the same program as before.
+    pub(crate) fn add_system(&mut self, system: SystemVersion) -> Result<()> {
+        let known = self.systems.iter().find(|known| known.name == system.name);
+        let Some(known) = known else {
+            self.systems.push(system);
+            return Ok(());
+        };
+        ensure!(
+            known.build == system.build,
+            "the build differs: {} was {} (build {}) in one run and {} (build {}) in the other. Measure both \
+             in one run, one of them with --peer NAME=COMMAND",
+            system.name,
+            known.version,
+            known.build,
+            system.version,
+            system.build
+        );
+        Ok(())
+    }
+
+    /// Adds the results of another run to the tables. Fails if the runs differ in machine, build, data or load, and says
+    /// in what.
+    pub(crate) fn join_run(&mut self, other: Self) -> Result<()> {
+        self.machine.ensure_same(&other.machine)?;
+        for system in other.systems {
+            self.add_system(system)?;
+        }
+        for section in other.sections {
+            let known = self
+                .sections
+                .iter_mut()
+                .find(|known| known.name == section.name);
+            known
+                .with_context(|| format!("it measures something else: {}", section.title))?
+                .join_section(section)?;
+        }
+        Ok(())
+    }
+}
+
+impl Section {
+    /// Adds results. Those of a system under a load that is known become further rounds of its row.
+    pub(crate) fn add_results(&mut self, rows: Vec<Row>, traces: Vec<Facts>, remarks: Vec<String>) {
+        for row in rows {
+            match self
+                .rows
+                .iter_mut()
+                .find(|known| known.load == row.load && known.system == row.system)
+            {
+                Some(known) => known.add_rounds(row),
+                None => self.rows.push(row),
+            }
+        }
+        add_new(&mut self.traces, traces);
+        add_new(&mut self.remarks, remarks);
+    }
+
+    fn join_section(&mut self, other: Self) -> Result<()> {
+        ensure!(
+            self.options == other.options,
+            "the machine was used differently: with the options '{}' there, and '{}' here",
+            other.options.join(" "),
+            self.options.join(" ")
+        );
+        ensure_common_load(&self.rows, &other.rows)?;
+        for (word, values) in other.rivals {
+            match self.rivals.iter_mut().find(|(known, _)| *known == word) {
+                Some((_, known)) => add_new(known, values),
+                None => self.rivals.push((word, values)),
+            }
+        }
+        self.runs = self.runs.min(other.runs);
+        self.add_results(other.rows, other.traces, other.remarks);
+        Ok(())
+    }
+
+    /// The command that measures all systems under one load again.
+    pub(crate) fn command_for_load(&self, load: &Load) -> String {
+        let mut words = vec!["dovetail-bench".to_owned(), self.subject.clone()];
+        words.extend(texts_of(&self.rivals));
+        words.extend(Vec::from(load.clone()));
+        words.extend(["--rounds".to_owned(), self.runs.to_string()]);
+        words.extend_from_slice(&self.options);
+        shell_line(&words)
+    }
+}
+
+/// Appends the items that the list does not have yet.
+pub(crate) fn add_new<T: PartialEq>(list: &mut Vec<T>, items: impl IntoIterator<Item = T>) {
+    for item in items {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+}
+
+/// The items without repetitions, in the order of their first appearance.
+pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut list = Vec::new();
+    add_new(&mut list, items);
+    list
+}
+
+/// Fails if two runs have no load in common, and names the words in which the most similar loads differ.
+fn ensure_common_load(here: &[Row], there: &[Row]) -> Result<()> {
+    let beside = |one: &Load, other: &Load| one.only(|word| one.given(word) != other.given(word));
+    let pairs = here
+        .iter()
+        .flat_map(|one| there.iter().map(move |other| (&one.load, &other.load)));
+    let differences = pairs.map(|(one, other)| (beside(one, other), beside(other, one)));
+    match differences.min_by_key(|(one, other)| one.0.len() + other.0.len()) {
+        Some((one, other)) if one != other => {
+            bail!("the data or the load differ: '{other}' there, and '{one}' here")
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::row::row;
+    use super::*;
+
+    fn record(poller: &str, keys: u32) -> Record {
+        let section = Section {
+            name: "requests".to_owned(),
+            subject: "requests".to_owned(),
+            rivals: vec![("poller".to_owned(), vec![poller.to_owned()])],
+            runs: 2,
+            rows: vec![row(
+                &format!("clients=16 keys={keys}"),
+                poller,
+                "us",
+                &[1.0, 2.0],
+            )],
+            ..Section::default()
+        };
+        let [name, version, build] = ["dovetail", "dovetail 1", "a"].map(str::to_owned);
+        Record {
+            systems: vec![SystemVersion {
+                name,
+                version,
+                build,
+            }],
+            sections: vec![section],
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn equal_loads_are_one_row_whose_command_has_all_rivals() {
+        let mut both = record("epoll", 5);
+        for poller in ["io_uring", "epoll"] {
+            let text = serde_json::to_string(&record(poller, 5)).unwrap();
+            both.join_run(serde_json::from_str(&text).unwrap()).unwrap();
+        }
+        let section = &both.sections[0];
+        let rounds: Vec<usize> = section
+            .rows
+            .iter()
+            .map(|row| row.figures[0].values.len())
+            .collect();
+        assert_eq!(rounds, [4, 2]);
+        let command = "dovetail-bench requests poller=epoll,io_uring clients=16 keys=5 --rounds 2";
+        assert_eq!(section.command_for_load(&section.rows[0].load), command);
+    }
+
+    type Change = fn(&mut Record);
+
+    #[test]
+    fn unlike_runs_are_refused_with_what_differs() {
+        let cases: [(Change, &str); 4] = [
+            (
+                |other| *other = record("io_uring", 99),
+                "the data or the load differ: 'keys=99' there, and 'keys=5' here",
+            ),
+            (
+                |other| other.machine.cores = 64,
+                "the machine differs: 64 cores there, and 0 cores here",
+            ),
+            (
+                |other| other.systems[0].build = "b".to_owned(),
+                "the build differs: dovetail was",
+            ),
+            (
+                |other| other.sections[0].name = "snapshots".to_owned(),
+                "it measures something else",
+            ),
+        ];
+        for (change, expected) in cases {
+            let mut other = record("io_uring", 5);
+            change(&mut other);
+            let error = record("epoll", 5).join_run(other).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}

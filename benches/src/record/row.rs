@@ -1,0 +1,222 @@
+//! What a subject returns: a row with the figures of one system under one load.
+
+use serde::{Deserialize, Serialize};
+
+use crate::measure::latency::Percentiles;
+use crate::measure::stats::Stats;
+use crate::server::systems::{Kind, System};
+use crate::words::Load;
+
+/// The results of one system under one load, in all rounds so far.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Row {
+    /// The load.
+    pub(crate) load: Load,
+    /// The name of the system.
+    pub(crate) system: String,
+    /// The type of the system.
+    pub(crate) kind: Kind,
+    /// What was measured.
+    pub(crate) figures: Vec<Figure>,
+    /// Results that are no numbers, and warnings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notes: Vec<String>,
+    /// Results that are lines in a chart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) curves: Vec<Curve>,
+}
+
+/// One quantity, with its value in each round.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Figure {
+    /// What was measured, with the unit.
+    pub(crate) what: String,
+    /// How the values are shown.
+    pub(crate) shown: Shown,
+    /// One value for each round.
+    pub(crate) values: Vec<f64>,
+}
+
+/// How a figure is shown. The first two have a chart and a table that compare the systems. The others are a column in the
+/// table of details, with one number for all rounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Shown {
+    /// Small values are better, as with a cost.
+    LessIsBetter,
+    /// Large values are better, as with a rate.
+    MoreIsBetter,
+    /// The median.
+    Median,
+    /// The highest value.
+    Highest,
+    /// The sum.
+    Sum,
+}
+
+/// A line in a chart.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Curve {
+    /// The chart.
+    pub(crate) plot: Plot,
+    /// Whether the points are computed instead of measured. The line then has dashes.
+    pub(crate) is_computed: bool,
+    /// The points of each round.
+    pub(crate) rounds: Vec<Vec<(f64, f64)>>,
+}
+
+/// A chart that a subject defines.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Plot {
+    /// The title.
+    pub(crate) title: String,
+    /// The horizontal axis. If this is a word of the load, rows that differ only in that word share a line.
+    pub(crate) x: String,
+    /// The vertical axis.
+    pub(crate) y: String,
+    /// Whether the vertical axis is logarithmic.
+    pub(crate) is_log: bool,
+    /// Whether each system has its own chart, because the lines would hide each other.
+    pub(crate) is_apart: bool,
+    /// A value that is marked as the goal.
+    pub(crate) goal: Option<f64>,
+}
+
+impl Row {
+    /// A row without results.
+    pub(crate) fn new(load: &Load, system: &System) -> Self {
+        Self {
+            load: load.clone(),
+            system: system.name.clone(),
+            kind: system.kind.clone(),
+            figures: Vec::new(),
+            notes: Vec::new(),
+            curves: Vec::new(),
+        }
+    }
+
+    /// Adds a value. One that is missing or not finite, such as a ratio to 0, is left out.
+    pub(crate) fn put(&mut self, shown: Shown, what: &str, value: impl Into<Option<f64>>) {
+        let Some(value) = value.into().filter(|value| value.is_finite()) else {
+            return;
+        };
+        match self.figures.iter_mut().find(|known| known.what == what) {
+            Some(known) => known.values.push(value),
+            None => self.figures.push(Figure {
+                what: what.to_owned(),
+                shown,
+                values: vec![value],
+            }),
+        }
+    }
+
+    /// Adds a value that is compared, and of which less is better.
+    pub(crate) fn less(&mut self, what: &str, value: impl Into<Option<f64>>) {
+        self.put(Shown::LessIsBetter, what, value);
+    }
+
+    /// Adds a value that is compared, and of which more is better.
+    pub(crate) fn more(&mut self, what: &str, value: impl Into<Option<f64>>) {
+        self.put(Shown::MoreIsBetter, what, value);
+    }
+
+    /// Adds a detail, whose median is shown.
+    pub(crate) fn detail(&mut self, what: &str, value: impl Into<Option<f64>>) {
+        self.put(Shown::Median, what, value);
+    }
+
+    /// Adds latencies as details. Their names begin with `prefix`.
+    pub(crate) fn latency_details(&mut self, prefix: &str, us: Percentiles) {
+        for (name, value) in [
+            ("p50 us", us.p50),
+            ("p99 us", us.p99),
+            ("p99.9 us", us.p999),
+        ] {
+            self.detail(&format!("{prefix}{name}"), value);
+        }
+        self.put(Shown::Highest, &format!("{prefix}max ms"), us.max / 1e3);
+    }
+
+    /// Adds a note, unless the row has it already.
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        let text = text.into();
+        if !self.notes.contains(&text) {
+            self.notes.push(text);
+        }
+    }
+
+    /// Adds a line to a chart.
+    pub(crate) fn draw_curve(&mut self, plot: &Plot, is_computed: bool, points: Vec<(f64, f64)>) {
+        match self
+            .curves
+            .iter_mut()
+            .find(|known| known.plot == *plot && known.is_computed == is_computed)
+        {
+            Some(known) => known.rounds.push(points),
+            None => self.curves.push(Curve {
+                plot: plot.clone(),
+                is_computed,
+                rounds: vec![points],
+            }),
+        }
+    }
+
+    /// One number for all rounds of a figure, if the row has that figure.
+    pub(crate) fn value_of(&self, what: &str) -> Option<f64> {
+        let figure = self.figures.iter().find(|known| known.what == what)?;
+        let values = figure.values.iter().copied();
+        Some(match figure.shown {
+            Shown::Sum => values.sum(),
+            Shown::Highest => Stats::of(values).high,
+            _ => Stats::of(values).median,
+        })
+    }
+
+    /// Adds the results of further rounds.
+    pub(super) fn add_rounds(&mut self, again: Self) {
+        for figure in again.figures {
+            for value in figure.values {
+                self.put(figure.shown, &figure.what, value);
+            }
+        }
+        for curve in again.curves {
+            for points in curve.rounds {
+                self.draw_curve(&curve.plot, curve.is_computed, points);
+            }
+        }
+        again.notes.into_iter().for_each(|text| self.note(text));
+    }
+}
+
+/// A row of Dovetail, or of a peer if the name begins with `redis`, with values of which less is better.
+#[cfg(test)]
+pub(crate) fn row(load: &str, system: &str, what: &str, values: &[f64]) -> Row {
+    let kind = if system.starts_with("redis") {
+        Kind::Peer
+    } else {
+        Kind::Dovetail(system.to_owned())
+    };
+    let mut row = Row::new(&crate::words::load(load), &System::new(system, kind, []));
+    values.iter().for_each(|&value| row.less(what, value));
+    row
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_become_one_number_as_the_figure_says() {
+        let mut all = row("a=1", "x", "", &[]);
+        for value in [1.0, 2.0, 9.0, f64::NAN] {
+            let mut one = row("a=1", "x", "median", &[value]);
+            one.put(Shown::Highest, "highest", value);
+            one.put(Shown::Sum, "sum", value);
+            one.note("once");
+            all.add_rounds(one);
+        }
+        let values = ["median", "highest", "sum", "none"].map(|what| all.value_of(what));
+        assert_eq!(values, [Some(2.0), Some(9.0), Some(12.0), None]);
+        assert_eq!(all.notes, ["once"]);
+    }
+}

@@ -1,0 +1,263 @@
+//! What is shown of a section, as blocks with a title, a picture and a table. The terminal, the page and the exported files
+//! all show these blocks.
+
+use super::bars::{self, Group};
+use super::chart::Chart;
+use super::comparison::{Comparison, comparisons};
+use super::{Table, capital, curves, number, traces};
+use crate::measure::stats::Stats;
+use crate::record::row::{Row, Shown};
+use crate::record::{Section, distinct};
+use crate::server::systems::Kind;
+use crate::words::Load;
+
+/// A part of a section.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    /// What it shows.
+    pub(super) title: String,
+    /// The same for the page, with hints for the reader.
+    pub(super) caption: String,
+    /// Groups of bars.
+    pub(super) bars: Vec<Group>,
+    /// Line charts.
+    pub(super) charts: Vec<Chart>,
+    /// The table for readers.
+    pub(super) table: Option<Table>,
+    /// The table for programs, if it is another one.
+    pub(super) exact: Option<Table>,
+}
+
+impl Block {
+    fn new(title: &str, table: Option<Table>) -> Self {
+        Self {
+            title: title.to_owned(),
+            caption: capital(title),
+            table,
+            ..Self::default()
+        }
+    }
+
+    /// Curves if the loads differ in a number, and otherwise bars.
+    fn with_picture(mut self, comparison: &Comparison) -> Self {
+        match curves::of_comparison(comparison) {
+            Some(charts) => self.charts = charts,
+            None => self.bars = bars::groups(comparison),
+        }
+        self
+    }
+}
+
+/// The rows of a section with only those words that tell their loads apart, and with short names of the systems; and the
+/// words that are the same in all rows.
+pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
+    let mut rows = section.rows.clone();
+    let first = rows.first().map(|row| row.load.clone()).unwrap_or_default();
+    let mut common = first.only(|word| {
+        rows.iter()
+            .all(|row| row.load.given(word) == first.given(word))
+    });
+    if common == first && !common.0.is_empty() {
+        // The first word names the only load.
+        common.0.remove(0);
+    }
+    let prefix = common_prefix(&rows);
+    for row in &mut rows {
+        row.load = row.load.only(|word| common.given(word).is_none());
+        row.system.drain(..prefix);
+    }
+    (rows, common)
+}
+
+/// The length of what the names of all systems begin with, up to the end of a word; 0 if a peer takes part.
+fn common_prefix(rows: &[Row]) -> usize {
+    let names = distinct(rows.iter().map(|row| &row.system));
+    if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {
+        return 0;
+    }
+    let ends = names[0].match_indices(['-', ' ']).map(|(at, _)| at + 1);
+    ends.filter(|&end| names.iter().all(|name| name.starts_with(&names[0][..end])))
+        .max()
+        .unwrap_or(0)
+}
+
+/// All blocks of a section.
+pub(super) fn blocks(section: &Section) -> Vec<Block> {
+    let (rows, common) = shortened(section);
+    let mut blocks = Vec::new();
+    if !section.traces.is_empty() {
+        blocks.push(Block::new(
+            "traces",
+            Some(traces::facts_table(&section.traces)),
+        ));
+    }
+    if let Some(all) = traces::over_traces(&rows, &common) {
+        let mut block =
+            Block::new(&all.what, Some(traces::distribution_table(&all))).with_picture(&all);
+        block.caption += "; each trace counts once, and lines go from the best to the worst trace";
+        blocks.push(block);
+    }
+    for comparison in comparisons(&rows) {
+        let block =
+            Block::new(&comparison.what, Some(comparison.to_table())).with_picture(&comparison);
+        blocks.push(Block {
+            caption: caption(&comparison),
+            exact: Some(exact_values(&comparison, &common)),
+            ..block
+        });
+    }
+    for (title, charts) in curves::of_subject(&rows) {
+        blocks.push(Block {
+            charts,
+            ..Block::new(&title, None)
+        });
+    }
+    let last = [
+        ("details", details(&rows)),
+        ("all traces and sizes", traces::summary_table(&rows)),
+    ];
+    blocks.extend(
+        last.into_iter()
+            .filter_map(|(title, table)| Some(Block::new(title, Some(table?)))),
+    );
+    blocks
+}
+
+/// What was measured, the number of measurements, and their range.
+fn caption(comparison: &Comparison) -> String {
+    let runs = comparison
+        .all_scores()
+        .map(|score| score.values.len())
+        .max();
+    let mut text = capital(&comparison.what);
+    if comparison.is_more_better {
+        text.push_str(", more is better");
+    }
+    if let Some(runs) = runs.filter(|runs| *runs > 1) {
+        let spread = Stats::of(comparison.all_scores().map(|score| score.stats.spread()));
+        text += &format!(
+            "; median of {runs}, whose range is typically {:.0} %",
+            100.0 * spread.median
+        );
+    }
+    text
+}
+
+/// A line for each system under each load, with all words of the load and numbers that are not rounded.
+fn exact_values(comparison: &Comparison, common: &Load) -> Table {
+    let loads = comparison
+        .lines
+        .iter()
+        .map(|line| &line.load)
+        .chain([common]);
+    let words = distinct(
+        loads
+            .flat_map(|load| &load.0)
+            .map(|(word, _)| word.as_str()),
+    );
+    let mut table = Table::new(
+        &[
+            &["row"],
+            &words[..],
+            &["system", "median", "lowest", "highest", "rounds"],
+        ]
+        .concat(),
+    );
+    for line in &comparison.lines {
+        for score in &line.scores {
+            let mut cells = vec![line.load.short_name()];
+            for word in &words {
+                let text = line.load.given(word).unwrap_or(common.text_of(word));
+                cells.push(
+                    crate::words::number(text).map_or(text.to_owned(), |value| value.to_string()),
+                );
+            }
+            cells.push(score.system.clone());
+            let Stats { median, low, high } = score.stats;
+            cells.extend(
+                [median, low, high, score.values.len() as f64].map(|value| value.to_string()),
+            );
+            table.row(cells);
+        }
+    }
+    table
+}
+
+/// A line for each row, with a column for each detail, and the notes; `None` if there are neither.
+fn details(rows: &[Row]) -> Option<Table> {
+    let figures = rows.iter().flat_map(|row| &row.figures);
+    let figures =
+        figures.filter(|one| !matches!(one.shown, Shown::LessIsBetter | Shown::MoreIsBetter));
+    let columns = distinct(figures.map(|one| one.what.as_str()));
+    let has_notes = rows.iter().any(|row| !row.notes.is_empty());
+    let mut header = [&["", "system"], &columns[..]].concat();
+    header.extend(has_notes.then_some("notes"));
+    let mut table = Table::new(&header);
+    let text = |value: f64| {
+        if value.fract() == 0.0 {
+            value.to_string()
+        } else {
+            number(value)
+        }
+    };
+    for row in rows {
+        let mut cells = vec![row.load.short_name(), row.system.clone()];
+        cells.extend(
+            columns
+                .iter()
+                .map(|what| row.value_of(what).map_or("-".to_owned(), text)),
+        );
+        cells.extend(has_notes.then(|| row.notes.join("; ")));
+        table.row(cells);
+    }
+    (header.len() > 2).then_some(table)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::row::row;
+
+    #[test]
+    fn common_beginning_of_names_is_left_out_unless_peers_take_part() {
+        for (names, prefix) in [
+            (
+                ["dovetail-epoll all", "dovetail-epoll async"],
+                "dovetail-epoll ",
+            ),
+            (["dovetail-epoll", "dovetail-poll"], "dovetail-"),
+            (["dovetail-epoll", "dovetail-epoll"], ""),
+            (["redis-8.0.6", "redis-8.2.3"], ""),
+            (["lru", "lfu"], ""),
+        ] {
+            assert_eq!(
+                common_prefix(&names.map(|name| row("", name, "", &[]))),
+                prefix.len(),
+                "{names:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn details_have_the_words_that_differ_and_the_notes() {
+        let mut rows = ["w=get clients=1 keys=5", "w=set clients=2 keys=5"]
+            .map(|load| row(load, "a", "us", &[1.0]));
+        rows[0].detail("p50", 1.2345);
+        rows[1].note("INVALID");
+        let section = Section {
+            rows: rows.into(),
+            ..Section::default()
+        };
+        assert_eq!(shortened(&section).1.to_string(), "keys=5");
+        let table = blocks(&section).remove(1).table.unwrap();
+        let lines: Vec<String> = table.rows.iter().map(|cells| cells.join("|")).collect();
+        assert_eq!(
+            lines,
+            [
+                "|system|p50|notes",
+                "get, clients 1|a|1.23|",
+                "set, clients 2|a|-|INVALID"
+            ]
+        );
+    }
+}

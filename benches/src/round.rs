@@ -1,0 +1,346 @@
+//! The runner: one round of a subject measures every system under every load, in an order that changes.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+
+use crate::record::row::Row;
+use crate::server::process::Server;
+use crate::server::stage::Stage;
+use crate::server::systems::System;
+use crate::trace::facts::Facts;
+use crate::words::{Load, Role, Word, Words, values_of};
+
+/// Something that can be measured.
+#[derive(Debug)]
+pub(crate) struct Subject {
+    /// The name on the command line.
+    pub(crate) name: &'static str,
+    /// The title on the page.
+    pub(crate) title: &'static str,
+    /// What is measured.
+    pub(crate) text: &'static str,
+    /// The words that it understands, apart from those that choose servers.
+    pub(crate) words: &'static [Word],
+    /// Whether it measures servers. Otherwise it runs in this process.
+    pub(crate) has_servers: bool,
+    /// The usual number of rounds.
+    pub(crate) rounds: u32,
+    /// Measures one round.
+    pub(crate) measure: fn(&mut Round) -> Result<()>,
+}
+
+/// One round of a subject. The subject may change the words and the systems before it measures them.
+#[derive(Debug)]
+pub(crate) struct Round {
+    /// The subject.
+    pub(crate) subject: &'static Subject,
+    /// All words with their values, also the usual ones.
+    pub(crate) words: Words,
+    /// The systems to measure.
+    pub(crate) systems: Vec<System>,
+    /// Starts the servers.
+    pub(crate) stage: Stage,
+    /// The number of this round, from 0.
+    pub(crate) number: u32,
+    /// The seed of all random choices. It is the same in all rounds.
+    pub(crate) seed: u64,
+    /// After this time no further load begins.
+    pub(crate) deadline: Option<Instant>,
+    /// The loads and systems that have failed in this or an earlier round. They are not measured again.
+    pub(crate) failed: Vec<(Load, String)>,
+    /// The results.
+    pub(crate) found: Findings,
+}
+
+/// What a round has found.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// A row for each system under each load.
+    pub(crate) rows: Vec<Row>,
+    /// Why values are missing or cannot be compared.
+    pub(crate) remarks: Vec<String>,
+    /// The traces that were replayed.
+    pub(crate) traces: Vec<Facts>,
+}
+
+/// One measurement: a system under a load.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Trial<'a> {
+    /// The system.
+    pub(crate) system: &'a System,
+    /// The load.
+    pub(crate) load: &'a Load,
+    /// Starts the servers.
+    pub(crate) stage: &'a Stage,
+    /// The seed of all random choices: the same for all systems, and another one in each round.
+    pub(crate) seed: u64,
+    /// Whether this is the first round. Values that hardly vary are measured only then.
+    pub(crate) is_first: bool,
+}
+
+impl Trial<'_> {
+    /// Starts the system without data, with further options.
+    pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
+        self.stage
+            .start_empty(&self.system.with_options(options.iter().copied()))
+    }
+}
+
+impl Round {
+    /// Makes each system one system for each value of a word, which [`System::variant`] then holds.
+    pub(crate) fn split_systems_by(&mut self, word: &str) {
+        let mut all = Vec::new();
+        for system in &self.systems {
+            for value in values_of(&self.words, word) {
+                let mut variant = system.clone();
+                variant.name = format!("{} {value}", system.name);
+                variant.variant.clone_from(value);
+                all.push(variant);
+            }
+        }
+        self.systems = all;
+    }
+
+    /// All combinations of the values. Loads with the same data follow each other.
+    pub(crate) fn loads(&self) -> Vec<Load> {
+        let mut words: Vec<&Word> = self.subject.words.iter().collect();
+        words.retain(|word| {
+            word.role != Role::List && !values_of(&self.words, word.name).is_empty()
+        });
+        let first = |word: &&Word| (word.name.to_owned(), String::new());
+        let mut loads = vec![Load(words.iter().map(first).collect())];
+        let mut places: Vec<usize> = (0..words.len()).collect();
+        places.sort_by_key(|&place| words[place].role != Role::Data);
+        for place in places {
+            let values = values_of(&self.words, words[place].name);
+            let with = |load: Load| {
+                values.iter().map(move |value| {
+                    let mut load = load.clone();
+                    load.0[place].1.clone_from(value);
+                    load
+                })
+            };
+            loads = loads.into_iter().flat_map(with).collect();
+        }
+        loads
+    }
+
+    /// Measures every system under every load. An error ends only the measurements of one system under one load.
+    pub(crate) fn measure_each(
+        &mut self,
+        mut measure: impl FnMut(Trial<'_>, &mut Row) -> Result<()>,
+    ) -> Result<()> {
+        self.measure_prepared(|_, _| Ok(()), |trial, (), row| measure(trial, row))
+    }
+
+    /// The same, but under each load all systems are prepared first, so that their measurements follow each other
+    /// closely. `prepare` gets what it returned for the previous load, such as a filled server, if the data are the same.
+    pub(crate) fn measure_prepared<T>(
+        &mut self,
+        mut prepare: impl FnMut(Trial<'_>, Option<T>) -> Result<T>,
+        mut measure: impl FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()>,
+    ) -> Result<()> {
+        ensure!(
+            !self.systems.is_empty(),
+            "nothing to measure: no server was found"
+        );
+        let loads = self.loads();
+        let bar = progress(loads.len() * self.systems.len());
+        let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
+        let mut data = Load::default();
+        for load in &loads {
+            if self.deadline.is_some_and(|end| Instant::now() > end) {
+                self.found
+                    .remarks
+                    .push(format!("no time was left for {load}"));
+                continue;
+            }
+            let is_data = |name: &str| {
+                self.subject
+                    .words
+                    .iter()
+                    .any(|word| word.name == name && word.role == Role::Data)
+            };
+            if std::mem::replace(&mut data, load.only(is_data)) != data {
+                kept.fill_with(|| None);
+            }
+            let order = order(self.systems.len(), self.number, self.seed);
+            for (is_prepared, &index) in [false, true]
+                .into_iter()
+                .flat_map(|step| order.iter().map(move |index| (step, index)))
+            {
+                let system = &self.systems[index];
+                let key = (load.clone(), system.name.clone());
+                bar.set_message(format!("{}: {load}", system.name));
+                bar.inc(u64::from(is_prepared));
+                if self.failed.contains(&key) {
+                    continue;
+                }
+                let seed = self.seed.wrapping_add(u64::from(self.number));
+                let trial = Trial {
+                    system,
+                    load,
+                    stage: &self.stage,
+                    seed,
+                    is_first: self.number == 0,
+                };
+                let mut row = Row::new(load, system);
+                let state = match kept[index].take() {
+                    Some(mut state) if is_prepared => {
+                        measure(trial, &mut state, &mut row).map(|()| state)
+                    }
+                    earlier => prepare(trial, earlier),
+                };
+                // After an error the server is not used again, because it may still be busy.
+                match state {
+                    Ok(state) => {
+                        kept[index] = Some(state);
+                        self.found
+                            .rows
+                            .extend((!row.figures.is_empty()).then_some(row));
+                    }
+                    Err(error) => {
+                        self.found.remarks.push(format!(
+                            "{}, {}: {error:#}",
+                            system.name,
+                            self.name_of(load)
+                        ));
+                        self.failed.push(key);
+                    }
+                }
+            }
+        }
+        bar.finish_and_clear();
+        // Tables have the systems in the order of the user.
+        let place = |row: &Row| {
+            let system = self.systems.iter().position(|one| one.name == row.system);
+            (loads.iter().position(|load| *load == row.load), system)
+        };
+        self.found.rows.sort_by_cached_key(place);
+        Ok(())
+    }
+
+    /// The words in which a load differs from the others, for messages.
+    fn name_of(&self, load: &Load) -> String {
+        let differing = load.only(|word| values_of(&self.words, word).len() > 1);
+        if differing.0.is_empty() {
+            self.subject.name.to_owned()
+        } else {
+            differing.to_string()
+        }
+    }
+
+    /// Adds a detail to every row for which `value` can compute it from all rows of this round.
+    pub(crate) fn derive_detail(
+        &mut self,
+        what: &str,
+        value: impl Fn(&Row, &[Row]) -> Option<f64>,
+    ) {
+        let rows = &mut self.found.rows;
+        let values: Vec<Option<f64>> = rows.iter().map(|row| value(row, rows)).collect();
+        rows.iter_mut()
+            .zip(values)
+            .for_each(|(row, value)| row.detail(what, value));
+    }
+}
+
+/// The order in which the systems are measured in a round. Each odd round reverses the order of the round before, so that
+/// a slow change of the machine's speed affects all systems equally.
+fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
+    let mut rng = SmallRng::seed_from_u64(
+        seed.wrapping_mul(0x9e37_79b9)
+            .wrapping_add(u64::from(round / 2)),
+    );
+    let mut order: Vec<usize> = (0..systems).collect();
+    order.shuffle(&mut rng);
+    if round % 2 == 1 {
+        order.reverse();
+    }
+    order
+}
+
+/// A progress bar on standard error.
+fn progress(steps: usize) -> ProgressBar {
+    let style =
+        ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {percent:>3}% {wide_msg}");
+    ProgressBar::new(steps as u64)
+        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::systems::Kind;
+    use crate::words::parse_words;
+
+    fn round(words: &str) -> Round {
+        Round {
+            subject: &crate::subjects::requests::SUBJECT,
+            words: parse_words(words.split(' ')).unwrap(),
+            systems: ["a", "b"]
+                .map(|name| System::new(name, Kind::Peer, []))
+                .into(),
+            stage: Stage::default(),
+            number: 0,
+            seed: 1,
+            deadline: None,
+            failed: Vec::new(),
+            found: Findings::default(),
+        }
+    }
+
+    #[test]
+    fn systems_are_prepared_again_only_for_other_data() {
+        let mut round = round("clients=1,2 bytes=8,9");
+        let uses = |_: Trial<'_>, earlier: Option<f64>| Ok(earlier.unwrap_or(0.0) + 1.0);
+        let measure = |_: Trial<'_>, uses: &mut f64, row: &mut Row| {
+            row.detail("uses", *uses);
+            Ok(())
+        };
+        round.measure_prepared(uses, measure).unwrap();
+        let rows = round.found.rows.iter().step_by(2);
+        let rows =
+            rows.map(|row| format!("{} {} {:?}", row.system, row.load, row.value_of("uses")));
+        let expected = [
+            "a clients=1 bytes=8 Some(1.0)",
+            "a clients=2 bytes=8 Some(2.0)",
+            "a clients=1 bytes=9 Some(1.0)",
+            "a clients=2 bytes=9 Some(2.0)",
+        ];
+        assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn failed_system_is_named_and_not_measured_again_under_that_load() {
+        let mut round = round("clients=1,2");
+        for _ in 0..2 {
+            let measured = round.measure_each(|trial, row| {
+                row.detail("x", 1.0);
+                ensure!(
+                    trial.system.name == "a" || trial.load.whole_of("clients") == 1,
+                    "no"
+                );
+                Ok(())
+            });
+            measured.unwrap();
+        }
+        assert_eq!(round.found.remarks, ["b, clients=2: no"]);
+        assert_eq!(round.found.rows.len(), 6);
+    }
+
+    #[test]
+    fn odd_rounds_reverse_the_order_of_the_previous_round() {
+        let (there, mut back) = (order(5, 0, 1), order(5, 1, 1));
+        back.reverse();
+        assert_eq!(there, back);
+        let mut sorted = there;
+        sorted.sort_unstable();
+        assert_eq!(sorted, [0, 1, 2, 3, 4]);
+        assert!((2..20).any(|round| order(5, round, 1) != order(5, 0, 1)));
+    }
+}

@@ -1,0 +1,124 @@
+//! Runs other programs, and pins processes to CPU cores with `taskset`, if it is installed.
+
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Result, ensure};
+
+/// A process that is killed on drop.
+#[derive(Debug)]
+pub(crate) struct Running(pub(crate) Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Both calls fail only if the process has already exited.
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+/// Runs a program with its arguments, without any output. Returns whether it has succeeded.
+pub(crate) fn succeeds(words: &[&str]) -> bool {
+    let mut command = Command::new(words[0]);
+    command
+        .args(&words[1..])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
+}
+
+/// Whether a program is found in `PATH`.
+pub(crate) fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}
+
+/// The cores of a measurement; `None` leaves the choice to the kernel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pinning {
+    /// The core of every server.
+    pub(crate) server: Option<usize>,
+    /// The core of the generator.
+    pub(crate) client: Option<usize>,
+}
+
+impl Pinning {
+    /// Adds the cores that the user did not give, for a value of the word `cores`: `apart` has the servers on core 0 and
+    /// the generator on core 1 if there are two, `shared` has both on one core, and `free` adds none.
+    pub(crate) fn completed(self, cores: &str) -> Result<Self> {
+        if !is_installed("taskset") {
+            let is_asked = self != Self::default() || cores == "shared";
+            ensure!(!is_asked, "pinning needs taskset, which is not installed");
+            return Ok(self);
+        }
+        let online = std::thread::available_parallelism().map_or(1, usize::from);
+        let shared = self.server.or(self.client).or(Some(0));
+        Ok(match cores {
+            "shared" => Self {
+                server: shared,
+                client: shared,
+            },
+            "apart" if online >= 2 => Self {
+                server: self.server.or(Some(0)),
+                client: self.client.or(Some(1)),
+            },
+            _ => self,
+        })
+    }
+
+    /// Runs `work` with this thread, and the threads that it starts, on the generator's core.
+    pub(crate) fn on_client_core<T>(self, work: impl FnOnce() -> T) -> Result<T> {
+        let Some(core) = self.client else {
+            return Ok(work());
+        };
+        let own = crate::measure::process::Process(std::process::id());
+        let run_on = |cores: &str| {
+            ensure!(
+                succeeds(&["taskset", "-c", "-p", cores, &own.0.to_string()]),
+                "cannot run on core {cores}"
+            );
+            Ok(())
+        };
+        let before = own.fields_of("status")?;
+        run_on(&core.to_string())?;
+        let result = work();
+        run_on(before.field("Cpus_allowed_list").unwrap_or_default())?;
+        Ok(result)
+    }
+
+    /// Whether the generator and the servers share a core.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.server.is_some() && self.server == self.client
+    }
+}
+
+/// The words before a server's command that pin the server to a core, and let the kernel kill it when this program dies.
+pub(super) fn server_prefix(core: Option<usize>) -> Vec<String> {
+    let mut prefix = Vec::new();
+    if is_installed("setpriv") {
+        prefix.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+    }
+    if let Some(core) = core {
+        prefix.extend(["taskset".to_owned(), "-c".to_owned(), core.to_string()]);
+    }
+    prefix
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_is_pinned_to_the_shared_core() {
+        assert!(server_prefix(Some(3)).join(" ").ends_with("taskset -c 3"));
+        assert!(!Pinning::default().completed("free").unwrap().is_shared());
+        let shared = Pinning::default().completed("shared");
+        assert!(!is_installed("taskset") || shared.unwrap().is_shared());
+    }
+
+    #[test]
+    fn programs_are_looked_up_in_path() {
+        assert!(is_installed("sh"));
+        assert!(!is_installed("no-such-program-anywhere"));
+    }
+}

@@ -1,0 +1,92 @@
+//! Starts snapshots and rewrites, and waits until they end, with commands and INFO fields of Redis
+//! that every server here has.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::load::client::{Client, Fields};
+use crate::load::worker::wait_until;
+
+/// How long a snapshot or a rewrite may take.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Makes requests for INFO rarer than other checks, because they cost the server CPU time during a measurement.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The number of successful snapshots and rewrites in `INFO persistence`, if the server counts them.
+pub(crate) fn saves_in(info: &Fields) -> Option<u64> {
+    Some(info.integer("rdb_saves").ok()? + info.integer("aof_rewrites").ok()?)
+}
+
+/// A snapshot or rewrite that was started. Holds the number of successful ones that the server reports when this one has
+/// ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingSave(Option<u64>);
+
+impl PendingSave {
+    /// Sends `BGSAVE` or `BGREWRITEAOF`. Returns as soon as the server has replied.
+    pub(crate) fn begin(client: &mut Client, command: &str) -> Result<Self> {
+        let saves = saves_in(&client.info("persistence")?);
+        client.call(&[command])?;
+        Ok(Self(saves.map(|saves| saves + 1)))
+    }
+
+    /// Waits for the end, and returns `INFO persistence` at that time. Fails if the save has failed.
+    pub(crate) fn await_end(self, client: &mut Client) -> Result<Fields> {
+        let mut info = Fields(String::new());
+        wait_until(
+            SAVE_TIMEOUT,
+            "the snapshot or rewrite has not ended",
+            || {
+                thread::sleep(PAUSE);
+                info = client.info("persistence")?;
+                // The server may reply before it starts the child, so also compare the number of saves.
+                Ok(is_idle(&info)? && self.0 <= saves_in(&info))
+            },
+        )?;
+        Ok(info)
+    }
+}
+
+/// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time. Only then does the CPU time
+/// of a child count.
+pub(crate) fn await_idle(client: &mut Client) -> Result<Fields> {
+    PendingSave(None).await_end(client)
+}
+
+/// Whether no snapshot or rewrite is running or scheduled. Fails if the last one has failed.
+fn is_idle(info: &Fields) -> Result<bool> {
+    let busy = [
+        "rdb_bgsave_in_progress",
+        "aof_rewrite_in_progress",
+        "aof_rewrite_scheduled",
+    ];
+    if busy
+        .iter()
+        .any(|name| info.integer(name).is_ok_and(|flag| flag > 0))
+    {
+        return Ok(false);
+    }
+    for name in ["rdb_last_bgsave_status", "aof_last_bgrewrite_status"] {
+        let status = info.field(name).unwrap_or("ok");
+        ensure!(status == "ok", "the server reports {name}:{status}");
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_is_idle_without_running_scheduled_or_failed_saves() {
+        let info = |text: &str| Fields(text.to_owned());
+        assert!(is_idle(&info("rdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok")).unwrap());
+        assert!(!is_idle(&info("aof_rewrite_scheduled:1\nrdb_last_bgsave_status:err")).unwrap());
+        assert!(is_idle(&info("aof_last_bgrewrite_status:err")).is_err());
+        assert_eq!(saves_in(&info("rdb_saves:2\naof_rewrites:3")), Some(5));
+        assert_eq!(saves_in(&info("rdb_saves:2")), None);
+    }
+}

@@ -1,0 +1,102 @@
+//! Where the servers of a round run: their cores and directories, and which programs they were.
+
+use std::cell::RefCell;
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::process::{ScratchDir, Server};
+use super::programs::{Pinning, succeeds};
+use super::systems::System;
+use crate::measure::process::Process;
+
+/// A server and its version, for the JSON record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SystemVersion {
+    /// The name in tables.
+    pub(crate) name: String,
+    /// The product and version according to INFO.
+    pub(crate) version: String,
+    /// A checksum of the program; empty if it is unknown.
+    #[serde(default)]
+    pub(crate) build: String,
+}
+
+/// Starts servers, and remembers their versions.
+#[derive(Debug, Default)]
+pub(crate) struct Stage {
+    /// The cores of the servers and the generator.
+    pub(crate) pinning: Pinning,
+    /// The directory below which the servers have their data.
+    parent: PathBuf,
+    versions: RefCell<Vec<SystemVersion>>,
+}
+
+impl Stage {
+    /// A stage on which no server has run yet.
+    pub(crate) fn new(pinning: Pinning, parent: PathBuf) -> Self {
+        Self {
+            pinning,
+            parent,
+            versions: RefCell::default(),
+        }
+    }
+
+    /// Creates an empty directory on the disk that is measured.
+    pub(crate) fn scratch(&self) -> Result<ScratchDir> {
+        ScratchDir::create_in(&self.parent)
+    }
+
+    /// Starts a server without data, on the servers' core.
+    pub(crate) fn start_empty(&self, system: &System) -> Result<Server> {
+        self.start_in(system, self.scratch()?, self.pinning.server)
+    }
+
+    /// Starts a server with the files in a directory.
+    pub(crate) fn start_in(
+        &self,
+        system: &System,
+        directory: ScratchDir,
+        core: Option<usize>,
+    ) -> Result<Server> {
+        let server = Server::start(system, directory, core)?;
+        self.note_version(
+            &system.name,
+            &server.client()?.product_version(),
+            Some(server.process()),
+        );
+        Ok(server)
+    }
+
+    /// Remembers the version of a system, and a checksum of its program if the process is known.
+    pub(crate) fn note_version(&self, name: &str, version: &str, process: Option<Process>) {
+        let mut versions = self.versions.borrow_mut();
+        if versions.iter().all(|known| known.name != name) {
+            let program =
+                process.and_then(|process| fs::read(format!("/proc/{}/exe", process.0)).ok());
+            let build =
+                program.map_or_else(String::new, |bytes| format!("{:016x}", xxh3_64(&bytes)));
+            versions.push(SystemVersion {
+                name: name.to_owned(),
+                version: version.to_owned(),
+                build,
+            });
+        }
+    }
+
+    /// Writes the page cache to the disk, so that the next server does not pay for the writes of the previous one.
+    pub(crate) fn flush_page_cache(&self) {
+        // If `sync` fails, as on file systems that do not support it, the results only vary more.
+        succeeds(&["sync", "-f", &self.parent.to_string_lossy()]);
+    }
+
+    /// The systems that have run, by name.
+    pub(crate) fn into_versions(self) -> Vec<SystemVersion> {
+        let mut versions = self.versions.into_inner();
+        versions.sort_by(|one, other| one.name.cmp(&other.name));
+        versions
+    }
+}

@@ -1,0 +1,159 @@
+//! Uses a server as a cache, as clients do: GET, and SET of missing keys.
+//!
+//! The requests of a batch are sent together. A batch ends early if a key repeats, and missing keys
+//! are written before the next batch reads. So every GET has the same result as for a client that
+//! waits for each reply.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use crate::load::client::{Client, Reply, encode};
+use crate::load::replies::ReplyCounts;
+
+/// Shorter waits yield instead of sleeping, because a sleep is not precise enough.
+const SHORT: Duration = Duration::from_micros(100);
+
+/// The requests to send, and how to send them.
+#[derive(Clone, Debug)]
+pub(super) struct CacheLoad<'a> {
+    /// The key of each request.
+    pub(super) keys: &'a [u32],
+    /// The value of each key.
+    pub(super) value: String,
+    /// The most requests that are sent together.
+    pub(super) depth: usize,
+    /// Requests per second; infinite for no limit.
+    pub(super) rate: f64,
+}
+
+/// How the server has answered.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Answered {
+    /// GETs that hit.
+    pub(super) hits: u64,
+    /// The error replies.
+    pub(super) refused: ReplyCounts,
+    /// GETs per second.
+    pub(super) rate: f64,
+}
+
+/// The name of a key on the server.
+pub(super) fn name(key: u32) -> String {
+    format!("key:{key:012}")
+}
+
+impl CacheLoad<'_> {
+    /// Sends all requests.
+    pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
+        let mut answered = Answered::default();
+        let (mut at, mut missed, mut requests) = (0, Vec::new(), Vec::new());
+        let begin = Instant::now();
+        while at < self.keys.len() || !missed.is_empty() {
+            requests.clear();
+            let (sets, from) = (missed.len(), at);
+            for key in missed.drain(..) {
+                encode(&["SET", &name(key), &self.value], &mut requests);
+            }
+            while at < self.keys.len()
+                && at - from < self.depth
+                && !self.keys[from..at].contains(&self.keys[at])
+            {
+                encode(&["GET", &name(self.keys[at])], &mut requests);
+                at += 1;
+            }
+            await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
+            client.send_requests(&requests)?;
+            for got in std::iter::repeat_n(None, sets).chain(self.keys[from..at].iter().map(Some)) {
+                match (client.answer()?, got) {
+                    (Reply::Error(error), _) => {
+                        answered.refused.errors += 1;
+                        answered.refused.first_error.get_or_insert(error);
+                    }
+                    (Reply::Text(None), Some(&key)) => missed.push(key),
+                    (_, got) => answered.hits += u64::from(got.is_some()),
+                }
+            }
+        }
+        answered.rate = self.keys.len() as f64 / begin.elapsed().as_secs_f64();
+        Ok(answered)
+    }
+}
+
+fn await_time(due: Instant) {
+    while let Some(early) = due.checked_duration_since(Instant::now()) {
+        if early > SHORT {
+            thread::sleep(early - SHORT / 2);
+        } else {
+            thread::yield_now();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::{SocketAddr, TcpListener};
+
+    use super::*;
+
+    /// A server for one connection that knows GET and SET, and replies with an error to SETs of the
+    /// key `refused`.
+    fn serve(refused: Option<u32>) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap();
+        thread::spawn(move || {
+            let (stream, _) = listener.accept().unwrap();
+            let mut writer = stream.try_clone().unwrap();
+            let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+            let mut known = HashSet::new();
+            while let Some(count) = lines.next() {
+                let words: usize = count[1..].parse().unwrap();
+                let mut word = || lines.by_ref().nth(1).unwrap();
+                let (command, key) = (word(), word());
+                if words == 3 {
+                    word();
+                }
+                let reply = match (command.as_str(), known.contains(&key)) {
+                    ("SET", _) if refused.is_some_and(|own| name(own) == key) => "-OOM no\r\n",
+                    ("SET", _) => {
+                        known.insert(key);
+                        "+OK\r\n"
+                    }
+                    (_, true) => "$1\r\nv\r\n",
+                    (_, false) => "$-1\r\n",
+                };
+                writer.write_all(reply.as_bytes()).unwrap();
+            }
+        });
+        addr
+    }
+
+    fn run(keys: &[u32], depth: usize, refused: Option<u32>) -> Answered {
+        let load = CacheLoad {
+            keys,
+            value: "v".to_owned(),
+            depth,
+            rate: f64::INFINITY,
+        };
+        load.send_all(&mut Client::connect(serve(refused)).unwrap())
+            .unwrap()
+    }
+
+    #[test]
+    fn batched_gets_have_the_same_hits_as_single_gets() {
+        for depth in [1, 2, 3, 16] {
+            let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], depth, None);
+            assert_eq!((answered.hits, answered.refused.errors), (4, 0), "{depth}");
+        }
+    }
+
+    #[test]
+    fn errors_are_counted_and_the_first_is_recorded() {
+        let answered = run(&[0, 1, 0, 1], 2, Some(1));
+        assert_eq!((answered.hits, answered.refused.errors), (1, 2));
+        assert_eq!(answered.refused.first_error.as_deref(), Some("OOM no"));
+    }
+}

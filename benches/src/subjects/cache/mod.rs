@@ -1,0 +1,414 @@
+//! Eviction policies over sockets: servers are used as a cache, all with the same `maxmemory` and
+//! at the same request rate.
+//!
+//! A server is started for each measurement; one that the user runs is emptied instead.
+
+mod load;
+
+use std::net::ToSocketAddrs as _;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_backends::eviction::POLICIES;
+
+use self::load::CacheLoad;
+use super::common::{BYTES, CORES, PIPELINE, put_errors, values_beside};
+use super::eviction::replay::Settings;
+use super::eviction::{self, COLUMNS, HITS, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of};
+use crate::load::client::{Client, Reply, SET};
+use crate::load::request::value;
+use crate::measure::process::Process;
+use crate::record::row::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::systems::{Kind, System};
+use crate::trace::Trace;
+use crate::trace::facts::Facts;
+use crate::words::{Role, Word, values_of};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "cache",
+    title: "Servers as a cache",
+    text: "Each server gets the requests of a trace: GETs, and SETs of the keys that were missing. All have the \
+        same maxmemory, a share of what all keys take, and the same rate of requests.",
+    words: &[
+        Word::text(
+            "policy",
+            "",
+            "values of maxmemory-policy, with or without allkeys-; otherwise all of Dovetail",
+        )
+        .with_role(Role::List),
+        TRACE,
+        Word::text(
+            "share",
+            "10",
+            "percent of the memory that all keys take in the best peer",
+        )
+        .within(0.0001, 1e4),
+        Word::whole("maxmemory", "", "the memory limit in bytes")
+            .within(1.0, 1e13)
+            .instead_of("share"),
+        BYTES.usually("200"),
+        PIPELINE.usually("16"),
+        Word::whole(
+            "rate",
+            "",
+            "GETs per second; otherwise nine tenths of what the slowest server reaches",
+        ),
+        Word::whole("gets", "1M", "the most GETs of each trace").with_role(Role::Setting),
+        Word::text(
+            "live",
+            "",
+            "running servers, as [NAME=]HOST:PORT; their keys are deleted",
+        )
+        .with_role(Role::List),
+        Word::switch("flush", "allow a running server that has keys"),
+        TRACES,
+        COLUMNS,
+        TRACE_KEYS,
+        TRACE_REQUESTS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: round,
+};
+
+/// The most requests in the run that finds the speed of a server.
+const TRIAL_REQUESTS: usize = 100_000;
+
+/// The request rate for all servers, as a share of the slowest server's speed.
+const RATE_SHARE: f64 = 0.9;
+
+/// The figures of the first passes: `used_memory` of the empty server and its growth by all keys, and GETs per second.
+const EMPTY: &str = "empty";
+const GROWTH: &str = "growth";
+const SPEED: &str = "speed";
+
+fn round(round: &mut Round) -> Result<()> {
+    let mut traces = eviction::load_traces(round)?;
+    for trace in &mut traces {
+        trace.keys.truncate(round.loads()[0].size_of("gets"));
+        // Over sockets all values have the same length.
+        trace.sizes = vec![1; trace.keys.iter().max().map_or(0, |&most| most as usize + 1)];
+    }
+    round.found.traces = traces.iter().map(Facts::of).collect();
+    let live = values_of(&round.words, "live");
+    if !live.is_empty() && values_of(&round.words, "server").is_empty() {
+        round.systems.clear();
+    }
+    round
+        .systems
+        .extend(live.iter().map(|text| running_server(text)));
+    let policies = policies(values_of(&round.words, "policy"));
+    round.measure_each(|trial, row| {
+        with_cache(trial, |client, _| {
+            fill(trial, client, trace_of(trial, &traces)?, row)
+        })
+    })?;
+    let sizes = std::mem::take(&mut round.found.rows);
+    if sizes.is_empty() {
+        return Ok(());
+    }
+    round.measure_each(|trial, row| {
+        let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
+        match trial.load.given("rate") {
+            Some(_) => Ok(()),
+            None => with_cache(trial, |client, _| {
+                find_speed(trial, client, trace, (maxmemory, &policies), row)
+            }),
+        }
+    })?;
+    let speeds = std::mem::take(&mut round.found.rows);
+    round.words.retain(|(word, _)| word != "policy");
+    round.words.push(("policy".to_owned(), policies));
+    round.split_systems_by("policy");
+    round.measure_each(|trial, row| {
+        let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
+        let given = trial
+            .load
+            .given("rate")
+            .map(|_| trial.load.number_of("rate"));
+        let rate = given
+            .or(slowest.map(|speed| RATE_SHARE * speed))
+            .context("no server has any of the policies")?;
+        let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
+        with_cache(trial, |client, process| {
+            limit(client, maxmemory, &trial.system.variant)?;
+            measure(trial, client, process, trace, rate, row)
+        })?;
+        row.detail("maxmemory", maxmemory);
+        let is_same = |other: &Row| {
+            trial.system.name.strip_suffix(&trial.system.variant)
+                == Some(&format!("{} ", other.system))
+        };
+        let growth = values_beside(row, &sizes, GROWTH, is_same).next();
+        row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
+        Ok(())
+    })?;
+    round.derive_detail("over peer", |row, all| {
+        let is_rival = |peer: &Row| {
+            peer.kind == Kind::Peer
+                && peer.system.rsplit(' ').next() == row.system.rsplit(' ').next()
+        };
+        Some(row.value_of(HITS)? - values_beside(row, all, HITS, is_rival).reduce(f64::max)?)
+    });
+    Ok(())
+}
+
+/// The values of `maxmemory-policy` for those of the word `policy`.
+fn policies(given: &[String]) -> Vec<String> {
+    let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        names.extend(
+            POLICIES
+                .iter()
+                .filter(|row| !row.volatile_only)
+                .map(|row| row.name),
+        );
+    }
+    let is_complete = |name: &str| {
+        ["allkeys-", "volatile-", "noeviction"]
+            .iter()
+            .any(|begin| name.starts_with(begin))
+    };
+    names
+        .into_iter()
+        .map(|name| {
+            if is_complete(name) {
+                name.to_owned()
+            } else {
+                format!("allkeys-{name}")
+            }
+        })
+        .collect()
+}
+
+/// The system for `ADDR` or `NAME=ADDR`.
+fn running_server(text: &str) -> System {
+    let (name, addr) = text.split_once('=').unwrap_or((text, text));
+    let mut system = System::new(name, Kind::Peer, []);
+    system.running_at = Some(addr.to_owned());
+    system
+}
+
+/// Runs `work` with an empty server, and with its process if that is on this machine. The settings of a running server are
+/// restored even after an error.
+fn with_cache(
+    trial: Trial<'_>,
+    work: impl FnOnce(&mut Client, Option<Process>) -> Result<()>,
+) -> Result<()> {
+    let Some(addr) = &trial.system.running_at else {
+        return trial
+            .start_server(&[])?
+            .watched(|server| work(&mut server.client()?, Some(server.process())));
+    };
+    let found = addr
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut found| found.next());
+    let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
+    let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    ensure!(
+        keys == 0 || trial.load.text_of("flush") == "yes",
+        "it has {keys} keys, which would be deleted; flush=yes allows this"
+    );
+    let id = client
+        .info("server")?
+        .integer("process_id")
+        .ok()
+        .filter(|_| addr.ip().is_loopback());
+    let process = id.map(u32::try_from).transpose()?.map(Process);
+    trial
+        .stage
+        .note_version(&trial.system.name, &client.product_version(), process);
+    let mut settings = Vec::new();
+    for name in ["maxmemory", "maxmemory-policy"] {
+        match client.call(&["CONFIG", "GET", name])?.elements() {
+            [_, value] => settings.push((name, value.clone().into_text()?)),
+            other => bail!("CONFIG GET {name}: {other:?}"),
+        }
+    }
+    client.call(&["FLUSHALL"])?;
+    let result = work(&mut client, process);
+    let restored = client.call(&["FLUSHALL"]).and_then(|_| {
+        settings
+            .iter()
+            .try_for_each(|(name, value)| client.configure(name, value))
+    });
+    result.and(restored)
+}
+
+/// Writes all keys of a trace without a limit.
+fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> Result<()> {
+    client.configure("maxmemory", "0")?;
+    let empty = client.info("memory")?.integer("used_memory")?;
+    client.repeat_command(
+        u32::try_from(trace.distinct())?,
+        SET,
+        trial.load.size_of("bytes"),
+    )?;
+    row.detail(EMPTY, empty as f64);
+    row.detail(
+        GROWTH,
+        client
+            .info("memory")?
+            .integer("used_memory")?
+            .saturating_sub(empty) as f64,
+    );
+    Ok(())
+}
+
+/// The limit for all servers: that of the user, or a share of what all keys take in the peer that needs the least, plus the
+/// memory of that peer when it is empty. Without peers, Dovetail takes their place.
+fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
+    if trial.load.given("maxmemory").is_some() {
+        return Ok(trial.load.number_of("maxmemory"));
+    }
+    let rows = sizes.iter().filter(|row| row.load == *trial.load);
+    let sizes = rows.filter_map(|row| {
+        Some((
+            row.kind != Kind::Peer,
+            row.value_of(GROWTH)?,
+            row.value_of(EMPTY)?,
+        ))
+    });
+    let best = sizes.reduce(|one, other| if other < one { other } else { one });
+    let (_, growth, empty) = best.context("no server could be filled")?;
+    Ok((empty + growth * trial.load.number_of("share") / 100.0).floor())
+}
+
+fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
+    if let Reply::Error(error) = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])? {
+        // Some servers append a list of all valid names.
+        bail!("{}", error.split(" - ").next().unwrap_or_default());
+    }
+    client.configure("maxmemory", &maxmemory.to_string())
+}
+
+fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> Result<CacheLoad<'a>> {
+    let value = String::from_utf8(value(trial.load.size_of("bytes")))?;
+    Ok(CacheLoad {
+        keys,
+        value,
+        depth: trial.load.size_of("pipeline"),
+        rate,
+    })
+}
+
+/// Measures the GETs per second under the first of the policies that the server has.
+fn find_speed(
+    trial: Trial<'_>,
+    client: &mut Client,
+    trace: &Trace,
+    (maxmemory, policies): (f64, &[String]),
+    row: &mut Row,
+) -> Result<()> {
+    if policies
+        .iter()
+        .any(|policy| limit(client, maxmemory, policy).is_ok())
+    {
+        let keys = &trace.keys[..trace.keys.len().min(TRIAL_REQUESTS)];
+        row.detail(
+            SPEED,
+            cache_load(trial, keys, f64::INFINITY)?
+                .send_all(client)?
+                .rate,
+        );
+    }
+    Ok(())
+}
+
+fn measure(
+    trial: Trial<'_>,
+    client: &mut Client,
+    process: Option<Process>,
+    trace: &Trace,
+    rate: f64,
+    row: &mut Row,
+) -> Result<()> {
+    let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
+    let cpu = || {
+        process
+            .map(|process| Ok::<_, anyhow::Error>(process.usage()?.cpu))
+            .transpose()
+    };
+    let (evicted_before, cpu_before) = (evicted(client)?, cpu()?);
+    let answered = cache_load(trial, &trace.keys, rate)?.send_all(client)?;
+    let requests = trace.keys.len() as f64;
+    let cpu_us = cpu()?
+        .zip(cpu_before)
+        .map(|(after, before)| 1e6 * (after - before) / requests);
+    row.more(HITS, 100.0 * answered.hits as f64 / requests);
+    row.less(
+        "server CPU time per GET with the SETs of missing keys, us",
+        cpu_us,
+    );
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    row.detail("keys", keys as f64);
+    row.detail(
+        "evicted",
+        evicted(client)?.saturating_sub(evicted_before) as f64,
+    );
+    row.detail(
+        "used MB",
+        client.used_memory()?.map(|bytes| bytes as f64 / 1e6),
+    );
+    row.detail("krps", answered.rate / 1e3);
+    for (what, policy) in [("LRU %", "exact-lru"), ("best %", "belady")] {
+        let outcome =
+            eviction::replay_named(policy, trace, keys.max(1), &Settings::USUAL, trial.seed)?;
+        row.detail(what, 100.0 * outcome.hits as f64 / requests);
+    }
+    put_errors(row, &answered.refused);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::server::stage::Stage;
+    use crate::words::Load;
+
+    fn error_with(text: &str) -> String {
+        let (system, load, stage) = (&running_server(text), &Load::default(), &Stage::default());
+        let trial = Trial {
+            system,
+            load,
+            stage,
+            seed: 1,
+            is_first: true,
+        };
+        with_cache(trial, |_, _| Ok(())).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn running_server_is_given_as_address_with_an_optional_name() {
+        assert_eq!(running_server("old=127.0.0.1:7").name, "old");
+        assert_eq!(running_server("127.0.0.1:8").name, "127.0.0.1:8");
+        for bad in ["x=", "127.0.0.1", "x=127.0.0.1:port"] {
+            assert!(error_with(bad).contains("HOST:PORT"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn running_server_with_keys_is_not_flushed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.write_all(b":5\r\n").unwrap();
+            let mut asked = String::new();
+            stream.read_to_string(&mut asked).unwrap();
+            asked
+        });
+        let error = error_with(&addr);
+        assert!(
+            error.contains("has 5 keys") && error.contains("flush=yes"),
+            "{error}"
+        );
+        assert_eq!(server.join().unwrap(), "*1\r\n$6\r\nDBSIZE\r\n");
+    }
+}

@@ -1,0 +1,281 @@
+//! Hit rates of eviction policies: traces are replayed through all policies in this process.
+//!
+//! Every request is an access, whether it reads or writes. A missing key is added after other keys
+//! were evicted to make room, unless its object is larger than the cache. The cache starts empty,
+//! and all requests count.
+
+mod cache;
+pub(super) mod check;
+pub(crate) mod reference;
+pub(super) mod replay;
+
+use anyhow::{Context as _, Result, bail};
+
+use self::reference::{NextUses, ReferencePolicy};
+use self::replay::{Outcome, Settings};
+use super::common::{CORES, values_beside};
+use crate::own;
+use crate::record::add_new;
+use crate::record::row::{Row, Shown};
+use crate::round::{Round, Subject, Trial};
+use crate::server::systems::{Kind, System};
+use crate::trace::facts::Facts;
+use crate::trace::synthetic::Synthetic;
+use crate::trace::{Trace, TraceSelection};
+use crate::words::{Role, Word, values_of};
+
+/// The words that choose traces.
+pub(super) const TRACE: Word = Word::text(
+    "trace",
+    "web12",
+    "files, traces of the folder, web12, orm-busy, or generated: zipf, scan, shift",
+)
+.with_role(Role::Data);
+pub(super) const TRACES: Word = Word::text(
+    "traces",
+    "",
+    "a folder with traces: CSV, oracleGeneral or dvt",
+)
+.with_role(Role::Setting)
+.instead_of("trace");
+pub(super) const COLUMNS: Word = Word::text(
+    "columns",
+    "",
+    "the columns of CSV files, from 1: KEY or KEY:SIZE",
+)
+.with_role(Role::Setting);
+pub(super) const TRACE_KEYS: Word =
+    Word::whole("keys", "", "keys of generated traces; otherwise 100k")
+        .within(1.0, 1e8)
+        .with_role(Role::Setting);
+pub(super) const TRACE_REQUESTS: Word =
+    Word::whole("requests", "", "requests of generated traces; otherwise 1M")
+        .within(1.0, 1e9)
+        .with_role(Role::Setting);
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "eviction",
+    title: "Hit rates of eviction policies",
+    text: "Traces are replayed through the code of the policies, in the process of the lab. fifo evicts the \
+        oldest key, and belady knows the future: no policy can be better, unless objects have sizes. cache is the size of \
+        the cache, in percent of the size of all keys.",
+    words: &[
+        Word::text("policy", "all", "policies, in addition to fifo and belady")
+            .one_of(policy_names)
+            .with_role(Role::List),
+        TRACE,
+        Word::text("cache", "1,3,10", "percent of the size of all keys").within(0.0001, 100.0),
+        Word::whole(
+            "rate",
+            "10k",
+            "requests per second: how fast time passes for access clocks and LFU counters",
+        ),
+        Word::whole("samples", "5", "maxmemory-samples").within(1.0, 64.0),
+        Word::whole("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9),
+        Word::whole(
+            "lfu-decay-time",
+            "1",
+            "minutes after which LFU counters decrease; 0 for never",
+        )
+        .within(0.0, 1e9),
+        TRACES,
+        COLUMNS,
+        TRACE_KEYS,
+        TRACE_REQUESTS,
+        CORES,
+    ],
+    has_servers: false,
+    rounds: 5,
+    measure: round,
+};
+
+/// The figures that the report also shows for all traces together.
+pub(crate) const AGAINST_FIFO: &str = "misses, % of FIFO's";
+pub(crate) const CPU: &str = "CPU time per request, ns";
+pub(crate) const MEMORY: &str = "memory of the policy per key, bytes";
+pub(crate) const ABOVE_FIFO: &str = "above FIFO";
+pub(crate) const BELOW_BELADY: &str = "below Belady";
+pub(crate) const GAP: &str = "gap %";
+pub(crate) const MOST_STEPS: &str = "steps";
+/// The hit rate.
+pub(super) const HITS: &str = "requests that find their key, %";
+
+/// All policies, except those that need deadlines, because no trace has any.
+fn policy_names() -> Vec<&'static str> {
+    let served = own::policies()
+        .filter(|row| !row.volatile_only)
+        .map(|row| row.name);
+    served
+        .chain(ReferencePolicy::ALL.map(ReferencePolicy::name))
+        .collect()
+}
+
+/// A policy as a system. References do not compete, because nothing can be better than some of them.
+fn system_of(policy: &str) -> System {
+    let is_reference = ReferencePolicy::ALL.iter().any(|one| one.name() == policy);
+    let kind = if is_reference {
+        Kind::Null
+    } else {
+        Kind::Dovetail
+    };
+    System::new(policy, kind(policy.to_owned()), [])
+}
+
+/// Loads the traces that the words of a round choose, and makes their names the values of the word `trace`.
+pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
+    let (load, usual) = (round.loads().remove(0), Synthetic::default());
+    let selection = TraceSelection {
+        folder: load.given("traces").map(Into::into),
+        names: values_of(&round.words, "trace").to_vec(),
+        columns: load
+            .given("columns")
+            .map(str::parse)
+            .transpose()
+            .map_err(anyhow::Error::msg)?,
+        synthetic: Synthetic {
+            keys: load
+                .given("keys")
+                .map_or(usual.keys, |_| load.whole_of("keys")),
+            requests: load
+                .given("requests")
+                .map_or(usual.requests, |_| load.size_of("requests")),
+            seed: round.seed,
+        },
+    };
+    let traces = selection.load()?;
+    round.words.retain(|(word, _)| word != "trace");
+    round.words.push((
+        "trace".to_owned(),
+        traces.iter().map(|trace| trace.name.clone()).collect(),
+    ));
+    Ok(traces)
+}
+
+/// The trace of a trial.
+pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a Trace> {
+    let name = trial.load.text_of("trace");
+    traces
+        .iter()
+        .find(|trace| trace.name == name)
+        .with_context(|| format!("the trace {name} was not loaded"))
+}
+
+/// Replays a trace through the policy with this name.
+pub(super) fn replay_named(
+    policy: &str,
+    trace: &Trace,
+    capacity: u64,
+    settings: &Settings,
+    seed: u64,
+) -> Result<Outcome> {
+    if let Some(entry) = own::policies().find(|row| row.name == policy) {
+        return replay::replay(entry, trace, capacity, settings, seed);
+    }
+    match ReferencePolicy::ALL
+        .into_iter()
+        .find(|one| one.name() == policy)
+    {
+        Some(reference) => Ok(reference.replay(trace, capacity, &NextUses::of(trace))),
+        None => bail!("the policy '{policy}' does not exist"),
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the word `cache` is at most 100"
+)]
+fn millionths(percent: f64) -> u32 {
+    (percent * 1e4).round() as u32
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    let traces = load_traces(round)?;
+    round.found.traces = traces.iter().map(Facts::of).collect();
+    let sizes: Vec<u32> = round
+        .loads()
+        .iter()
+        .map(|load| millionths(load.number_of("cache")))
+        .collect();
+    for trace in &traces {
+        let too_small = sizes
+            .iter()
+            .filter(|&&size| trace.capacity(size).is_none())
+            .max();
+        round
+            .found
+            .remarks
+            .extend(too_small.map(|&size| trace.why_too_small(size)));
+    }
+    let mut policies: Vec<&str> = values_of(&round.words, "policy")
+        .iter()
+        .map(String::as_str)
+        .collect();
+    add_new(&mut policies, ["fifo", "belady"]);
+    round.systems = policies.into_iter().map(system_of).collect();
+    round.measure_each(|trial, row| measure(trial, trace_of(trial, &traces)?, row))?;
+    let of = |row: &Row, all: &[Row], policy: &str, what: &str| {
+        values_beside(row, all, what, |other| other.system == policy).next()
+    };
+    round.derive_detail(ABOVE_FIFO, |row, all| {
+        Some(row.value_of(HITS)? - of(row, all, "fifo", HITS)?)
+    });
+    round.derive_detail(BELOW_BELADY, |row, all| {
+        Some(of(row, all, "belady", HITS)? - row.value_of(HITS)?)
+    });
+    round.derive_detail(GAP, |row, all| {
+        Some(100.0 * row.value_of(ABOVE_FIFO)? / of(row, all, "belady", ABOVE_FIFO)?)
+    });
+    // `random` has no metadata.
+    round.derive_detail("+ns", |row, all| {
+        Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
+    });
+    for row in &mut round.found.rows {
+        // FIFO has misses, because the first request is one.
+        let both = row.value_of(HITS).zip(row.value_of(ABOVE_FIFO));
+        row.less(
+            AGAINST_FIFO,
+            both.map(|(hits, above)| 100.0 * ((100.0 - hits) / (100.0 - hits + above))),
+        );
+        // The misses are shown right after the hits.
+        row.figures[1..].rotate_right(1);
+    }
+    Ok(())
+}
+
+fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
+    let (load, policy) = (trial.load, trial.system.name.as_str());
+    let Some(capacity) = trace.capacity(millionths(load.number_of("cache"))) else {
+        return Ok(());
+    };
+    let settings = Settings {
+        rate: load.whole_of("rate"),
+        samples: load.whole_of("samples"),
+        log_factor: load.whole_of("lfu-log-factor"),
+        decay_minutes: load.whole_of("lfu-decay-time"),
+    };
+    let outcome = replay_named(policy, trace, capacity, &settings, trial.seed)?;
+    let requests = trace.keys.len() as f64;
+    row.more(HITS, 100.0 * outcome.hits as f64 / requests);
+    if trace.has_sizes() {
+        row.more(
+            "requested bytes that are found, %",
+            100.0 * outcome.hit_bytes as f64 / trace.bytes_asked() as f64,
+        );
+    }
+    row.detail("capacity", capacity as f64);
+    row.detail("hits", outcome.hits as f64);
+    row.detail("evictions", outcome.evictions as f64);
+    if let Some(cost) = outcome.cost {
+        let has_marks = own::policies().any(|entry| entry.name == policy && entry.marks());
+        let per_key = |bytes: u64| {
+            bytes as f64 / outcome.residents as f64 + if has_marks { 2.0 } else { 0.0 }
+        };
+        row.less(CPU, cost.run_ns as f64 / requests);
+        row.less(MEMORY, per_key(cost.bytes));
+        row.detail("peak B/key", per_key(cost.bytes_peak));
+        row.put(Shown::Highest, "p99.9 steps", cost.steps_p999 as f64);
+        row.put(Shown::Highest, MOST_STEPS, cost.steps_max as f64);
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Expiry of many keys at once: the latency of clients meanwhile, and how soon the keys and their
+//! memory are gone.
+//!
+//! Every server is started for each measurement, and filled well before the first deadline.
+
+mod probes;
+mod schedule;
+mod watch;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use self::schedule::{Clock, Schedule, unix_ms};
+use self::watch::{BEFORE, PERMANENT_KEY, Watch};
+use super::common::{BYTES, CORES, KEYS, growth_of_each};
+use crate::load::client::{Client, encode};
+use crate::load::request::value;
+use crate::record::row::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::server::process::Server;
+use crate::words::{Role, Word};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "expiry",
+    title: "Expiry of many keys",
+    text: "While the keys expire, one client sends GETs of a key without a deadline, one after the other. Times are seconds \
+        after the last deadline; curves show the median round. The goals for keys that expire at the same time are a \
+        stall of 1 ms, a p99.9 of 300 us, and 2 s until a million keys are gone.",
+    words: &[
+        Word::text(
+            "spread",
+            "0,5",
+            "seconds over which the keys expire; with 0 all in the same millisecond",
+        )
+        .within(0.0, 1e4),
+        KEYS,
+        Word::whole(
+            "fields",
+            "",
+            "let hash fields expire instead of keys; each hash has this many",
+        )
+        .with_role(Role::Data),
+        BYTES,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 3,
+    measure: round,
+};
+
+/// Time between the expected end of the filling and the first GET, in seconds.
+const MARGIN_S: f64 = 2.0;
+
+/// Keys with deadlines may take this many times longer to write than keys without.
+const FILL_FACTOR: f64 = 2.5;
+
+/// Memory counts as free when at most this share of the keys' memory is still in use.
+const MEMORY_LEFT: f64 = 0.1;
+
+/// The same keys without deadlines.
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    /// The time to write them.
+    fill: Duration,
+    /// `used_memory` and the resident set per key, in bytes.
+    used: Option<f64>,
+    resident: Option<f64>,
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    round.measure_prepared(
+        |trial, earlier| earlier.map_or_else(|| baseline(trial), Ok),
+        |trial, baseline, row| {
+            trial
+                .start_server(&[])?
+                .watched(|server| measure(trial, server, *baseline, row))
+        },
+    )
+}
+
+fn baseline(trial: Trial<'_>) -> Result<Baseline> {
+    let (server, keys) = (trial.start_server(&[])?, trial.load.whole_of("keys"));
+    let mut client = server.client()?;
+    let (used, resident, begin) = (
+        client.used_memory()?,
+        server.process().resident_bytes()?,
+        Instant::now(),
+    );
+    write_items(trial, &mut client, None)?;
+    Ok(Baseline {
+        fill: begin.elapsed(),
+        used: growth_of_each(used, client.used_memory()?, keys),
+        resident: growth_of_each(resident, server.process().resident_bytes()?, keys),
+    })
+}
+
+/// Writes all keys or fields, with the deadlines of a schedule if there is one.
+fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>) -> Result<()> {
+    let (data, fields) = (
+        String::from_utf8(value(trial.load.size_of("bytes")))?,
+        trial.load.whole_of("fields"),
+    );
+    client.send_each(trial.load.whole_of("keys"), |number, out| {
+        let key = format!("key:{:012}", number / fields.max(1));
+        let field = number
+            .checked_rem(fields)
+            .map(|field| format!("{field:012}"));
+        match (
+            &field,
+            &schedule.map(|schedule| schedule.deadline(number).to_string()),
+        ) {
+            (None, None) => encode(&["SET", &key, &data], out),
+            (None, Some(at)) => encode(&["SET", &key, &data, "PXAT", at], out),
+            (Some(field), None) => encode(&["HSET", &key, field, &data], out),
+            (Some(field), Some(at)) => encode(
+                &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
+                out,
+            ),
+        }
+    })
+}
+
+fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
+    let (keys, process) = (trial.load.whole_of("keys"), server.process());
+    let (mut monitor, prober) = (server.client()?, server.client()?);
+    monitor.call(&[
+        "SET",
+        PERMANENT_KEY,
+        &String::from_utf8(value(trial.load.size_of("bytes")))?,
+    ])?;
+    let (used, resident) = (monitor.used_memory()?, process.resident_bytes()?);
+    let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
+    let schedule = Schedule {
+        first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
+        spread_ms: u64::try_from(trial.load.time_of("spread").as_millis())?,
+    };
+    let clock = Clock::of(&schedule)?;
+    write_items(trial, &mut monitor, Some(schedule))?;
+    let (full_used, full_resident) = (monitor.used_memory()?, process.resident_bytes()?);
+    let ahead = clock
+        .first
+        .saturating_duration_since(Instant::now())
+        .checked_sub(BEFORE);
+    thread::sleep(ahead.context("writing the keys took too long: the first deadline has passed")?);
+    let watch = Watch::new(trial.load, process, [prober, monitor], schedule, clock)?;
+    let when_free = used
+        .zip(full_used)
+        .map(|(empty, full)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64);
+    watch.until_all_are_gone(when_free, row)?;
+    row.detail("B/key", baseline.used);
+    row.detail("with TTL", growth_of_each(used, full_used, keys));
+    row.detail("RSS/key", baseline.resident);
+    row.detail(
+        "RSS with TTL",
+        growth_of_each(resident, full_resident, keys),
+    );
+    row.detail(
+        "RSS kept",
+        growth_of_each(resident, process.resident_bytes()?, keys),
+    );
+    Ok(())
+}

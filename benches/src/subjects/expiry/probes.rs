@@ -1,0 +1,235 @@
+//! CPU cost and latency of single GETs ("probes"), as statistics and over time.
+//!
+//! The kernel updates the CPU time of a running thread only at clock ticks. If the server does not
+//! sleep, the value stays the same over many GETs and then jumps. So the cost of a GET is estimated
+//! by two upper bounds, and the smaller one counts: the CPU time added from before the GET to the
+//! next update, and the duration of the GET without times in which the server had no core. If the
+//! server sleeps after each GET, both are equal and exact.
+
+use std::time::Duration;
+
+use crate::measure::latency::{Latencies, Percentiles};
+
+/// A probe has no CPU value if the generator waited for its own core for at least this long
+/// meanwhile.
+const DISTURBED_WAIT_NS: u64 = 50_000;
+
+/// The most parts of a timeline.
+const MAX_PARTS: usize = 800;
+
+/// The measured values of one GET.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    /// Time from the request to the reply.
+    pub(super) wall: Duration,
+    /// CPU time of the server when the reply arrived, in nanoseconds.
+    pub(super) cpu_ns: u64,
+    /// How long the server was ready to run but had no core during the GET, in nanoseconds.
+    pub(super) server_wait_ns: u64,
+    /// How long the generator waited for its own core during the GET, in nanoseconds.
+    pub(super) generator_wait_ns: u64,
+}
+
+/// Statistics of many probes.
+#[derive(Debug)]
+pub(super) struct Probes {
+    wall: Latencies,
+    cpu: Latencies,
+    count: u64,
+    disturbed: u64,
+    /// The CPU time of the server at its last change.
+    last_cpu_ns: u64,
+    /// Durations of the probes since that change, without the time in which the server had no core.
+    pending: Vec<Duration>,
+}
+
+/// Statistics of the GETs in one phase.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ProbeStats {
+    /// The number of GETs.
+    pub(crate) count: u64,
+    /// GETs without a CPU value, because the generator waited for its own core meanwhile.
+    pub(crate) disturbed: u64,
+    /// Latency, in microseconds.
+    pub(crate) wall_us: Percentiles,
+    /// Upper bound of the server CPU time that a GET waited for, in microseconds.
+    pub(crate) cpu_us: Percentiles,
+}
+
+impl Probes {
+    /// Starts without probes. `cpu_ns` is the CPU time of the server so far.
+    pub(super) fn new(cpu_ns: u64) -> Self {
+        Self {
+            wall: Latencies::new(),
+            cpu: Latencies::new(),
+            count: 0,
+            disturbed: 0,
+            last_cpu_ns: cpu_ns,
+            pending: Vec::with_capacity(1024),
+        }
+    }
+
+    /// The statistics, after the last CPU time of the server was attributed.
+    pub(super) fn finished_at(mut self, cpu_ns: u64) -> ProbeStats {
+        self.attribute_cpu(cpu_ns);
+        self.stats()
+    }
+
+    pub(super) fn add(&mut self, probe: Probe) {
+        self.count += 1;
+        self.wall.record(probe.wall, 1);
+        if probe.generator_wait_ns < DISTURBED_WAIT_NS {
+            let server_wait_ns = Duration::from_nanos(probe.server_wait_ns);
+            self.pending.push(probe.wall.saturating_sub(server_wait_ns));
+        } else {
+            self.disturbed += 1;
+        }
+        if probe.cpu_ns != self.last_cpu_ns {
+            self.attribute_cpu(probe.cpu_ns);
+        }
+    }
+
+    /// Attributes the CPU time since the last change to the probes since then.
+    pub(super) fn attribute_cpu(&mut self, cpu_ns: u64) {
+        let entered = Duration::from_nanos(cpu_ns.saturating_sub(self.last_cpu_ns));
+        self.last_cpu_ns = cpu_ns;
+        for wall in self.pending.drain(..) {
+            self.cpu.record(wall.min(entered), 1);
+        }
+    }
+
+    pub(super) fn stats(&self) -> ProbeStats {
+        ProbeStats {
+            count: self.count,
+            disturbed: self.disturbed,
+            wall_us: self.wall.percentiles(),
+            cpu_us: self.cpu.percentiles(),
+        }
+    }
+}
+
+/// The largest value in each part of a period. When there are too many parts, neighbouring ones are
+/// merged and the parts become twice as long.
+#[derive(Clone, Debug)]
+pub(crate) struct Timeline {
+    /// The start, in seconds.
+    start_s: f64,
+    /// The length of a part, in seconds.
+    part_s: f64,
+    largest: Vec<f64>,
+}
+
+impl Timeline {
+    /// An empty timeline with parts of `part_s` seconds.
+    pub(crate) fn new(start_s: f64, part_s: f64) -> Self {
+        Self {
+            start_s,
+            part_s,
+            largest: Vec::with_capacity(MAX_PARTS),
+        }
+    }
+
+    /// Adds a value, which must not be negative.
+    pub(crate) fn add(&mut self, at: f64, value: f64) {
+        let part = |length: f64| {
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "a quotient of at least 0, rounded down"
+            )]
+            let part = ((at - self.start_s).max(0.0) / length) as usize;
+            part
+        };
+        while part(self.part_s) >= MAX_PARTS {
+            self.largest = self
+                .largest
+                .chunks(2)
+                .map(|pair| pair.iter().copied().fold(0.0, f64::max))
+                .collect();
+            self.part_s *= 2.0;
+        }
+        let part = part(self.part_s);
+        if self.largest.len() <= part {
+            self.largest.resize(part + 1, 0.0);
+        }
+        self.largest[part] = self.largest[part].max(value);
+    }
+
+    /// The largest value of each part that has one, with the time at the middle of the part.
+    pub(crate) fn points(&self) -> Vec<(f64, f64)> {
+        let points = self.largest.iter().enumerate();
+        points
+            .filter(|(_, value)| **value > 0.0)
+            .map(|(part, &value)| (self.start_s + (part as f64 + 0.5) * self.part_s, value))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn probe(wall_us: u64, account_us: u64) -> Probe {
+        Probe {
+            wall: Duration::from_micros(wall_us),
+            cpu_ns: account_us * 1000,
+            server_wait_ns: 0,
+            generator_wait_ns: 0,
+        }
+    }
+
+    #[test]
+    fn probe_of_a_sleeping_server_costs_the_added_cpu_time() {
+        let mut probes = Probes::new(0);
+        probes.add(probe(30, 10));
+        probes.add(probe(30_000, 25_010));
+        let stats = probes.stats();
+        assert!((stats.cpu_us.max - 25_000.0).abs() < 30.0);
+        assert!((stats.cpu_us.p50 - 10.0).abs() < 0.1);
+    }
+
+    #[test]
+    fn probe_costs_at_most_its_own_duration() {
+        let mut probes = Probes::new(0);
+        probes.add(probe(3_000, 0));
+        probes.add(probe(20, 0));
+        probes.add(probe(20, 4_000));
+        let stats = probes.stats();
+        assert!((stats.cpu_us.max - 3_000.0).abs() < 3.0);
+        assert!((stats.cpu_us.p50 - 20.0).abs() < 0.1);
+    }
+
+    #[test]
+    fn time_without_a_core_does_not_count_as_cpu_time() {
+        let mut probes = Probes::new(0);
+        let mut long = probe(9_000, 4_000);
+        long.server_wait_ns = 8_900_000;
+        probes.add(long);
+        assert!((probes.stats().cpu_us.max - 100.0).abs() < 0.2);
+    }
+
+    #[test]
+    fn disturbed_probe_has_a_latency_but_no_cpu_time() {
+        let mut probes = Probes::new(0);
+        let mut long = probe(4_000, 4_000);
+        long.generator_wait_ns = DISTURBED_WAIT_NS;
+        probes.add(long);
+        probes.add(probe(20, 4_010));
+        let stats = probes.stats();
+        assert_eq!((stats.count, stats.disturbed), (2, 1));
+        assert!(stats.cpu_us.max < 11.0);
+        assert!(stats.wall_us.max > 3_900.0);
+    }
+
+    #[test]
+    fn long_timeline_merges_parts_and_keeps_the_largest_value() {
+        let mut timeline = Timeline::new(-1.0, 0.5);
+        timeline.add(-1.0, 1.0);
+        timeline.add(9.2, 7.0);
+        assert_eq!(timeline.points(), [(-0.75, 1.0), (9.25, 7.0)]);
+        timeline.add(-1.0 + 0.5 * MAX_PARTS as f64, 2.0);
+        let points = timeline.points();
+        assert_eq!(points[..2], [(-0.5, 1.0), (9.5, 7.0)]);
+        assert_eq!(points.len(), 3);
+    }
+}

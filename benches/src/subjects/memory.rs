@@ -1,0 +1,213 @@
+//! Memory per key: how much a server grows when it is filled with keys of one type, and when clients track its keys.
+//!
+//! Two values are measured: the growth of the resident set, which is the memory that the machine
+//! needs, and the growth of `used_memory`, which is compared with `maxmemory`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::common::{CORES, KEYS, growth_of_each};
+use crate::load::client::{Client, SET, encode};
+use crate::load::request::value;
+use crate::measure::process::Process;
+use crate::record::row::Row;
+use crate::round::{Subject, Trial};
+use crate::server::process::Server;
+use crate::words::Word;
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "memory",
+    title: "Memory per key",
+    text: "Each server is filled with keys of one shape. Names of keys have 16 bytes. Collections get fewer keys, so that \
+        all data together are about as large as with strings.",
+    words: &[
+        Word::text("shape", "all", "the type and size of the values")
+            .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
+        KEYS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: |round| {
+        round.measure_each(|trial, row| {
+            trial
+                .start_server(&[])?
+                .watched(|server| keys(trial, server, row))
+        })
+    },
+};
+
+pub(super) static TRACKING: Subject = Subject {
+    name: "tracking",
+    title: "Client-side caching",
+    text: "Memory that a server needs to remember which clients have read which keys.",
+    words: &[
+        Word::whole("clients", "1,10", "clients that each track all keys").within(1.0, 1e3),
+        KEYS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: |round| {
+        round.measure_each(|trial, row| {
+            trial
+                .start_server(&[])?
+                .watched(|server| tracking(trial, server, row))
+        })
+    },
+};
+
+/// How long the resident set must stay the same before it is read, and how long to wait for that.
+const STABLE_FOR: Duration = Duration::from_millis(500);
+
+const STABLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Changes of the resident set up to this size count as no change, in bytes.
+const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
+
+/// Keys that are written and deleted before the measurement. Large values get fewer, because memory
+/// that the allocator keeps from them would be missing in the measured growth.
+const WARM_KEYS: u32 = 1_000;
+
+/// A name, a command, the number of elements, and the arguments of element n. A string has one element, whose n is the
+/// number of its key. `#` stands for a value of 16 bytes, and `##` for one of 100.
+type Shape = (&'static str, &'static str, u32, fn(u32) -> String);
+
+#[rustfmt::skip]
+const SHAPES: &[Shape] = &[
+    ("str16", "SET", 1, |_| "#".to_owned()),
+    ("str100", "SET", 1, |_| "##".to_owned()),
+    ("int8", "SET", 1, |n| (10_000_000 + n % 80_000_000).to_string()),
+    // No key expires during the measurement.
+    ("str16-ttl", "SET", 1, |n| format!("# EX {}", 40_000 + n % 50_000)),
+    ("hash10x16", "HSET", 10, |n| format!("fld{n:03} #")),
+    ("hash1000", "HSET", 1_000, |n| format!("fld{n:03} #")),
+    ("list100", "RPUSH", 100, |_| "#".to_owned()),
+    ("list10000", "RPUSH", 10_000, |_| "#".to_owned()),
+    ("set100ints", "SADD", 100, |n| (1_000_000 + 7 * n).to_string()),
+    ("set100short", "SADD", 100, |n| format!("m{n:03}")),
+    ("set1000", "SADD", 1_000, |n| format!("member:{n:06}")),
+    ("zset100", "ZADD", 100, |n| format!("{} member:{n:06}", 1_000 + n)),
+    ("zset100ints", "ZADD", 100, |n| format!("{n} {n}")),
+    ("zset1000", "ZADD", 1_000, |n| format!("{} member:{n:06}", 1_000 + n)),
+];
+
+fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let shape = SHAPES
+        .iter()
+        .find(|shape| shape.0 == trial.load.text_of("shape"));
+    let &(_, command, elements, element) = shape.context("the shape is unknown")?;
+    let divisor = if elements > 10 {
+        elements / 2
+    } else {
+        elements
+    };
+    let keys = (trial.load.whole_of("keys") / divisor).max(1);
+    let long = String::from_utf8(value(100))?;
+    let write = |key: u32, out: &mut Vec<u8>| {
+        let numbers = if elements == 1 {
+            key..key + 1
+        } else {
+            0..elements
+        };
+        let (name, arguments) = (
+            format!("key:{key:012}"),
+            numbers.map(element).collect::<Vec<_>>().join(" "),
+        );
+        let arguments = arguments.split(' ').map(|word| match word {
+            "#" => &long[..16],
+            "##" => &long,
+            other => other,
+        });
+        encode(
+            &[command, &name]
+                .into_iter()
+                .chain(arguments)
+                .collect::<Vec<_>>(),
+            out,
+        );
+    };
+    let (mut client, process) = (server.client()?, server.process());
+    // The first keys also allocate buffers and tables that every server needs only once.
+    client.send_each((WARM_KEYS / divisor).max(1), write)?;
+    client.call(&["FLUSHALL"])?;
+    let (resident, used) = (stable_resident_bytes(process)?, client.used_memory()?);
+    let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
+    let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
+    let peak = 1024 * process.fields_of("status")?.integer("VmHWM")?;
+    row.less("resident memory per key, bytes", per_key);
+    row.less(
+        "used_memory per key, bytes",
+        growth_of_each(used, client.used_memory()?, keys),
+    );
+    row.detail("keys", f64::from(keys));
+    row.detail("peak B/key", growth_of_each(resident, peak, keys));
+    row.detail(
+        "B/element",
+        per_key.map(|bytes| bytes / f64::from(elements)),
+    );
+    row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
+    if let Ok(encoding) = client
+        .ask(&["OBJECT", "ENCODING", "key:000000000000"])?
+        .into_text()
+    {
+        row.note(encoding);
+    }
+    client.ensure_keys(keys)
+}
+
+/// Clients read all keys with `CLIENT TRACKING ON`, one client after the other. Each reads them once before that, so that
+/// buffers and access data do not count.
+fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let (keys, count) = (trial.load.whole_of("keys"), trial.load.whole_of("clients"));
+    let (mut control, mut receiver) = (server.client()?, server.client()?);
+    // By default the servers forget keys above a million.
+    control.configure("tracking-table-max-keys", "0")?;
+    control.repeat_command(keys, SET, 16)?;
+    let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();
+    receiver.call(&["SUBSCRIBE", "__redis__:invalidate"])?;
+    let read_all = |client: &mut Client| client.repeat_command(keys, "GET key:__key__", 0);
+    let mut clients = (0..count)
+        .map(|_| server.client())
+        .collect::<Result<Vec<_>>>()?;
+    clients.iter_mut().try_for_each(read_all)?;
+    let (resident, used) = (
+        stable_resident_bytes(server.process())?,
+        control.used_memory()?,
+    );
+    for client in &mut clients {
+        client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
+        read_all(client)?;
+    }
+    let (items, expected) = (
+        control.info("stats")?.integer("tracking_total_items")?,
+        u64::from(keys) * u64::from(count),
+    );
+    ensure!(
+        items == expected,
+        "the server tracks {items} reads instead of {expected}"
+    );
+    let resident = growth_of_each(resident, stable_resident_bytes(server.process())?, keys);
+    row.less("resident memory per tracked key, bytes", resident);
+    row.less(
+        "used_memory per tracked key, bytes",
+        growth_of_each(used, control.used_memory()?, keys),
+    );
+    Ok(())
+}
+
+/// Waits until the resident set stops changing, because a server may free or allocate memory after a load.
+fn stable_resident_bytes(process: Process) -> Result<u64> {
+    let begin = Instant::now();
+    let (mut last, mut since) = (process.resident_bytes()?, begin);
+    while since.elapsed() < STABLE_FOR && begin.elapsed() < STABLE_TIMEOUT {
+        thread::sleep(Duration::from_millis(20));
+        let now = process.resident_bytes()?;
+        if now.abs_diff(last) > STABLE_TOLERANCE_BYTES {
+            (last, since) = (now, Instant::now());
+        }
+    }
+    process.resident_bytes()
+}

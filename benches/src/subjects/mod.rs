@@ -1,0 +1,47 @@
+//! What can be measured. Each subject has its words, and a function that returns rows.
+
+mod cache;
+mod codec;
+mod common;
+mod engine;
+pub(crate) mod eviction;
+mod expiry;
+mod growth;
+mod memory;
+mod mix;
+mod persistence;
+mod replication;
+pub(crate) mod requests;
+mod scale;
+mod snapshots;
+mod suite;
+mod tls;
+
+use crate::round::Subject;
+
+/// All subjects.
+pub(crate) static SUBJECTS: &[&Subject] = &[
+    &requests::SUBJECT,
+    &scale::SUBJECT,
+    &suite::SUBJECT,
+    &tls::SUBJECT,
+    &engine::SUBJECT,
+    &memory::SUBJECT,
+    &memory::TRACKING,
+    &growth::SUBJECT,
+    &expiry::SUBJECT,
+    &mix::SUBJECT,
+    &eviction::SUBJECT,
+    &eviction::check::SUBJECT,
+    &cache::SUBJECT,
+    &persistence::WRITES,
+    &snapshots::SUBJECT,
+    &persistence::RESTART,
+    &codec::SUBJECT,
+    &replication::costs::SYNC,
+    &replication::costs::STEADY,
+    &replication::costs::CUTS,
+    &replication::acks::SUBJECT,
+    &replication::acks::LOSS,
+    &replication::failover::SUBJECT,
+];

@@ -1,0 +1,240 @@
+//! The latency of a write by the condition under which it is acknowledged, and how many acknowledged writes are lost when
+//! the primary dies.
+
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::group::{Group, is_connected, offset};
+use crate::load::client::{Client, Reply};
+use crate::load::generator::WARM_UP;
+use crate::load::relay::Relay;
+use crate::load::worker::{Worker, wait_until};
+use crate::load::writers::{Acknowledged, Writers, key};
+use crate::own::{self, BUILT_IN_ACKS};
+use crate::record::row::{Row, Shown};
+use crate::round::{Round, Subject, Trial};
+use crate::server::systems::Kind;
+use crate::subjects::common::{self, CLIENTS, CORES, SECONDS};
+use crate::words::{Role, Word};
+
+const ACK: Word = Word::text(
+    "ack",
+    "async,wait,quorum,all",
+    "when a write counts as acknowledged",
+)
+.one_of(|| {
+    BUILT_IN_ACKS
+        .into_iter()
+        .chain(own::added().acks.iter().map(|row| row.name))
+        .collect()
+})
+.with_role(Role::List);
+
+pub(crate) static SUBJECT: Subject = Subject {
+    name: "acknowledgement",
+    title: "Writes that replicas acknowledge",
+    text: "A primary with two replicas. async: the primary has the write; wait: a WAIT 1 after it has reported a \
+        replica; quorum and all: two or three of the three servers have it.",
+    words: &[ACK, CLIENTS, SECONDS.usually("0.5"), CORES],
+    has_servers: true,
+    rounds: 5,
+    measure: latency_round,
+};
+
+pub(crate) static LOSS: Subject = Subject {
+    name: "loss",
+    title: "Acknowledged writes that are lost",
+    text: "A primary with two replicas is killed during writes, and the replica with the largest offset is promoted. Data \
+        on their way to the replicas are lost, as when a whole machine fails.",
+    words: &[
+        ACK,
+        CLIENTS,
+        Word::text(
+            "delay",
+            "5",
+            "milliseconds that data need to reach a replica",
+        )
+        .within(0.0, 1e3),
+        SECONDS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 2,
+    measure: |round| {
+        round.split_systems_by("ack");
+        round.measure_each(loss)
+    },
+};
+
+const LATENCY: &str = "half of the writes are acknowledged within, us";
+/// Replicas of each primary.
+const REPLICAS: usize = 2;
+/// Error messages for a directive that the server does not have.
+const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
+
+/// How long replicas may take to notice that their primary is gone.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The options for a value of the word `ack`. Those without options work on every server.
+fn options(ack: &str) -> Vec<&str> {
+    let mode: &[&str] = match ack {
+        "async" | "wait" => return Vec::new(),
+        "quorum" | "all" => &[ack],
+        _ => &[own::ACK_PLACE, own::ACK_OPTION, ack],
+    };
+    [
+        &["--replication-mode"],
+        mode,
+        &["--replication-copies", "3"],
+    ]
+    .concat()
+}
+
+fn start_primary(trial: Trial<'_>) -> Result<Group> {
+    let started = Group::of_primary(trial, &options(&trial.system.variant));
+    if let Err(error) = &started
+        && UNKNOWN_DIRECTIVE
+            .iter()
+            .any(|words| format!("{error:#}").contains(words))
+    {
+        bail!("not supported");
+    }
+    started
+}
+
+fn connect_writers(trial: Trial<'_>, group: &Group) -> Result<Writers> {
+    let acknowledged = if trial.system.variant == "wait" {
+        Acknowledged::ByWait
+    } else {
+        Acknowledged::ByReply
+    };
+    Writers::connect(
+        group.primary.addr,
+        trial.load.size_of("clients"),
+        acknowledged,
+    )
+}
+
+fn latency_round(round: &mut Round) -> Result<()> {
+    round.split_systems_by("ack");
+    round.measure_each(latency)?;
+    // Peers can wait for replicas only with WAIT.
+    round.derive_detail("x p50", |row, all| {
+        let comparable = if row.system.ends_with(" async") {
+            " async"
+        } else {
+            " wait"
+        };
+        let peers = common::values_beside(row, all, LATENCY, |peer| {
+            peer.kind == Kind::Peer && peer.system.ends_with(comparable)
+        });
+        Some(peers.reduce(f64::min)? / row.value_of(LATENCY)?)
+    });
+    Ok(())
+}
+
+fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let mut group = start_primary(trial)?;
+    group.add_replicas(trial, REPLICAS, None)?;
+    let mut writers = connect_writers(trial, &group)?;
+    let mut write = |span: Duration| {
+        let begin = Instant::now();
+        writers.write_until(&|| begin.elapsed() >= span)
+    };
+    write(WARM_UP)?;
+    let written = write(trial.load.time_of("seconds"))?;
+    ensure!(
+        written.closed_connections == 0,
+        "the server closed a connection"
+    );
+    if let Some(refusal) = written.first_refusal {
+        bail!(
+            "{} writes were not acknowledged: {refusal}",
+            written.refused
+        );
+    }
+    let us = written.latencies.percentiles();
+    row.less(LATENCY, us.p50);
+    row.more(
+        "acknowledged writes per second",
+        written.count as f64 / written.elapsed.as_secs_f64(),
+    );
+    row.latency_details("", us);
+    Ok(())
+}
+
+/// The primary dies at the moment in which the proxy is cut: later replies do not count as acknowledgements. Every writer
+/// overwrites its own key with increasing numbers, so the difference between the last acknowledged number and the stored
+/// one is the number of lost writes.
+fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let mut group = start_primary(trial)?;
+    let proxy = Relay::open(group.primary.addr, trial.load.time_of("delay") / 1000)?;
+    group.add_replicas(trial, REPLICAS, Some(&proxy))?;
+    let (mut writers, is_dead) = (connect_writers(trial, &group)?, proxy.is_cut());
+    let writing = Worker::start(move |_| writers.write_until(&|| is_dead.load(Ordering::SeqCst)));
+    thread::sleep(trial.load.time_of("seconds"));
+    proxy.cut();
+    group.primary.kill_now()?;
+    let written = writing.finish()?;
+    ensure!(
+        written.count > 0,
+        "no write was acknowledged: {}",
+        written.first_refusal.unwrap_or_default()
+    );
+    let mut promoted = most_advanced(&group)?;
+    if !options(&trial.system.variant).is_empty() {
+        // With two of three servers left, `all` would never acknowledge a write.
+        promoted.configure("replication-mode", "async")?;
+    }
+    promoted.call(&["REPLICAOF", "NO", "ONE"])?;
+    let mut lost = 0.0;
+    for (writer, &last) in written.last.iter().enumerate() {
+        let stored = match promoted.call(&["GET", &key(writer)])? {
+            Reply::Text(None) => 0,
+            reply => reply.into_text()?.parse()?,
+        };
+        lost += f64::from(last.saturating_sub(stored));
+    }
+    row.less("acknowledged writes that are lost", lost);
+    row.put(Shown::Sum, "deaths", 1.0);
+    row.put(Shown::Sum, "with loss", f64::from(lost > 0.0));
+    row.put(Shown::Highest, "worst", lost);
+    row.detail("acknowledged", written.count as f64);
+    Ok(())
+}
+
+/// The replica with the largest offset, after all replicas have noticed that the primary is gone.
+fn most_advanced(group: &Group) -> Result<Client> {
+    let mut replicas = Vec::new();
+    for replica in &group.replicas {
+        let mut client = replica.client()?;
+        wait_until(
+            NOTICE_TIMEOUT,
+            "a replica has not noticed that its primary is gone",
+            || Ok(!is_connected(&mut client)?),
+        )?;
+        replicas.push((offset(&mut client)?, client));
+    }
+    Ok(replicas
+        .into_iter()
+        .max_by_key(|(offset, _)| *offset)
+        .context("there is no replica")?
+        .1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_dovetail_modes_need_options() {
+        assert!(options("async").is_empty() && options("wait").is_empty());
+        assert_eq!(
+            options("all").join(" "),
+            "--replication-mode all --replication-copies 3"
+        );
+    }
+}

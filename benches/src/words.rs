@@ -1,0 +1,383 @@
+//! The one way to give parameters: words with their values, such as `clients=1,16 keys=5M`.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+/// Words with their values, in the order in which they were given.
+pub(crate) type Words = Vec<(String, Vec<String>)>;
+
+/// Parses texts of the form `WORD=VALUE,VALUE`. A text with a space has one value, such as a command, and its word may be
+/// repeated.
+pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Words> {
+    let mut words = Words::new();
+    for text in texts {
+        let parts = text.split_once('=');
+        let (word, list) =
+            parts.with_context(|| format!("'{text}' is not of the form WORD=VALUE,VALUE"))?;
+        let is_one = list.contains(' ');
+        let values: Vec<String> = list
+            .split(|letter| letter == ',' && !is_one)
+            .map(str::to_owned)
+            .collect();
+        ensure!(
+            values.iter().all(|value| !value.is_empty()),
+            "'{text}' has an empty value"
+        );
+        match words.iter_mut().find(|(known, _)| known == word) {
+            None => words.push((word.to_owned(), values)),
+            Some((_, known)) if is_one => known.extend(values),
+            Some(_) => bail!("'{word}' is given twice: separate its values with commas"),
+        }
+    }
+    Ok(words)
+}
+
+/// The texts that [`parse_words`] turns into these words.
+pub(crate) fn texts_of(words: &Words) -> Vec<String> {
+    let mut texts = Vec::new();
+    for (word, values) in words {
+        let (alone, listed): (Vec<&str>, Vec<&str>) = values
+            .iter()
+            .map(String::as_str)
+            .partition(|value| value.contains(' '));
+        texts.extend((!listed.is_empty()).then(|| format!("{word}={}", listed.join(","))));
+        texts.extend(alone.iter().map(|value| format!("{word}={value}")));
+    }
+    texts
+}
+
+/// The values of a word; none if the word is missing.
+pub(crate) fn values_of<'a>(words: &'a Words, word: &str) -> &'a [String] {
+    let found = words.iter().find(|(known, _)| known == word);
+    found.map_or(&[], |(_, values)| values)
+}
+
+/// The number in a text such as `16`, `0.5`, `5M` or `1G`. Units are powers of a thousand.
+pub(crate) fn number(text: &str) -> Option<f64> {
+    let (digits, factor) = match text.chars().last()? {
+        'k' | 'K' => (&text[..text.len() - 1], 1e3),
+        'm' | 'M' => (&text[..text.len() - 1], 1e6),
+        'g' | 'G' => (&text[..text.len() - 1], 1e9),
+        _ => (text, 1.0),
+    };
+    let is_number = digits.starts_with(|first: char| first.is_ascii_digit());
+    let value = digits.parse::<f64>().ok().filter(|_| is_number)?;
+    Some(value * factor)
+}
+
+/// Writes a number with the largest unit that divides it, so that equal numbers are equal texts.
+fn with_unit(value: f64) -> String {
+    let mut units = [(1e9, "G"), (1e6, "M"), (1e3, "k")].into_iter();
+    let unit = units.find(|(factor, _)| value > 0.0 && value % factor == 0.0);
+    let (factor, unit) = unit.unwrap_or((1.0, ""));
+    format!("{}{unit}", value / factor)
+}
+
+/// A word that a subject understands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Word {
+    /// The text before `=`.
+    pub(crate) name: &'static str,
+    /// The values that count if the word is not given, with commas between them; empty for none.
+    pub(crate) usual: &'static str,
+    /// What the word means.
+    pub(crate) help: &'static str,
+    /// What its values are for.
+    pub(crate) role: Role,
+    /// The word whose usual values do not count if this word is given.
+    pub(crate) replaces: &'static str,
+    values: Values,
+}
+
+/// What the values of a word are for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Each value has its own rows.
+    Rows,
+    /// The same, but each value needs other data in the servers.
+    Data,
+    /// There is one value, which holds for all rows.
+    Setting,
+    /// The subject uses all values in each row: as systems that are compared, or as steps of a measurement.
+    List,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Values {
+    Whole(f64, f64),
+    Number(f64, f64),
+    /// One of the names that a function returns.
+    OneOf(fn() -> Vec<&'static str>),
+    Text,
+}
+
+impl Word {
+    /// A word with any text as its value.
+    pub(crate) const fn text(name: &'static str, usual: &'static str, help: &'static str) -> Self {
+        Self {
+            name,
+            usual,
+            help,
+            role: Role::Rows,
+            replaces: "",
+            values: Values::Text,
+        }
+    }
+
+    /// A word with a whole number above 0.
+    pub(crate) const fn whole(name: &'static str, usual: &'static str, help: &'static str) -> Self {
+        Self {
+            values: Values::Whole(1.0, u32::MAX as f64),
+            ..Self::text(name, usual, help)
+        }
+    }
+
+    /// A setting with the value `yes` or `no`.
+    pub(crate) const fn switch(name: &'static str, help: &'static str) -> Self {
+        Self::text(name, "", help)
+            .one_of(|| vec!["yes", "no"])
+            .with_role(Role::Setting)
+    }
+
+    /// Allows only the numbers in a range. They may have decimals unless the word has whole numbers.
+    pub(crate) const fn within(mut self, least: f64, most: f64) -> Self {
+        self.values = match self.values {
+            Values::Whole(..) => Values::Whole(least, most),
+            _ => Values::Number(least, most),
+        };
+        self
+    }
+
+    /// Allows only some names.
+    pub(crate) const fn one_of(self, names: fn() -> Vec<&'static str>) -> Self {
+        Self {
+            values: Values::OneOf(names),
+            ..self
+        }
+    }
+
+    /// The word with other usual values. With `all`, these are all names that it allows.
+    pub(crate) const fn usually(self, usual: &'static str) -> Self {
+        Self { usual, ..self }
+    }
+
+    /// The word with another role.
+    pub(crate) const fn with_role(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
+    /// The word as an alternative to another one.
+    pub(crate) const fn instead_of(self, replaces: &'static str) -> Self {
+        Self { replaces, ..self }
+    }
+
+    /// The names that the word allows; none if its values are numbers or any text.
+    pub(crate) fn allowed_names(&self) -> Vec<&'static str> {
+        match self.values {
+            Values::OneOf(names) => names(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The values that count if the word is not given.
+    pub(crate) fn usual_values(&self) -> Vec<String> {
+        let values = match self.usual {
+            "all" => self.allowed_names(),
+            list => list.split_terminator(',').collect(),
+        };
+        values.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Checks values, writes each in its usual form, and drops duplicates.
+    pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
+        let mut checked = Vec::new();
+        for text in values {
+            let value = self.usual_form(text)?;
+            if !checked.contains(&value) {
+                checked.push(value);
+            }
+        }
+        ensure!(
+            self.role != Role::Setting || checked.len() <= 1,
+            "'{}' takes only one value",
+            self.name
+        );
+        Ok(checked)
+    }
+
+    fn usual_form(&self, text: &str) -> Result<String> {
+        let word = self.name;
+        let (least, most, is_whole) = match self.values {
+            Values::Whole(least, most) => (least, most, true),
+            Values::Number(least, most) => (least, most, false),
+            Values::Text => return Ok(text.to_owned()),
+            Values::OneOf(names) => {
+                let found = names()
+                    .into_iter()
+                    .find(|name| name.eq_ignore_ascii_case(text));
+                let found = found.with_context(|| {
+                    format!("unknown {word} '{text}'; known are {}", names().join(", "))
+                })?;
+                return Ok(found.to_owned());
+            }
+        };
+        // With a unit, a whole number such as 1.1k is not exact.
+        let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
+        let value =
+            number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });
+        let Some(value) = value.filter(|value| (least..=most).contains(value)) else {
+            let kind = if is_whole { "whole number" } else { "number" };
+            bail!(
+                "{word}={text} is not a {kind} from {} to {}",
+                with_unit(least),
+                with_unit(most)
+            );
+        };
+        Ok(with_unit(value))
+    }
+}
+
+/// One value for each word: the circumstances of a row. The values were checked, and a missing number counts as 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<String>", into = "Vec<String>")]
+pub(crate) struct Load(pub(crate) Vec<(String, String)>);
+
+impl Load {
+    /// The value of a word, if the load has that word.
+    pub(crate) fn given(&self, word: &str) -> Option<&str> {
+        let found = self.0.iter().find(|(known, _)| known == word);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// The value of a word; empty if there is none.
+    pub(crate) fn text_of(&self, word: &str) -> &str {
+        self.given(word).unwrap_or_default()
+    }
+
+    /// The value of a word as a number.
+    pub(crate) fn number_of(&self, word: &str) -> f64 {
+        number(self.text_of(word)).unwrap_or(0.0)
+    }
+
+    /// The value of a word with whole numbers.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the word allows only whole numbers of this range"
+    )]
+    pub(crate) fn whole_of(&self, word: &str) -> u32 {
+        self.number_of(word) as u32
+    }
+
+    /// The same as a size or an index.
+    pub(crate) fn size_of(&self, word: &str) -> usize {
+        self.whole_of(word) as usize
+    }
+
+    /// The value of a word with seconds.
+    pub(crate) fn time_of(&self, word: &str) -> Duration {
+        Duration::from_secs_f64(self.number_of(word))
+    }
+
+    /// The words that `keep` selects.
+    pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
+        Self(
+            self.0
+                .iter()
+                .filter(|(word, _)| keep(word))
+                .cloned()
+                .collect(),
+        )
+    }
+
+    /// A name for a table, such as `get, clients 16`: numbers come after their words.
+    pub(crate) fn short_name(&self) -> String {
+        let texts = self.0.iter().map(|(word, value)| match number(value) {
+            Some(_) => format!("{word} {value}"),
+            None => value.clone(),
+        });
+        texts.collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl From<Vec<String>> for Load {
+    fn from(texts: Vec<String>) -> Self {
+        let pairs = texts.iter().filter_map(|text| text.split_once('='));
+        Self(
+            pairs
+                .map(|(word, value)| (word.to_owned(), value.to_owned()))
+                .collect(),
+        )
+    }
+}
+
+impl From<Load> for Vec<String> {
+    fn from(load: Load) -> Self {
+        load.0
+            .iter()
+            .map(|(word, value)| format!("{word}={value}"))
+            .collect()
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&shell_line(&Vec::from(self.clone())))
+    }
+}
+
+/// A command line for a shell.
+pub(crate) fn shell_line(words: &[String]) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=,.:/+%@".contains(letter);
+    let quoted = words.iter().map(|word| {
+        if !word.is_empty() && word.chars().all(is_plain) {
+            word.clone()
+        } else {
+            format!("'{}'", word.replace('\'', "'\\''"))
+        }
+    });
+    quoted.collect::<Vec<_>>().join(" ")
+}
+
+/// The load of a text such as `clients=1 keys=5`.
+#[cfg(test)]
+pub(crate) fn load(text: &str) -> Load {
+    Load::from(text.split(' ').map(str::to_owned).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_keep_their_commas_and_may_repeat_a_word() {
+        let texts = ["a=1,2", "a=EVAL x,y 0", "live=b=c:1"];
+        let words = parse_words(texts).unwrap();
+        assert_eq!(values_of(&words, "a"), ["1", "2", "EVAL x,y 0"]);
+        assert_eq!(texts_of(&words), texts);
+    }
+
+    #[test]
+    fn numbers_may_have_units_and_duplicates_are_dropped() {
+        let checked =
+            |word: Word, list: &'static str| word.checked(&word.usually(list).usual_values());
+        let keys = Word::whole("keys", "", "");
+        assert_eq!(
+            checked(keys, "5000000,5M,1.1k,1024").unwrap(),
+            ["5M", "1100", "1024"]
+        );
+        for wrong in ["0", "0.5", "5G", "infinite"] {
+            assert!(checked(keys, wrong).is_err(), "{wrong}");
+        }
+        assert!(checked(keys.with_role(Role::Setting), "1,2").is_err());
+    }
+
+    #[test]
+    fn words_with_spaces_are_quoted() {
+        let words = ["a=b,c", "it's", "x y"].map(str::to_owned);
+        assert_eq!(shell_line(&words), "a=b,c 'it'\\''s' 'x y'");
+    }
+}
