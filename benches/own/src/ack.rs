@@ -15,19 +15,23 @@ impl AckPolicy for FirstReplica {
         NAME
     }
 
+    /// Whether replies wait for replicas at all.
     fn needs_acks(&self) -> bool {
         true
     }
 
+    /// The offset never falls for one connection.
     fn on_ack(&mut self, replica: ConnId, offset: u64) {
         self.on_replica_gone(replica);
         self.0.push((replica, offset));
     }
 
+    /// The replica may come back as a new connection.
     fn on_replica_gone(&mut self, replica: ConnId) {
         self.0.retain(|(known, _)| *known != replica);
     }
 
+    /// The engine sends the replies to all writes before this offset.
     fn released_offset(&self) -> u64 {
         self.0.iter().map(|(_, offset)| *offset).max().unwrap_or(0)
     }

@@ -33,10 +33,12 @@ impl ReplicationLink for ToFile {
         NAME
     }
 
+    /// With `true`, the engine records changes and gives them to `send`.
     fn is_active(&self) -> bool {
         true
     }
 
+    /// Takes the changes at once, without waiting for the disk or the network.
     fn send(&mut self, changes: ChangeBatch<'_>) {
         // This fails only if the thread has ended, which `take_notice` reports.
         self.changes.send(changes.bytes.to_vec()).ok();

@@ -79,6 +79,7 @@ impl Persistence for OneFile {
         NAME
     }
 
+    /// With `true`, the engine gives the changes of each turn to `append`.
     fn keeps_log(&self) -> bool {
         true
     }
@@ -87,6 +88,7 @@ impl Persistence for OneFile {
         self.fsync = settings.fsync;
     }
 
+    /// The files that the engine must load at the start, in their order.
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         let file = self.file()?;
         let log = StoredFile {
@@ -101,12 +103,14 @@ impl Persistence for OneFile {
         })
     }
 
+    /// Needed because a crash can leave an incomplete record at the end of a file.
     fn truncate_file(&mut self, _part: &StoredFile, len: u64) -> PersistResult<()> {
         let file = self.file()?;
         self.disk.borrow_mut().truncate(file, len)?;
         Ok(self.sync()?)
     }
 
+    /// Stores all changes from `offset` on.
     fn begin(&mut self, offset: u64, start: LogStart, _empty: &[u8]) -> PersistResult<()> {
         self.written = offset;
         // Data that are only in memory would need a snapshot.
@@ -114,6 +118,7 @@ impl Persistence for OneFile {
         Ok(self.sync()?)
     }
 
+    /// Takes the records of a turn.
     fn append(&mut self, _now: Now, records: &[u8], end: u64) {
         if self.progress.failure.is_none() {
             match self.write(records) {
@@ -123,6 +128,7 @@ impl Persistence for OneFile {
         }
     }
 
+    /// Continues writes and syncs, and says how much is stored. Replies wait for `released`.
     fn advance(&mut self, now: Now) -> Progress {
         let is_behind = self.progress.durable_offset < self.written;
         let wants_sync = is_behind && self.fsync != Fsync::No && self.progress.failure.is_none();
@@ -142,6 +148,7 @@ impl Persistence for OneFile {
         self.progress.clone()
     }
 
+    /// For `BGSAVE` and `BGREWRITEAOF`, this would prepare a file for the whole dataset.
     fn begin_save(&mut self, _now: Now, _kind: SaveKind) -> PersistResult<Save> {
         Err(PersistError::NoPersistence)
     }
@@ -152,6 +159,7 @@ impl Persistence for OneFile {
 
     fn abort_save(&mut self, _now: Now, _save: Save) {}
 
+    /// Writes and syncs everything before the process ends.
     fn close(&mut self, _now: Now) -> PersistResult<()> {
         Ok(self.sync()?)
     }

@@ -6,6 +6,7 @@ use dovetail_bench::seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residen
 pub(crate) struct TwoChoices;
 
 impl EvictionPolicy for TwoChoices {
+    /// Chooses a key, with about `steps` operations at most. Of several databases, the highest rank is evicted.
     fn pick(&mut self, keys: &mut dyn Residents, _steps: &mut u32) -> Pick {
         let two = [keys.sample(), keys.sample()];
         let oldest = two.into_iter().flatten().min_by_key(|key| key.clock);
@@ -15,6 +16,7 @@ impl EvictionPolicy for TwoChoices {
         })
     }
 
+    /// The memory of the policy itself, which counts as memory of the dataset.
     fn memory(&self) -> PolicyMemory {
         PolicyMemory::default()
     }
