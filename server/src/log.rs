@@ -9,7 +9,6 @@ use dovetail_backends::sys::clock::{self, LocalTime};
 use dovetail_base::json::Quoted;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
-use std::fmt::Write as _;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};

@@ -13,9 +13,10 @@ The type of FILE is detected from its content:
   a manifest         the list of the files of a log: all of them are checked, in order
   a folder           such as appendonlydir: the manifest in it is checked
 
-A crash can leave a torn tail: the last file of a log ends within a record or a transaction, or with
-zeros. --fix removes the torn tail. Other damage is never removed: damage in the middle of a log, in a
-snapshot, or in a file that is not the last of its log. Stop the server before you change its files.
+A crash can leave a torn tail: the last file of a log ends within a record or a transaction, or
+with zeros. --fix removes the torn tail. Other damage is never removed: damage in the middle of a
+log, in a snapshot, or in a file that is not the last of its log. Stop the server before you change
+its files.
 
 --convert makes a copy for another server, also an older one, of a snapshot, a log or a folder:
   dovetail-check --convert redis7 dump.rdb old.rdb
@@ -23,17 +24,17 @@ snapshot, or in a file that is not the last of its log. Stop the server before y
   redis7     Redis 7.0 and later, Valkey 7.2 and later
   redis8     Redis 7.4 and later
   valkey9    Valkey 9.0 and later
-The first file stays as it is. The second must not exist; it appears when it is complete. If the server
-cannot store a part of the data, such as expiry times of hash fields, nothing is written and the
-parts are named: --allow-loss writes the rest. It also leaves out the torn tail of a log. A log becomes
-a snapshot in the layout of a log; this needs as much memory as a server with these data. A snapshot
-needs memory for its largest value only.
+The first file stays as it is. The second must not exist; it appears when it is complete. If the
+server cannot store a part of the data, such as expiry times of hash fields, nothing is written and
+the parts are named: --allow-loss writes the rest. It also leaves out the torn tail of a log. A log
+becomes a snapshot in the layout of a log; this needs as much memory as a server with these data. A
+snapshot needs memory for its largest value only.
 
 Exit status, the highest of all files:
   0  intact (with --fix or --truncate-to-timestamp: after the change), or converted
   1  damaged
-  2  cannot be read, needs another version, could not be cut at the timestamp, or the command line is
-     wrong
+  2  cannot be read, needs another version, could not be cut at the timestamp, or the command line
+     is wrong
   3  not converted, because --allow-loss is missing";
 
 /// Checks whether snapshots (RDB) and append-only logs (AOF) are intact, and shows what they contain.

@@ -561,6 +561,8 @@ mod tests {
     #[test]
     fn labels_are_escaped() {
         let mut out = MetricText::default();
+        out.metric("a", "gauge", "Help.");
+        out.text.clear();
         out.sample(&[("b", "x\"\\\ny"), ("c", "")], 1);
         out.sample(&[], seconds(1_000_002));
         assert_eq!(out.text, "a{b=\"x\\\"\\\\\\ny\",c=\"\"} 1\na 1.000002\n");
