@@ -59,14 +59,3 @@ pub(crate) const FILES_OF_TYPE_MAX: usize = 6;
 
 /// How many files of a package may call each other's methods in a circle.
 pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;
-
-/// The types that still have methods in more files, and in how many. A number may only shrink, and no row may be added.
-pub(crate) const KNOTS: &[(&str, &str, usize)] = &[];
-
-/// The packages that still have a larger circle, and its files. A number may only shrink, and no row may be added.
-pub(crate) const CIRCLES: &[(&str, usize)] = &[
-    ("backends", 17),
-    ("benches", 17),
-    ("engine/executor", 57),
-    ("server/sentinel", 19),
-];

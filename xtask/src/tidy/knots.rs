@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tokens::{Kind, Token, tokens};
 use super::{Finding, SourceFile, Tree};
-use crate::layers::{CIRCLES, FILES_OF_CIRCLE_MAX, FILES_OF_TYPE_MAX, KNOTS};
+use crate::layers::{FILES_OF_CIRCLE_MAX, FILES_OF_TYPE_MAX};
 
 /// The names that a file defines and calls, without its unit tests.
 #[derive(Debug, Default)]
@@ -59,11 +59,9 @@ fn check_types(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>)
             homes.partition(|file| file.declared.contains(name));
         // Files that each declare a type of this name have different types.
         let count = others.len() + declaring.len().min(1);
-        let known = KNOTS.iter().find(|knot| (knot.0, knot.1) == (folder, name));
-        let most = known.map_or(FILES_OF_TYPE_MAX, |knot| knot.2);
-        if count > most {
+        if count > FILES_OF_TYPE_MAX {
             let what = format!(
-                "`{name}` has methods in {count} files, and may have them in {most}: make a part with a state of its own"
+                "`{name}` has methods in {count} files, and may have them in {FILES_OF_TYPE_MAX}: make a part with a state of its own"
             );
             findings.push(finding(&format!("{folder}/Cargo.toml"), 0, "knot", what));
         }
@@ -71,15 +69,16 @@ fn check_types(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>)
 }
 
 fn check_circles(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>) {
-    let known = CIRCLES.iter().find(|circle| circle.0 == folder);
-    let most = known.map_or(FILES_OF_CIRCLE_MAX, |circle| circle.1);
     let short = |file: usize| &files[file].path[folder.len() + "/src/".len()..];
     let arrows = arrows(files);
-    for circle in circles(&arrows).into_iter().filter(|it| it.len() > most) {
+    for circle in circles(&arrows)
+        .into_iter()
+        .filter(|it| it.len() > FILES_OF_CIRCLE_MAX)
+    {
         let order = callers_first(circle, &arrows);
         let names: Vec<_> = order.iter().map(|&file| short(file)).collect();
         let what = format!(
-            "{} files call each other in a circle, and {most} may. Most calls follow this order: {}. Cut some of the calls against it, which are listed with their files. \
+            "{} files call each other in a circle, and {FILES_OF_CIRCLE_MAX} may. Most calls follow this order: {}. Cut some of the calls against it, which are listed with their files. \
              Calls are matched by name: if one means a method of another package, rename the own method",
             order.len(),
             names.join(", ")
