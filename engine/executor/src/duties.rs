@@ -111,7 +111,7 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: Engine::load,
+        run: Engine::continue_loading,
         due: |engine| engine.loader.due(&engine.world),
     },
     Duty {
@@ -293,7 +293,7 @@ impl Engine {
     }
 
     /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
-    fn load(&mut self) {
+    fn continue_loading(&mut self) {
         let world = &mut self.world;
         self.replicator.load_received_file(world, &mut self.loader);
         if let Some(loaded) = self.loader.turn(world) {

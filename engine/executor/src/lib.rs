@@ -163,7 +163,7 @@ impl Engine {
     }
 
     /// Turns the recording of changes on or off.
-    pub fn record(&mut self, is_wanted: bool) {
+    pub fn set_recording(&mut self, is_wanted: bool) {
         self.world.set_recording(is_wanted);
     }
 

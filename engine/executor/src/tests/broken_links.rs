@@ -88,7 +88,7 @@ fn sub_replicas_are_disconnected_when_the_primary_sends_invalid_data() {
 #[test]
 fn wait_counts_the_first_replica_for_earlier_writes() {
     let (mut rig, client) = rig_with(&[]);
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.run(client, &["SET a 1"]);
     rig.engine.propagation().clear();
     let other = rig.connect();
@@ -224,7 +224,7 @@ fn offsets_agree_after_a_writable_replica_was_promoted_in_a_transaction() {
     let (mut rig, client) = rig_with(&[(b"replica-read-only", b"no")]);
     follow_primary(&mut rig, client);
     // As with a log: changes are recorded although this replica has no stream of its own.
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     let lines = ["MULTI", "SET a 1", "REPLICAOF NO ONE", "SET b 1", "EXEC"];
     let replies = rig.run(client, &lines);
     assert!(

@@ -350,7 +350,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
 #[test]
 fn a_long_command_is_recorded_and_counted_once() {
     let (mut rig, [one, two, _]) = rig_with(&[(b"slowlog-log-slower-than", b"8000")]);
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.run(one, &["CONFIG RESETSTAT", "SLOWLOG RESET"]);
     let watcher = rig.connect();
     rig.run(watcher, &["MONITOR"]);

@@ -338,7 +338,7 @@ fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     while rig.must_continue() {
         rig.end_turn();
     }
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.engine.propagation().clear();
     let watcher = rig.connect();
     rig.run(watcher, &["WATCH k0", "MULTI", "PING"]);

@@ -490,7 +490,7 @@ fn a_long_string_and_a_stream_are_serialized_in_parts() {
 #[test]
 fn migrated_keys_are_recorded_as_one_transaction_and_announced() {
     let (mut rig, one, two) = rig();
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.run(two, &["WATCH a", "MULTI"]);
     let three = rig.connect();
     rig.run(three, &["PSUBSCRIBE __keyevent*:del"]);

@@ -21,7 +21,7 @@ pub(super) fn recorded(rig: &mut Rig) -> Vec<String> {
 
 fn recording() -> (Rig, usize) {
     let mut rig = Rig::new();
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     let conn = rig.connect();
     (rig, conn)
 }
@@ -489,7 +489,7 @@ fn a_blocked_command_is_recorded_behind_the_command_that_served_it() {
 #[test]
 fn changes_of_a_slow_script_are_recorded_when_it_ends() {
     let mut rig = Rig::with(super::parts_with(&[(b"busy-reply-threshold", b"1")]));
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     let one = rig.connect();
     let script = b"redis.call('set','a',1) for i = 1, 3000000 do end redis.call('set','b',2)";
     let words: [&[u8]; 3] = [b"EVAL", script, b"0"];

@@ -162,7 +162,7 @@ fn claim_removes_pending_entries_that_were_deleted() {
 #[test]
 fn claims_and_releases_are_recorded_as_commands_of_redis_7() {
     let (mut rig, one, _) = with_pending(3);
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.run(one, &["SET first 1"]);
     recorded(&mut rig);
     let claim = |consumer: &str, id: &str, time: u32, count: u64| {

@@ -132,7 +132,7 @@ fn a_group_reader_stays_blocked_if_its_group_is_there_again_after_a_transaction(
 #[test]
 fn replicas_get_the_results_of_stream_commands() {
     let mut rig = Rig::new();
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     let conn = rig.connect();
     rig.run(conn, &["SET first 1"]);
     recorded(&mut rig);

@@ -231,7 +231,7 @@ fn help_of_a_renamed_command_has_its_new_name() {
 #[test]
 fn a_renamed_command_is_recorded_under_its_own_name() {
     let (mut rig, client) = rig_with_renames();
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     rig.run(client, &["MSET a 1 b 1"]);
     recorded(&mut rig);
     assert_eq!(rig.run(client, &["REMOVE a"]), ":1\r\n");

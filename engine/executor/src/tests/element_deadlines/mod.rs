@@ -44,7 +44,7 @@ impl Pair {
     }
 
     fn of(mut primary: (Rig, usize), replica: (Rig, usize), link: usize) -> Self {
-        primary.0.engine.record(true);
+        primary.0.engine.set_recording(true);
         Self {
             primary,
             replica,

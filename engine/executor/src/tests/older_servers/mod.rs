@@ -149,7 +149,7 @@ fn a_new_command_that_does_not_say_what_it_has_done_is_recorded_by_the_value_of_
     }];
     let families = FAMILIES.iter().copied().chain([&*new.leak()]);
     let mut rig = Rig::with(Parts::bare(families.collect::<Vec<_>>().leak(), 1));
-    rig.engine.record(true);
+    rig.engine.set_recording(true);
     let conn = rig.connect();
     rig.run(conn, &["RPUSH l a", "PEXPIREAT l 2000000"]);
     recorded(&mut rig);
