@@ -18,8 +18,8 @@ struct Outline<'a> {
     declared: BTreeSet<&'a str>,
     /// The types for which the file has an `impl` block, with or without a trait.
     implemented: BTreeSet<&'a str>,
-    /// The methods in these blocks.
-    methods: BTreeSet<&'a str>,
+    /// The methods in these blocks, and whether each belongs to a trait.
+    methods: BTreeMap<&'a str, bool>,
     /// The called methods, each with the line of its first call.
     calls: BTreeMap<&'a str, usize>,
 }
@@ -102,7 +102,7 @@ fn check_circles(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding
 fn arrows<'a>(files: &[Outline<'a>]) -> Arrows<'a> {
     let mut homes: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
-        for name in &file.methods {
+        for name in file.methods.keys() {
             homes.entry(name).or_default().push(index);
         }
     }
@@ -111,6 +111,8 @@ fn arrows<'a>(files: &[Outline<'a>]) -> Arrows<'a> {
         for &name in file.calls.keys() {
             if let Some(&[to]) = homes.get(name).map(Vec::as_slice)
                 && to != from
+// The caller of a method of a trait does not know the file that implements it.
+ && !files[to].methods[name]
             {
                 arrows[from].entry(to).or_default().push(name);
             }
@@ -158,7 +160,7 @@ fn outline(file: &SourceFile) -> Outline<'_> {
         path: &file.path,
         ..Outline::default()
     };
-    let (mut depth, mut is_in_impl) = (0, false);
+    let (mut depth, mut is_in_impl, mut has_trait) = (0, false, false);
     for at in 0..tokens.len() {
         let text = |ahead: usize| tokens.get(at + ahead).map_or("", |token| token.text);
         let starts_item = at == 0 || matches!(tokens[at - 1].text, "}" | ";" | "]");
@@ -173,8 +175,10 @@ fn outline(file: &SourceFile) -> Outline<'_> {
             "impl" if depth == 0 && starts_item => {
                 found.implemented.extend(implemented(&tokens[at + 1..]));
                 is_in_impl = true;
+                let mut head = tokens[at..].iter().take_while(|token| token.text != "{");
+                has_trait = head.any(|token| token.text == "for");
             }
-            "fn" if is_in_impl && depth == 1 => _ = found.methods.insert(text(1)),
+            "fn" if is_in_impl && depth == 1 => _ = found.methods.insert(text(1), has_trait),
             "." if text(2) == "(" => _ = found.calls.entry(text(1)).or_insert(tokens[at].line),
             _ => {}
         }
@@ -253,6 +257,15 @@ mod tests {
             "engine/src/f10.rs:3: [circle] calls `a0` of f0.rs, against the order of the circle",
         ];
         assert_eq!(findings(11, |n| in_circle(n, 11)), expected);
+    }
+
+    #[test]
+    fn a_call_through_a_trait_is_no_arrow() {
+        let text = |n| match n {
+            0 => in_circle(0, 11).replace("impl", "impl Trait for"),
+            _ => in_circle(n, 11),
+        };
+        assert!(findings(11, text).is_empty());
     }
 
     #[test]
