@@ -237,7 +237,7 @@ impl Machine for Engine {
         self.world.now = now;
         self.finish_turn(out);
         self.hand_over_actions(out);
-        out.switch_to = self.world.out.switch_to.take().or(out.switch_to);
+        out.switch_to = self.world.out.switch_to.take();
         out.listeners_changed |= std::mem::take(&mut self.world.out.listeners_changed);
     }
 

@@ -15,10 +15,8 @@ pub(crate) enum Purpose {
     Migration,
     /// Replication from this server's primary.
     Primary,
-    /// Hash slots that this node gives to another one.
-    SlotTarget,
-    /// The request to another node to give its hash slots to this one.
-    SlotOwner,
+    /// A move of hash slots: to their target, or to the owner that is asked for them.
+    SlotMove,
 }
 
 /// An event of a connection.

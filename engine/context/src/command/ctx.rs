@@ -575,15 +575,6 @@ impl Ctx<'_> {
         self.keyspace.keeps_expired = self.keeps_expired();
     }
 
-    /// Begins or ends the pause of one operation, unless that has happened already.
-    pub fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
-        match (self.clients.has_write_pause(by), is_wanted) {
-            (false, true) => self.pause_writes(by),
-            (true, false) => self.resume_writes(by),
-            _ => {}
-        }
-    }
-
     /// Appends the changes recorded so far to the append-only file and the replication backlog.
     pub fn flush_propagation(&mut self) {
         self.propagation

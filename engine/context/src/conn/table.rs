@@ -318,22 +318,14 @@ impl Clients {
 
     /// Pauses all writes until [`Self::resume_writes`].
     pub const fn pause_writes(&mut self, by: WritePause) {
-        debug_assert!(
-            !self.has_write_pause(by),
-            "the first end would also end the second pause"
-        );
+        self.delaying += !self.has_write_pause(by) as u32;
         self.write_pauses |= by.bit();
-        self.delaying += 1;
     }
 
-    /// Ends one [`Self::pause_writes`].
+    /// Ends the pause of one operation.
     pub const fn resume_writes(&mut self, by: WritePause) {
-        debug_assert!(
-            self.has_write_pause(by),
-            "writes are resumed without a pause"
-        );
+        self.delaying -= self.has_write_pause(by) as u32;
         self.write_pauses &= !by.bit();
-        self.delaying -= 1;
         self.postponed.wake();
     }
 

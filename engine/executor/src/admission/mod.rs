@@ -111,10 +111,13 @@ pub(crate) fn admit(
         Source::Transaction => check_rules_at_exec(ctx, command, args),
         Source::Script(limits) => admit_script(ctx, limits, command, args),
         // The rules may have changed since the client was blocked.
-        Source::Blocked | Source::Client => {
+        Source::Blocked => {
             let flags = ctx.session().flags;
             check_rules(ctx, flags, command, args)
         }
+        Source::Client => Err(CmdError::fixed(
+            "ERR the request has not passed the checks for clients",
+        )),
         Source::Primary | Source::Import => check_is_change(ctx, command, args, NOT_ABOUT_DATA),
         // Logs of Redis 6 and older may contain EVAL.
         Source::Log => check_is_change(ctx, command, args, Flags::ADMIN),
@@ -174,8 +177,8 @@ pub(crate) fn admit_client(
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
-    // A replica only acknowledges changes that were made before the pause: it need not wait.
-    if !flags.intersects(SessionFlags::REPLICA)
+    // A replica only acknowledges changes that were made before the pause: it need not wait, unless it writes.
+    if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
         && (must_wait_for_pause(ctx, request)
             || writes_held_slot(ctx, request, command, args)
             || changes_computed_string(ctx, command, args))

@@ -3,10 +3,10 @@
 
 use super::moves::{TICK, hide_arriving_keys};
 use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
-use crate::NEVER;
 use crate::messages::pass_on_changes;
 use crate::waiting::finish_blocked_command;
 use crate::world::{Pace, Slice, World};
+use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
 use dovetail_context::command::ctx::BlockedOn;
@@ -261,7 +261,7 @@ fn delete_some_lost_keys(world: &mut World, slice: &mut Slice) {
 pub(super) fn next_slot_flush(world: &World) -> Micros {
     match world.migrations.flushes.is_empty() || world.clients.are_writes_paused() {
         true => NEVER,
-        false => Micros(0),
+        false => AT_ONCE,
     }
 }
 
@@ -273,10 +273,14 @@ pub(super) fn continue_slot_flush(world: &mut World) {
         world.migrations.flushes.clear();
     }
     if let Some(slot) = world.migrations.flushes.front().copied() {
-        let slice = Slice::begin(world, Job::SlotDeletion);
+        let mut slice = Slice::begin(world, Job::SlotDeletion);
         delete_slot(world, slot, slice.share_of(KEYS_PER_TURN) as usize);
+        let is_empty = !world.has_keys_in(slot);
+        if !is_empty {
+            slice.use_up();
+        }
         slice.finish(world);
-        if !world.has_keys_in(slot) {
+        if is_empty {
             world.migrations.flushes.pop_front();
             let end = world.propagation.last_record_end();
             for conn in world.blocked.waiting_for(&BlockedOn::SlotFlush { slot }) {

@@ -13,13 +13,13 @@ mod redirect;
 
 pub(crate) use moves::on_slot_source_closed;
 
-use crate::NEVER;
 use crate::messages::deliver;
 use crate::outbound::ConnectionEvent;
 use crate::replication::primary_in_cluster;
 use crate::run::as_server;
 use crate::shutdown::shut_down_now;
 use crate::world::{Shutdown, World};
+use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{ClusterView, NodeId, NodeView, PublishedText, ReplicationStatus};
 use dovetail_config::ShutdownOptions;
@@ -131,7 +131,7 @@ impl Node {
         let is_followed = self.view.as_deref();
         match is_followed.is_some_and(|view| std::ptr::eq(view, bus.present_view())) {
             true => NEVER,
-            false => Micros(0),
+            false => AT_ONCE,
         }
     }
 
@@ -152,9 +152,7 @@ impl Node {
         let before = self.view.replace(Rc::clone(&view));
         self.moves.follow_slot_owners(world);
         self.follow_role(world, before.as_deref(), &view);
-        world
-            .ctx()
-            .set_write_pause(WritePause::Takeover, view.must_pause_writes);
+        world.set_write_pause(WritePause::Takeover, view.must_pause_writes);
         fail_overtaken_imports(world, &view);
         self.leftovers.leave_slots(world, before.as_deref(), &view);
     }

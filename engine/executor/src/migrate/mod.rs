@@ -350,7 +350,7 @@ impl Migrator {
         };
         match migrating.deadline {
             Some(deadline) if !migrating.is_over() && !may_send(world, migrating) => deadline,
-            _ => Micros(0),
+            _ => AT_ONCE,
         }
     }
 
@@ -404,7 +404,6 @@ impl Migrator {
 
     /// Cancels the migration because its client was unblocked.
     pub(crate) fn cancel(&mut self, world: &mut World) {
-        self.begin_ordered(world);
         if let Some(migrating) = self.running.take()
             && let Some(end) = self.end_migration(world, &migrating)
             && let Some(conn) = world.clients.get_mut(migrating.conn)

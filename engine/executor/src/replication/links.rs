@@ -5,10 +5,10 @@
 //! a primary, by the same code as another server.
 //! Invariant: `Closed` is the last event of a connection, and each has one.
 
-use crate::NEVER;
 use crate::connections::send_all_replies;
 use crate::outbound::Purpose;
 use crate::world::World;
+use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, Micros};
 use dovetail_context::conn::{Conn, no_socket};
 use dovetail_resp::ReplyBuf;
@@ -187,7 +187,7 @@ impl Links {
     /// When the rest of the events must be handled.
     pub(crate) fn due(&self) -> Micros {
         match self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
-            true => Micros(0),
+            true => AT_ONCE,
             false => NEVER,
         }
     }

@@ -291,11 +291,9 @@ fn snapshot_keys_min(world: &World) -> u64 {
     }
 }
 
-/// The primary's snapshot cannot be loaded.
+/// The primary's snapshot cannot be loaded. `keeps_place`: the old dataset is still there. Otherwise this server has no data,
+/// and must not wait for long.
 pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_place: bool) {
-    // If it was being loaded beside the old dataset, that is still there. Otherwise this server has no
-    // data, and must not wait for long.
-
     let lost = PrimaryLost {
         line: format!("{CANNOT_LOAD}: {why}"),
         keeps_place,

@@ -297,9 +297,5 @@ fn hold_writes(world: &mut World) {
     let primary = world.replication.primary.as_deref();
     let is_wanted = check.is_some_and(|check| check.holds_writes)
         || primary.is_some_and(|primary| primary.loan.is_some());
-    if is_wanted != world.clients.has_write_pause(WritePause::RestartCheck) {
-        world
-            .ctx()
-            .set_write_pause(WritePause::RestartCheck, is_wanted);
-    }
+    world.set_write_pause(WritePause::RestartCheck, is_wanted);
 }

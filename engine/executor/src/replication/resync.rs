@@ -233,8 +233,7 @@ impl Snapshots {
 
     /// Ends the child if it makes a snapshot only for replicas, and they have all gone.
     pub(super) fn end_unneeded_snapshot(&mut self, world: &mut World) {
-        let tasks = &self;
-        if tasks.eof_mark.is_none() && tasks.file_child.is_none() {
+        if self.eof_mark.is_none() && self.file_child.is_none() {
             return;
         }
         let child = world.persist.saves_begun;
@@ -245,7 +244,7 @@ impl Snapshots {
         if (world.replication.replicas.iter()).any(|row| is_waiting(row.stage)) {
             return;
         }
-        let was_for_replicas = tasks.file_child == Some(child);
+        let was_for_replicas = self.file_child == Some(child);
         self.eof_mark = None;
         self.file_child = None;
         let line = match world.persist.running_save() {

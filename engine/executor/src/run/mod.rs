@@ -1,4 +1,5 @@
-//! Runs commands. All sources of commands take the same way: [`Runner::run`].
+//! Runs commands. Whatever its source, a command passes `admission` and then [`Runner::run_admitted`]. [`Runner::run`] does
+//! both; `request` does them apart for clients, whose requests may also be queued or postponed.
 //!
 //! | step | client | transaction | script | blocked client | primary | import |
 //! | --- | --- | --- | --- | --- | --- | --- |
@@ -68,7 +69,8 @@ pub(crate) struct Runner<'a> {
     pub(crate) ctx: Ctx<'a>,
     pub(crate) blocked: &'a mut Blocked,
     pub(crate) eviction: &'a mut Eviction,
-    /// The slow script that keeps the server busy; it continues in every turn.
+    /// The slow script that keeps the server busy; it continues in every turn. While a slice of it runs, the script
+    /// is taken out of here, and only `Scripts::busy` tells that the server is busy.
     pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
     /// The clients that debug a script in a child process.
     pub(crate) debug_children: &'a mut Vec<ConnId>,

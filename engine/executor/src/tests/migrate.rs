@@ -287,6 +287,16 @@ fn a_pause_and_a_migration_end_independently() {
 }
 
 #[test]
+fn a_replica_that_sends_migrate_waits_like_a_client() {
+    let (mut rig, one, _) = rig();
+    let replica = replication::attach_replica(&mut rig, 1);
+    let first = begin(&mut rig, one, "MIGRATE h 1 a 0 100");
+    rig.run(replica, &["MIGRATE h 2 b 0 100"]);
+    assert_eq!(rig.last_outbound_peer(), first);
+    assert_eq!(rig.answer(first, "+OK\r\n+OK\r\n", one), "+OK\r\n");
+}
+
+#[test]
 fn a_second_migration_waits_for_the_first() {
     let (mut rig, one, two) = rig();
     let first = begin(&mut rig, one, "MIGRATE h 1 a 0 100");

@@ -261,6 +261,15 @@ impl World {
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
     }
 
+    /// Begins or ends the pause of one operation, unless that has happened already.
+    pub(crate) fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
+        match (self.clients.has_write_pause(by), is_wanted) {
+            (false, true) => self.ctx().pause_writes(by),
+            (true, false) => self.ctx().resume_writes(by),
+            _ => {}
+        }
+    }
+
     /// Decides again which commands replication refuses.
     pub(crate) fn update_restriction(&mut self) {
         self.replication

@@ -3,6 +3,7 @@
 //! Shape: a job works in slices, one in each turn, and says how long a slice may be when the job is alone. The jobs that used
 //! up their slices in the last turn share the budget: each of `n` gets the `n`-th part of its slice. So clients wait no
 //! longer for all jobs together than for the longest one alone.
+//! Only `expiry-cycle sampled` keeps a time of its own, as in Redis.
 //! Invariant: each job does at least one step in its slice.
 
 use super::World;

@@ -10,9 +10,9 @@ use super::changes::{ChangeFeed, end_slot_feed};
 use super::jobs::{
     ACK_PERIOD, address_of_node, enter_stage, fail_move, hide_arriving_keys, write_sync,
 };
-use crate::NEVER;
 use crate::outbound::Purpose;
 use crate::world::{Pace, Slice, World};
+use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
@@ -188,7 +188,7 @@ impl Exports {
         };
         let ticket = world
             .outbound
-            .open(Purpose::SlotTarget, to, &mut world.out.actions);
+            .open(Purpose::SlotMove, to, &mut world.out.actions);
         self.begin_slot_feed(world);
         self.all.push(Export {
             name,
@@ -236,7 +236,7 @@ impl Exports {
             let has_keys = export.missing_replies == 0 && !export.transfer.is_complete();
             let is_free = world.outbound.is_open(export.ticket) && has_room(world, export);
             if has_new_view(world, export) || (is_free && !export.queue.is_empty()) {
-                Micros(0)
+                AT_ONCE
             } else if is_free && has_keys {
                 export.pace.next()
             } else {

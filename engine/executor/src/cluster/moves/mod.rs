@@ -123,7 +123,7 @@ impl Moves {
             return NEVER;
         }
         if world.migrations.has_news || world.migrations.has_misled_replicas {
-            return Micros(0);
+            return AT_ONCE;
         }
         if self.has_no_move() {
             return NEVER;

@@ -46,7 +46,7 @@ impl SlotRequests {
         };
         let ticket = world
             .outbound
-            .open(Purpose::SlotOwner, to, &mut world.out.actions);
+            .open(Purpose::SlotMove, to, &mut world.out.actions);
         self.all.push(SlotRequest {
             name,
             ticket,
