@@ -41,7 +41,8 @@ macro_rules! convert {
 }
 
 convert!(bool, u8, u64, i64, usize => |value| value);
-convert!(&str, &String, String => |text| Quoted(&text[..]));
+convert!(&str, &String => |text| Quoted(text));
+convert!(String => |text| Quoted(&text));
 convert!(&std::path::PathBuf => |path| Quoted(&path.to_string_lossy()));
 // Printable ASCII stays; other bytes and the backslash are escaped as in Rust.
 convert!(&[u8] => |bytes| Quoted(&bytes.escape_ascii().to_string()));
