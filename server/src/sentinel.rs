@@ -10,7 +10,6 @@ use crate::supervisor::Supervisor;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
 use anyhow::{Context as _, Result, anyhow};
-use dovetail_acl::Acl;
 use dovetail_backends::poller::choose::Chosen;
 use dovetail_backends::poller::{Sockets, choose, run_machine};
 use dovetail_backends::resolver::Resolver;
@@ -18,7 +17,7 @@ use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Endpoint;
-use dovetail_config::{Config, REDIS_VERSION, Security, TlsClientUser, text};
+use dovetail_config::{Config, TlsClientUser, text};
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
@@ -89,19 +88,6 @@ fn is_executable(path: &str) -> bool {
     about.is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
 }
 
-/// The users that the configuration or the ACL file defines.
-fn users(security: &Security) -> Result<Acl> {
-    let mut acl = Acl::new(catalog(), security).map_err(|why| anyhow!(why))?;
-    if !security.aclfile.is_empty() {
-        let loaded = acl.load_file(security, |path| {
-            let text = config_file::read_acl_file(path);
-            text.map_err(|HostError(why)| why)
-        });
-        loaded.map_err(|why| anyhow!("Aborting Redis startup because of ACL errors: {why}"))?;
-    }
-    Ok(acl)
-}
-
 /// Everything that is needed to create a sentinel.
 pub(crate) struct Settings {
     pub(crate) config: Config,
@@ -154,21 +140,10 @@ impl SentinelProcess {
             host: Box::new(process),
             config: sentinel_config,
             seed: entropy::seed()?,
-            port: match &config.tls {
-                tls if tls.tls_port != 0 && (tls.tls_replication || config.network.port == 0) => {
-                    tls.tls_port
-                }
-                _ => config.network.port,
-            },
-            tls: config.tls.tls_replication,
-            acl: users(&config.security)?,
-            security: config.security.clone(),
-            clients_max: usize::try_from(config.limits.maxclients)?,
-            protected_mode: config.network.protected_mode,
+            server: config,
             identity,
-            version: REDIS_VERSION,
         };
-        let machine = Sentinel::new(parts, clock::now());
+        let machine = Sentinel::new(parts, clock::now()).map_err(|why| anyhow!(why))?;
         Ok(Self {
             machine,
             loop_host: ServerLoopHost {

@@ -96,6 +96,22 @@ fn a_sentinel_does_not_start_without_a_configuration_file() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn directives_about_a_dataset_have_no_effect() -> Result<()> {
+    let lines = "replicaof 127.0.0.1 1\nreplica-serve-stale-data no\nappendonly yes\nmaxmemory 1\n\
+                 rename-command flushall \"\"";
+    let mut sentinel = start_sentinel(Make::Dovetail, &format!("{MONITOR}\n{lines}\n"))?;
+    let mut client = sentinel.client()?;
+    client.expect("PING", "+PONG\r\n")?;
+    client.expect("SENTINEL FLUSHCONFIG", "+OK\r\n")?;
+    client.send_raw(b"SHUTDOWN SAVE\r\n")?;
+    ensure!(sentinel.wait_exit()? == 0, "{}", sentinel.log());
+    for name in ["dump.rdb", "appendonlydir"] {
+        ensure!(!sentinel.dir().join(name).exists(), "{name}");
+    }
+    Ok(())
+}
+
 /// Changes a setting again and again until the sentinel is killed. `taken` is the last confirmed value.
 fn change(sentinel: &Server, first: u64, taken: &AtomicU64) -> Result<()> {
     let mut client = sentinel.client()?;

@@ -9,7 +9,9 @@ use dovetail_tests::value::escape;
 const SAME: &[&str] = &[
     "PING",
     "PING a",
+    "PONG",
     "GET a",
+    "SSUBSCRIBE a",
     "CONFIG GET port",
     "SENTINEL",
     "SENTINEL foo",
@@ -93,7 +95,22 @@ const SAME: &[&str] = &[
     "ACL LOG RESET",
     "ACL LOG",
     "CLIENT FOO",
+    "CLIENT SETNAME a",
+    "CLIENT GETNAME",
+    "CLIENT GETREDIR",
+    "CLIENT KILL TYPE foo",
+    "CLIENT LIST TYPE pubsub",
+    "CLIENT NO-EVICT maybe",
+    "CLIENT UNPAUSE",
     "COMMAND FOO",
+    "COMMAND COUNT",
+    "COMMAND INFO ping role",
+    "COMMAND GETKEYS ping a",
+    "INFO keyspace",
+    "SHUTDOWN foo",
+    "ECHO a",
+    "MULTI",
+    "QUIT",
 ];
 
 #[test]
@@ -121,6 +138,27 @@ fn replies_equal_those_of_redis_sentinel() -> Result<()> {
 fn names(fields: &Value) -> Vec<String> {
     let items = fields.items().unwrap_or_default();
     items.chunks(2).map(|pair| pair[0].text()).collect()
+}
+
+#[test]
+fn hello_and_info_show_a_sentinel_as_redis_does() -> Result<()> {
+    let describe = |make| -> Result<Vec<String>> {
+        let sentinel = start_sentinel(make, "sentinel monitor m 127.0.0.1 1 2\n")?;
+        let mut client = sentinel.client()?;
+        let hello = client.say("HELLO 2")?;
+        let mut facts = names(&hello);
+        facts.extend(field(&hello, "mode"));
+        for request in ["INFO", "INFO all", "INFO sentinel", "INFO cpu sentinel"] {
+            let info = client.say(request)?.text();
+            let starts = ["#", "redis_mode:", "sentinel_masters:", "sentinel_tilt:"];
+            let is_fixed = |line: &&str| starts.iter().any(|start| line.starts_with(start));
+            facts.extend(info.lines().filter(is_fixed).map(str::to_owned));
+        }
+        Ok(facts)
+    };
+    let (got, wanted) = (describe(Make::Dovetail)?, describe(Make::Redis)?);
+    ensure!(got == wanted, "{got:?}\n{wanted:?}");
+    Ok(())
 }
 
 #[test]

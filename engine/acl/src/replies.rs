@@ -1,4 +1,4 @@
-//! The replies of the subcommands of ACL, on servers and on sentinels.
+//! The replies of the subcommands of ACL.
 
 use super::{AccessLog, Categories, DeniedFor, Selector, User, UserError};
 use dovetail_base::Now;

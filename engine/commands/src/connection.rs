@@ -187,8 +187,9 @@ fn describe_server(ctx: &mut Ctx<'_>) {
 
     let protocol = if ctx.reply.is_resp3() { 3 } else { 2 };
     let zone = &ctx.config.network.availability_zone;
+    let is_sentinel = ctx.host.sentinel().is_some();
     let reply = &mut ctx.reply;
-    reply.map(7 + usize::from(!zone.is_empty()));
+    reply.map(6 + usize::from(!is_sentinel) + usize::from(!zone.is_empty()));
     reply.field("server").bulk(b"redis");
     reply
         .field("version")
@@ -197,14 +198,17 @@ fn describe_server(ctx: &mut Ctx<'_>) {
     reply.field("id").unsigned(id);
     reply.field("mode").bulk(match ctx.cluster.is_some() {
         true => b"cluster".as_slice(),
+        false if is_sentinel => b"sentinel",
         false => b"standalone",
     });
-    reply
-        .field("role")
-        .bulk(match ctx.replication.is_replica() {
-            true => b"replica".as_slice(),
-            false => b"master",
-        });
+    if !is_sentinel {
+        reply
+            .field("role")
+            .bulk(match ctx.replication.is_replica() {
+                true => b"replica".as_slice(),
+                false => b"master",
+            });
+    }
     reply.field("modules").array(0);
     if !zone.is_empty() {
         reply.field("availability_zone").bulk(zone.as_bytes());

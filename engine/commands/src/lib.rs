@@ -29,6 +29,30 @@ mod zsets;
 
 use dovetail_context::command::{Document, Spec};
 
+/// The families from which a sentinel takes rows, and the text of INFO.
+pub mod shared {
+    use super::{Spec, acl, client, connection, pubsub, replication, server};
+
+    pub use server::info::sections;
+
+    /// ACL.
+    pub const ACL: &[Spec] = acl::SPECS;
+    /// CLIENT.
+    pub const CLIENT: &[Spec] = client::SPECS;
+    /// COMMAND.
+    pub const COMMAND: &[Spec] = server::command::SPECS;
+    /// AUTH, HELLO, PING and their relatives.
+    pub const CONNECTION: &[Spec] = connection::SPECS;
+    /// INFO.
+    pub const INFO: &[Spec] = server::info::SPECS;
+    /// Publish and subscribe.
+    pub const PUBSUB: &[Spec] = pubsub::SPECS;
+    /// ROLE and its relatives.
+    pub const REPLICATION: &[Spec] = replication::SPECS;
+    /// SHUTDOWN.
+    pub const SHUTDOWN: &[Spec] = server::shutdown::SPECS;
+}
+
 /// The documents that the server offers over HTTP.
 pub const DOCUMENTS: &[Document] = server::status::DOCUMENTS;
 

@@ -40,6 +40,7 @@ use cron::Cron;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_config::Config;
+use dovetail_context::command::ctx::Publication;
 use dovetail_context::command::{Document, Propagation, Spec};
 use dovetail_context::script::OpenLua;
 use dovetail_memory::PageSource;
@@ -52,6 +53,7 @@ use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use load::Loader;
 use memory_keeping::{Defrag, Expiry};
+use messages::deliver;
 use migrate::Migrator;
 use monitoring::{Visitors, log_late_replies};
 use replication::{Links, Replicator};
@@ -175,6 +177,11 @@ impl Engine {
     /// The process around the engine.
     pub fn host(&mut self) -> &mut dyn Host {
         &mut *self.world.host
+    }
+
+    /// Sends a message to the subscribers of its channel, as PUBLISH does. Sentinel announces its events in this way.
+    pub fn publish(&mut self, publication: &Publication) {
+        deliver(&mut self.world.ctx(), publication);
     }
 
     /// The error that ended the engine, if there was one.

@@ -256,6 +256,10 @@ pub trait Host {
     fn log_with(&mut self, event: LogEvent, line: &str, _fields: &[LogField<'_>]) {
         self.log(event, line);
     }
+    /// The state of the sentinel, if the engine serves the clients of one. Only the sentinel's commands know its type.
+    fn sentinel(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
     /// Sets whether the server is a replica. Each line of the log shows this.
     fn set_replica(&mut self, _is_replica: bool) {}
     /// The signals that have arrived since the last call.

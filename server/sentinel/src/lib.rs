@@ -5,8 +5,8 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `sentinel` | the `Machine` that the event loop drives |
-//! | `clients`, `commands` | connected clients and their commands |
+//! | `sentinel` | the `Machine` that the event loop drives: the watcher, and an `Engine` that serves the clients |
+//! | `commands`, `engine_host` | the command table of that engine, and the process as the engine sees it |
 //! | `watcher` | all watches and the other sentinels; decides when the configuration file is saved |
 //! | `watch` | one primary: the order in which the next three parts act, and the repair of misconfigured replicas |
 //! | `failover` | the failover, stage by stage, with the fence and the handover |
@@ -25,11 +25,11 @@
 #![forbid(unsafe_code)]
 
 mod address;
-mod clients;
 mod commands;
 mod config;
 mod connections;
 mod election;
+mod engine_host;
 mod failover;
 mod group;
 mod hello;

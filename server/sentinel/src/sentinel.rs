@@ -1,18 +1,25 @@
-//! The `Machine` through which the event loop drives a sentinel: it joins the watcher and the clients.
+//! The `Machine` through which the event loop drives a sentinel.
+//!
+//! Shape: the watcher has the connections that the sentinel opens. Those of clients belong to an [`Engine`] without
+//! data, whose table has the commands of a sentinel.
 
-use crate::clients::Clients;
+use crate::commands::FAMILIES;
 use crate::config::Config;
+use crate::engine_host::{EngineHost, SharedWatcher};
 use crate::host::SentinelHost;
 use crate::watcher::Watcher;
 use crate::world::{Network, World};
-use dovetail_acl::Acl;
-use dovetail_base::{ConnId, Micros, Now};
-use dovetail_config::Security;
+use dovetail_base::{ConnId, Now};
+use dovetail_config::Config as ServerConfig;
+use dovetail_context::command::ctx::Publication;
+use dovetail_context::pubsub::Topic;
+use dovetail_executor::{Engine, Parts as EngineParts};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
-use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use std::cell::RefCell;
+use std::rc::Rc;
 
 /// Everything that a new sentinel needs.
 #[derive(Debug)]
@@ -21,131 +28,137 @@ pub struct Parts {
     pub host: Box<dyn SentinelHost>,
     /// The `sentinel` lines of the configuration file.
     pub config: Config,
+    /// The other directives. The rules of users name the commands of [`crate::catalog`].
+    pub server: ServerConfig,
     /// Seed of all random numbers.
     pub seed: u64,
-    /// The port it listens on, and announces to other sentinels.
-    pub port: u16,
-    /// Whether the sentinel connects to servers and other sentinels with TLS.
-    pub tls: bool,
-    /// The users of this sentinel. Their rules name the commands of [`crate::catalog`].
-    pub acl: Acl,
-    /// The directives about users and passwords.
-    pub security: Security,
-    /// The largest number of connected clients.
-    pub clients_max: usize,
-    /// Whether clients of other machines are refused while there is no password.
-    pub protected_mode: bool,
     /// Facts about the process that never change while it runs.
     pub identity: ProcessInfo,
-    /// The Redis version that INFO and HELLO report.
-    pub version: &'static str,
 }
 
 /// A running sentinel.
 #[derive(Debug)]
 pub struct Sentinel {
-    pub(crate) watcher: Watcher,
-    pub(crate) now: Now,
-    pub(crate) started_at: Micros,
-    pub(crate) identity: ProcessInfo,
-    pub(crate) version: &'static str,
-    pub(crate) acl: Acl,
-    pub(crate) security: Security,
-    pub(crate) clients: Clients,
+    watcher: SharedWatcher,
+    engine: Engine,
 }
 
 impl Sentinel {
     /// Creates a sentinel from its configuration and writes its id to the file. If the file cannot be written, the
     /// sentinel watches and reports, but does not vote: a restart would forget the vote.
-    #[must_use]
-    pub fn new(parts: Parts, now: Now) -> Self {
-        let network = Network {
-            port: parts.port,
-            uses_tls: parts.tls,
-            password: parts.security.requirepass.expose().to_vec(),
-        };
+    ///
+    /// # Errors
+    /// The reason why the rules of a user are not possible.
+    pub fn new(parts: Parts, now: Now) -> Result<Self, String> {
+        let network = network(&parts.server);
         let world = World::new(parts.host, &parts.config, network, parts.seed, now);
-        Self {
-            watcher: Watcher::new(&parts.config, world),
-            now,
-            started_at: now.monotonic,
+        let watcher = Rc::new(RefCell::new(Watcher::new(&parts.config, world)));
+        let engine = Engine::new(EngineParts {
+            config: for_clients(parts.server),
+            host: Box::new(EngineHost(Rc::clone(&watcher))),
             identity: parts.identity,
-            version: parts.version,
-            acl: parts.acl,
-            security: parts.security,
-            clients: Clients::new(parts.clients_max, parts.protected_mode),
-        }
+            ..EngineParts::bare(FAMILIES, parts.seed)
+        })?;
+        watcher.borrow_mut().save_state();
+        Ok(Self { watcher, engine })
     }
 
-    /// Passes on what the watcher has for subscribers and for the event loop.
+    /// Passes on what the watcher has for the event loop and for subscribers.
     fn pass_on(&mut self, out: &mut Outbox) {
-        let world = &mut self.watcher.world;
-        for (channel, text) in world.take_messages() {
-            self.clients.publish(channel.as_bytes(), text.as_bytes());
+        let mut watcher = self.watcher.borrow_mut();
+        watcher.world.connections.move_actions(&mut out.actions);
+        let messages = watcher.world.take_messages();
+        // The engine may log, which needs the watcher.
+        drop(watcher);
+        for (channel, text) in messages {
+            let publication = Publication {
+                topic: Topic::Channel,
+                channel: channel.into(),
+                message: text.into(),
+            };
+            self.engine.publish(&publication);
         }
-        world.connections.move_actions(&mut out.actions);
-        out.actions.append(&mut self.clients.actions);
     }
 }
 
+fn network(server: &ServerConfig) -> Network {
+    let (port, tls) = (server.network.port, &server.tls);
+    let prefers_tls = tls.tls_port != 0 && (tls.tls_replication || port == 0);
+    Network {
+        port: if prefers_tls { tls.tls_port } else { port },
+        uses_tls: tls.tls_replication,
+        password: server.security.requirepass.expose().to_vec(),
+    }
+}
+
+/// The directives about clients. The others, such as `replicaof` and `appendonly`, have no effect on a sentinel.
+fn for_clients(server: ServerConfig) -> ServerConfig {
+    let mut config = ServerConfig::default();
+    let io_threads = config.network.io_threads;
+    (config.network, config.tls) = (server.network, server.tls);
+    (config.limits, config.security) = (server.limits, server.security);
+    config.network.io_threads = io_threads;
+    // The file may rename commands that only servers have.
+    config.security.rename_command.0.clear();
+    // The reserved connections could not use SENTINEL.
+    config.limits.maxclients_reserved = 0;
+    config.limits.databases = 1;
+    config
+}
+
 impl Machine for Sentinel {
-    fn start(&mut self, _now: Now, _poller: &'static str, out: &mut Outbox) {
-        self.watcher.introduce();
+    fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox) {
+        self.engine.start(now, poller, out);
+        self.watcher.borrow_mut().introduce();
         self.pass_on(out);
     }
 
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
-        self.now = now;
-        self.watcher.world.set_time(now);
-        match self.watcher.filter_event(event) {
-            Some(Event::Accepted {
-                conn, socket_info, ..
-            }) => self.on_accepted(conn, *socket_info),
-            Some(Event::Received { conn, bytes }) => self.on_client_bytes(conn, bytes),
-            Some(Event::EndOfInput { conn }) => self.clients.close_after_replies(conn),
-            Some(Event::Closed { conn, .. }) => self.clients.forget_client(conn),
-            Some(Event::Stalled { conn, unsent }) => self.clients.note_unsent(conn, unsent),
-            Some(Event::Drained { conn }) => self.clients.note_unsent(conn, 0),
-            Some(Event::AcceptFailed { error, .. }) => {
-                let line = format!("Accepting client connection: {error}");
-                self.watcher.world.host.log(log_event::ACCEPT_FAILED, &line);
-            }
-            _ => {}
+        self.watcher.borrow_mut().world.set_time(now);
+        let of_client = self.watcher.borrow_mut().filter_event(event);
+        if let Some(event) = of_client {
+            self.engine.on_event(now, event, out);
         }
         self.pass_on(out);
     }
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
-        self.watcher
-            .world
-            .connections
-            .on_connect_started(ticket, result);
+        let connections = &mut self.watcher.borrow_mut().world.connections;
+        connections.on_connect_started(ticket, result);
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
-        self.watcher.world.set_time(now);
-        self.watcher.finish_turn();
+        self.watcher.borrow_mut().world.set_time(now);
+        // The engine may still run commands. The watcher saves their changes before any reply leaves.
+        self.engine.end_turn(now, out);
+        self.watcher.borrow_mut().finish_turn();
         self.pass_on(out);
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        self.watcher.world.connections.send_output(send);
-        self.clients.flush(send);
+        self.watcher
+            .borrow_mut()
+            .world
+            .connections
+            .send_output(send);
+        self.engine.drain_replies(send);
     }
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
+        let options = self.engine.wait_options(now);
+        let tick = self.watcher.borrow().next_tick_at().minus(now.monotonic);
         WaitOptions {
-            timeout: Some(self.watcher.next_tick_at().minus(now.monotonic)),
-            min_events: 0,
-            max_delay: Micros(0),
+            timeout: Some(options.timeout.map_or(tick, |timeout| timeout.min(tick))),
+            ..options
         }
     }
 
     fn is_finished(&self) -> bool {
-        self.watcher.has_stopped()
+        self.watcher.borrow().has_stopped()
     }
 
     fn check(&self) {
-        self.watcher.check_invariants();
+        self.watcher.borrow().check_invariants();
+        self.engine.check_without_data();
     }
 }

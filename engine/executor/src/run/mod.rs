@@ -1,5 +1,5 @@
-//! Runs commands. Whatever its source, a command passes `admission` and then [`Runner::run_admitted`]. [`Runner::run`] does
-//! both; `request` does them apart for clients, whose requests may also be queued or postponed.
+//! Runs commands. [`Runner::run`] asks `admission`, and then takes the steps of the table. `request` does the same for clients,
+//! whose requests may also be queued or postponed, and skips the steps that a usual client does not need.
 //!
 //! | step | client | transaction | script | blocked client | primary | import |
 //! | --- | --- | --- | --- | --- | --- | --- |

@@ -130,6 +130,8 @@ pub(super) fn refuse_malformed(
             }
             mark_transaction_failed(ctx);
             let nearest = ctx.commands.nearest(name);
+            // The commands of servers are no typing errors, although a sentinel lacks them.
+            let nearest = nearest.filter(|_| ctx.host.sentinel().is_none());
             send_refusal(ctx, None, &CmdError::Bytes(unknown_command(args, nearest)))
         }
     }

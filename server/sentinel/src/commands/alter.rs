@@ -1,6 +1,6 @@
 //! SENTINEL subcommands that change something.
 
-use super::{Call, CommandResult, ErrorReply, named, text};
+use super::{Call, error, named, text};
 use crate::address::Address;
 use crate::config::{OPTIONS, PrimaryConfig, Settings, begin, read_name};
 use crate::failover::Cause;
@@ -8,6 +8,7 @@ use crate::watcher::Watcher;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_config::{Choice as _, LogLevel as LogLevelChoice};
+use dovetail_context::command::{CmdError, Outcome};
 use dovetail_seam::log_event::{self, LogLevel};
 
 const CONFIG_USAGE: &str =
@@ -25,29 +26,28 @@ fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {
 }
 
 /// Writes the configuration file, then replies OK: a confirmed change survives a crash.
-pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if !watcher.save_state() {
-        return Err(ErrorReply::new("Failed to save config file"));
+        return Err(error("Failed to save config file"));
     }
     call.reply.ok();
     Ok(())
 }
 
-/// SENTINEL MONITOR name ip port quorum
-pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let word = |at| call.args.get(at);
     let settings = match text(word(5)).parse::<i64>() {
-        Ok(_) => begin(word(5), &watcher.world.timers).map_err(ErrorReply::new)?,
-        Err(_) => return Err(ErrorReply::new("Invalid quorum")),
+        Ok(_) => begin(word(5), &watcher.world.timers).map_err(error)?,
+        Err(_) => return Err(error("Invalid quorum")),
     };
     let address = Address::read(word(3), word(4));
-    let address = address.map_err(|why| ErrorReply::new(why.text()))?;
+    let address = address.map_err(|why| error(why.text()))?;
     if !watcher.world.may_watch(&address) {
-        return Err(ErrorReply::new("Invalid IP address or hostname specified"));
+        return Err(error("Invalid IP address or hostname specified"));
     }
-    let name = read_name(word(2)).map_err(ErrorReply::new)?;
+    let name = read_name(word(2)).map_err(error)?;
     if watcher.by_name(name.as_bytes()).is_some() {
-        return Err(ErrorReply::new("Duplicate master name."));
+        return Err(error("Duplicate master name."));
     }
     let primary = PrimaryConfig {
         // SENTINEL REMOVE forgets the votes about a primary. If it comes back, this sentinel must not vote
@@ -59,14 +59,12 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResu
     confirm_saved(watcher, call)
 }
 
-/// SENTINEL REMOVE name
-pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     watcher.remove_watch(named(watcher, call)?.group().id());
     confirm_saved(watcher, call)
 }
 
-/// SENTINEL RESET pattern
-pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let pattern = call.args.get(2);
     let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
     let groups = watcher.watches().map(|watch| watch.group());
@@ -79,29 +77,28 @@ pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Comm
     Ok(())
 }
 
-/// SENTINEL FAILOVER name [COORDINATED]
-pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let cause = match (call.args.try_get(3), call.args.len()) {
         (None, _) => Cause::Request,
         (Some(word), 4) if word.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
-        _ => return Err(ErrorReply::new("Unknown failover option specified")),
+        _ => return Err(error("Unknown failover option specified")),
     };
     let watch = named(watcher, call)?;
     let (group, id) = (watch.group(), watch.group().id());
     if watch.running_failover().is_some() {
-        return Err(ErrorReply("INPROG Failover already in progress".to_owned()));
+        return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
     let takes_part = group.can_hand_over(&watcher.world) || group.uses_fencing();
     if cause == Cause::CoordinatedRequest && !takes_part {
-        return Err(ErrorReply::new(
+        return Err(error(
             "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
              anyway.",
         ));
     }
     // The last INFO may be old. The selection asks again, and then takes only replicas that are connected.
     if group.best_replica(false, &watcher.world).is_none() {
-        return Err(ErrorReply(
-            "NOGOODSLAVE No suitable replica to promote".to_owned(),
+        return Err(CmdError::fixed(
+            "NOGOODSLAVE No suitable replica to promote",
         ));
     }
     let line = format!("Executing user requested FAILOVER of '{}'", group.name());
@@ -110,7 +107,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRes
         .host
         .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
     if !watcher.request_failover(id, cause) {
-        return Err(ErrorReply::new(
+        return Err(error(
             "the new epoch cannot be written to the configuration file",
         ));
     }
@@ -118,8 +115,8 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRes
     Ok(())
 }
 
-/// SENTINEL SET name option value [option value ...]: all or nothing.
-pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+/// Changes all options, or none.
+pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let group = named(watcher, call)?.group();
     let (id, mut settings) = (group.id(), group.settings().clone());
     let (mut at, mut told) = (3, Vec::new());
@@ -132,20 +129,20 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
         };
         let words: Option<Vec<&[u8]>> = row.and_then(|row| words(row.words));
         let (Some(row), Some(words)) = (row, words) else {
-            return Err(ErrorReply::new(format!(
+            return Err(error(format!(
                 "Unknown option or number of arguments for SENTINEL SET '{}'",
                 text(option)
             )));
         };
         if row.is_script && !watcher.world.options.allow_scripts_reconfig {
-            return Err(ErrorReply::new(SCRIPTS_DENIED));
+            return Err(error(SCRIPTS_DENIED));
         }
         let names_script = row.is_script && !words[0].is_empty();
         let is_bad = names_script && !watcher.world.host.is_script(&text(words[0]));
         if is_bad || settings.set(row, &words).is_err() {
             let (word, option) = (text(words[0]), text(option));
             let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
-            return Err(ErrorReply::new(line));
+            return Err(error(line));
         }
         let is_secret = row.name == "auth-pass";
         let shown = if is_secret {
@@ -160,8 +157,7 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
     confirm_saved(watcher, call)
 }
 
-/// SENTINEL CONFIG GET pattern [pattern ...] | SET option value [option value ...]
-pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let what = call.args.get(2).to_ascii_lowercase();
     match (&what[..], call.args.len()) {
         (b"get", 4..) => {
@@ -186,17 +182,17 @@ pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResul
             Ok(())
         }
         (b"set", len) if len >= 5 && len % 2 == 1 => set_options(watcher, call),
-        _ => Err(ErrorReply::new(CONFIG_USAGE)),
+        _ => Err(error(CONFIG_USAGE)),
     }
 }
 
-fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let mut options = watcher.world.options.clone();
     let mut log_level = watcher.world.host.log_level();
     let words: Vec<&[u8]> = call.args.iter_from(3).collect();
     let refuse = |what: &str, word: &[u8]| {
         let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(word));
-        Err(ErrorReply::new(line))
+        Err(error(line))
     };
     for (at, pair) in words.chunks(2).enumerate() {
         let mut earlier = words.chunks(2).take(at);
@@ -215,7 +211,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
         };
         if !is_valid {
             let (value, name) = (text(pair[1]), text(pair[0]));
-            return Err(ErrorReply::new(format!(
+            return Err(error(format!(
                 "Invalid value '{value}' to SENTINEL CONFIG SET '{name}'"
             )));
         }
@@ -225,8 +221,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
     confirm_saved(watcher, call)
 }
 
-/// SENTINEL DEBUG [name milliseconds ...]
-pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let words: Vec<&[u8]> = call.args.iter_from(2).collect();
     if words.is_empty() {
         let rows = watcher.world.timers.rows();
@@ -245,7 +240,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult
             .into_iter()
             .find(|(known, _)| known.eq_ignore_ascii_case(&name));
         let (Some((_, span)), Some(value)) = (row, pair.get(1)) else {
-            return Err(ErrorReply::new(format!(
+            return Err(error(format!(
                 "Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
             )));
         };
@@ -254,7 +249,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult
             Ok(millis) if millis > 0 => *span = Micros::from_millis(u64::from(millis)),
             _ => {
                 let line = format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'");
-                return Err(ErrorReply::new(line));
+                return Err(error(line));
             }
         }
     }
@@ -263,8 +258,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult
     Ok(())
 }
 
-/// SENTINEL SIMULATE-FAILURE [CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]
-pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let mut simulated = watcher.world.simulated;
     for word in call.args.iter_from(2) {
         match word.to_ascii_lowercase().as_slice() {
@@ -276,7 +270,7 @@ pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Co
                 call.reply.bulk(b"crash-after-promotion");
                 return Ok(());
             }
-            _ => return Err(ErrorReply::new("Unknown failure simulation specified")),
+            _ => return Err(error("Unknown failure simulation specified")),
         }
     }
     watcher.world.simulated = simulated;

@@ -3,13 +3,14 @@
 //! With IS-MASTER-DOWN-BY-ADDR another sentinel also asks for a vote, which changes the state.
 
 use super::describe::{self, Fields};
-use super::{Call, CommandResult, ErrorReply, named, text};
+use super::{Call, named, text};
 use crate::address::Address;
 use crate::config::is_id;
 use crate::election::Vote;
 use crate::hello::EPOCH_MAX;
 use crate::watch::Watch;
 use crate::watcher::Watcher;
+use dovetail_context::command::{CmdError, Outcome};
 use dovetail_resp::Reply;
 
 fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
@@ -19,8 +20,7 @@ fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
     }
 }
 
-/// SENTINEL MASTERS
-pub(super) fn masters(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn masters(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let all = watcher.watches();
     let all: Vec<Fields> = all
         .map(|it| describe::primary(it, &watcher.world))
@@ -29,15 +29,14 @@ pub(super) fn masters(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResu
     Ok(())
 }
 
-/// SENTINEL MASTER name
-pub(super) fn master(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn master(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let fields = describe::primary(named(watcher, call)?, &watcher.world);
     describe::write(&mut call.reply, &fields);
     Ok(())
 }
 
-/// SENTINEL REPLICAS name: all replicas with `replica-announced yes`.
-pub(super) fn replicas(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+/// Lists only replicas with `replica-announced yes`.
+pub(super) fn replicas(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let watch = named(watcher, call)?;
     let replicas = watch.group().replicas().iter();
     let announced = replicas.filter(|(_, replica)| replica.node.server_info.is_announced);
@@ -46,8 +45,7 @@ pub(super) fn replicas(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRes
     Ok(())
 }
 
-/// SENTINEL SENTINELS name
-pub(super) fn sentinels(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn sentinels(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let watch = named(watcher, call)?;
     let all = watch.election().views().iter().map(|(id, view)| {
         let (peer, shared) = (
@@ -60,8 +58,7 @@ pub(super) fn sentinels(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRe
     Ok(())
 }
 
-/// SENTINEL GET-MASTER-ADDR-BY-NAME name
-pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let Some(watch) = watcher.by_name(call.args.get(2)) else {
         call.reply.null_array();
         return Ok(());
@@ -73,8 +70,7 @@ pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> Command
     Ok(())
 }
 
-/// SENTINEL IS-MASTER-DOWN-BY-ADDR ip port current-epoch runid
-pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let number = |at| {
         text(call.args.get(at))
             .parse::<u64>()
@@ -82,7 +78,7 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResu
             .filter(|it| *it <= EPOCH_MAX)
     };
     let (Some(_), Some(epoch)) = (number(3), number(4)) else {
-        return Err(ErrorReply::new("value is not an integer or out of range"));
+        return Err(CmdError::NotInteger);
     };
     let address = Address::read(call.args.get(2), call.args.get(3)).ok();
     // If the address is a new hostname, nothing is found yet: the other sentinel asks again.
@@ -103,8 +99,7 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResu
     Ok(())
 }
 
-/// SENTINEL CKQUORUM name
-pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let (watch, peers, world) = (named(watcher, call)?, watcher.peers(), &watcher.world);
     let election = watch.election();
     let absent = election.absent_voters(peers, world);
@@ -137,11 +132,10 @@ pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRes
     if !gone.is_empty() {
         line += &format!(" Not answering: {}.", gone.join(", "));
     }
-    Err(ErrorReply(line))
+    Err(CmdError::text(line))
 }
 
-/// SENTINEL INFO-CACHE name [name ...]
-pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let found = call
         .args
         .iter_from(2)
@@ -167,14 +161,12 @@ pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandR
     Ok(())
 }
 
-/// SENTINEL MYID
-pub(super) fn my_id(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn my_id(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.bulk(watcher.world.id.as_bytes());
     Ok(())
 }
 
-/// SENTINEL PENDING-SCRIPTS
-pub(super) fn pending_scripts(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn pending_scripts(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let now = watcher.world.time();
     let reply = &mut call.reply;
     let jobs = watcher.world.scripts.jobs();

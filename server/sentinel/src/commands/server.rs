@@ -1,83 +1,68 @@
-//! Commands about the sentinel process: COMMAND, ROLE, PUBLISH and SHUTDOWN.
+//! Commands of servers that work differently in a sentinel: INFO, ROLE, PUBLISH, SHUTDOWN, and changes of users.
 
-use super::rights::rows;
-use super::table::{COMMANDS, Command};
-use super::{Call, CommandResult, ErrorReply, find};
+use super::{Call, error, watcher_of};
 use crate::hello::HELLO_CHANNEL;
 use crate::watcher::Watcher;
+use dovetail_commands::shared::sections;
+use dovetail_context::command::options::is;
+use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_resp::Args;
 use dovetail_seam::log_event::{self, LogLevel};
 
-/// The command with this name.
-fn known(name: &[u8]) -> Option<&'static Command> {
-    find(COMMANDS, name).map(|(command, _)| command)
+pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let is_offered = |title: &str| ["Server", "Clients", "Stats", "CPU"].contains(&title);
+    let mut text = sections(ctx, args, is_offered);
+    let names = ["sentinel", "all", "default", "everything"];
+    let mut words = args.iter_from(1);
+    if args.len() == 1 || words.any(|word| names.iter().any(|name| is(word, name))) {
+        if !text.is_empty() {
+            text.push_str("\r\n");
+        }
+        for line in sentinel_section(&watcher_of(ctx.host)) {
+            text.extend([&line, "\r\n"]);
+        }
+    }
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
 }
 
-/// COMMAND [INFO [name ...]]
-pub(super) fn command_info(_: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    let names: Vec<&[u8]> = call.args.iter_from(2).collect();
-    let named: Vec<Option<&Command>> = match names.is_empty() {
-        true => COMMANDS.iter().map(Some).collect(),
-        false => names.into_iter().map(known).collect(),
-    };
-    let reply = &mut call.reply;
-    reply.array(named.len());
-    for command in named {
-        let Some(command) = command else {
-            reply.null_array();
-            continue;
+fn sentinel_section(watcher: &Watcher) -> Vec<String> {
+    let world = &watcher.world;
+    let tilt = world.tilt.duration(world.time());
+    let tilt_secs = tilt.map_or("-1".to_owned(), |span| span.as_secs().to_string());
+    let flags = u8::from(world.simulated.crash_after_election)
+        | u8::from(world.simulated.crash_after_promotion) << 1;
+    let mut lines = vec![
+        "# Sentinel".to_owned(),
+        format!("sentinel_masters:{}", watcher.watches().len()),
+        format!("sentinel_tilt:{}", u8::from(tilt.is_some())),
+        format!("sentinel_tilt_since_seconds:{tilt_secs}"),
+        format!("sentinel_running_scripts:{}", world.scripts.running()),
+        format!(
+            "sentinel_scripts_queue_length:{}",
+            world.scripts.jobs().len()
+        ),
+        format!("sentinel_simulate_failure_flags:{flags}"),
+    ];
+    for (number, watch) in watcher.watches().enumerate() {
+        let (group, election) = (watch.group(), watch.election());
+        let status = match (election.odown_since(), group.primary().sdown_since) {
+            (Some(_), _) => "odown",
+            (None, Some(_)) => "sdown",
+            (None, None) => "ok",
         };
-        reply.array(7);
-        reply.bulk(command.name.as_bytes());
-        reply.integer(command.arity);
-        reply.set(0);
-        for _ in 0..3 {
-            reply.integer(0);
-        }
-        let categories: Vec<&str> = command.categories.names().collect();
-        reply.set(categories.len());
-        for category in categories {
-            reply.simple(&format!("@{category}"));
-        }
+        lines.push(format!(
+            "master{number}:name={},status={status},address={},slaves={},sentinels={}",
+            group.name(),
+            world.host_and_port(&group.primary().address),
+            group.replicas().len(),
+            election.voters(),
+        ));
     }
-    Ok(())
+    lines
 }
 
-/// COMMAND COUNT
-pub(super) fn command_count(_: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    call.reply.count(COMMANDS.len());
-    Ok(())
-}
-
-/// COMMAND LIST
-pub(super) fn command_list(_: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    let rows = rows();
-    call.reply.array(rows.len());
-    for row in rows {
-        call.reply.bulk(row.full_name.as_bytes());
-    }
-    Ok(())
-}
-
-/// COMMAND DOCS [name ...]
-pub(super) fn command_docs(_: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    let names: Vec<&[u8]> = call.args.iter_from(2).collect();
-    let found: Vec<&Command> = match names.is_empty() {
-        true => COMMANDS.iter().collect(),
-        false => names.into_iter().filter_map(known).collect(),
-    };
-    let reply = &mut call.reply;
-    reply.map(found.len());
-    for command in found {
-        reply.bulk(command.name.as_bytes());
-        reply.map(1);
-        reply.bulk(b"summary");
-        reply.bulk(command.summary.as_bytes());
-    }
-    Ok(())
-}
-
-/// ROLE
-pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.array(2);
     call.reply.bulk(b"sentinel");
     call.reply.array(watcher.watches().len());
@@ -87,23 +72,24 @@ pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult 
     Ok(())
 }
 
-/// PUBLISH __sentinel__:hello hello
-pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
+/// Receives the hello of another sentinel.
+pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if call.args.get(1) != HELLO_CHANNEL {
-        let line = "Only HELLO messages are accepted by Sentinel instances.";
-        return Err(ErrorReply::new(line));
+        return Err(error(
+            "Only HELLO messages are accepted by Sentinel instances.",
+        ));
     }
     watcher.on_hello(call.args.get(2));
     call.reply.integer(1);
     Ok(())
 }
 
-/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE]
-pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    let known: [&[u8]; 4] = [b"nosave", b"save", b"now", b"force"];
+/// The options make no difference: a sentinel has no dataset.
+pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+    let known = ["nosave", "save", "now", "force"];
     let mut words = call.args.iter_from(1);
-    if !words.all(|word| known.contains(&word.to_ascii_lowercase().as_slice())) {
-        return Err(ErrorReply::new("syntax error"));
+    if !words.all(|word| known.iter().any(|option| is(word, option))) {
+        return Err(CmdError::Syntax);
     }
     let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
     watcher.world.host.log(event, "A client has sent SHUTDOWN");
@@ -111,23 +97,12 @@ pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> CommandRes
     Ok(())
 }
 
-/// The subcommand HELP of any command.
-pub(super) fn help(_: &mut Watcher, call: &mut Call<'_>) -> CommandResult {
-    let container = find(COMMANDS, call.args.get(0));
-    let (container, _) = container.ok_or_else(|| ErrorReply::new("unknown command"))?;
-    let name = container.name.to_ascii_uppercase();
-    let mut lines = vec![format!(
-        "{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    )];
-    for command in container.subcommands {
-        let (arguments, rest) = command.summary.split_once('\n').unwrap_or_default();
-        let name = command.name.to_ascii_uppercase();
-        lines.push(format!("{name} {arguments}").trim_end().to_owned());
-        lines.extend(rest.lines().map(|line| format!("    {line}")));
+/// A client has changed the users. Without an ACL file they are a part of the configuration file, and a sentinel has no
+/// CONFIG REWRITE that would save them.
+pub(super) fn save_users(ctx: &Ctx<'_>) {
+    let security = &ctx.config.security;
+    if security.aclfile.is_empty() {
+        let lines = ctx.acl.config_lines(security);
+        watcher_of(ctx.host).world.file.note_users(lines);
     }
-    call.reply.array(lines.len());
-    for line in &lines {
-        call.reply.simple(line);
-    }
-    Ok(())
 }

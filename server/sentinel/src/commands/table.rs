@@ -1,465 +1,173 @@
-//! The tables of all commands and subcommands.
+//! The command table of a sentinel: rows of servers, some with another handler, and SENTINEL.
 
-use super::{Call, CommandResult, alter, info, query, server};
-use crate::sentinel::Sentinel;
-use dovetail_acl::Categories;
+use super::{alter, query, serve, server};
+use dovetail_acl::Catalog;
+use dovetail_commands::shared;
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, CommandTable, Ctx, Flags, Group, Outcome, Spec, docs};
+use dovetail_resp::Args;
 
-/// The handler of a command that needs the watcher only.
-macro_rules! watching {
+/// The handler of a row, from one that needs nothing but the watcher.
+macro_rules! own {
     ($run:path) => {
-        |sentinel, call| $run(&mut sentinel.watcher, call)
+        |ctx, args| serve(ctx, args, $run)
     };
 }
 
-/// A row of the table: one command or subcommand.
-#[derive(Debug)]
-pub(crate) struct Command {
-    pub(crate) name: &'static str,
-    pub(crate) aliases: &'static [&'static str],
-    /// The number of words in a request, including the name. A negative arity `-n` means at least `n`.
-    pub(crate) arity: i64,
-    pub(crate) summary: &'static str,
-    pub(crate) categories: Categories,
-    pub(crate) subcommands: &'static [Self],
-    pub(crate) run: fn(&mut Sentinel, &mut Call<'_>) -> CommandResult,
+/// All commands of a sentinel: the same that redis-sentinel has.
+pub(crate) const FAMILIES: &[&[Spec]] = &[
+    shared::CLIENT,
+    shared::COMMAND,
+    &[
+        ACL.subcommands(&OF_ACL),
+        row(shared::CONNECTION, "auth"),
+        row(shared::CONNECTION, "hello"),
+        row(shared::CONNECTION, "ping"),
+        row(shared::PUBSUB, "psubscribe"),
+        row(shared::PUBSUB, "punsubscribe"),
+        row(shared::PUBSUB, "subscribe"),
+        row(shared::PUBSUB, "unsubscribe"),
+        replaced(shared::INFO, "info", server::info),
+        replaced(shared::PUBSUB, "publish", own!(server::publish)),
+        replaced(shared::REPLICATION, "role", own!(server::role)),
+        replaced(shared::SHUTDOWN, "shutdown", own!(server::shutdown))
+            .doc("[NOSAVE | SAVE] [NOW] [FORCE]", "Ends the sentinel."),
+        sub("sentinel", -2, missing_subcommand, "2.8.4")
+            .doc("", "Shows and changes the watched primaries.")
+            .subcommands(OF_SENTINEL),
+    ],
+];
+
+/// The commands of a sentinel, as the rules of its users name them.
+#[must_use]
+pub fn catalog() -> Catalog {
+    CommandTable::new(FAMILIES).catalog()
 }
 
-impl Command {
-    /// Whether a request may have this many words.
-    pub(crate) fn takes(&self, words: usize) -> bool {
-        let words = i64::try_from(words).unwrap_or(i64::MAX);
-        if self.arity < 0 {
-            words >= -self.arity
-        } else {
-            words == self.arity
+const ACL: Spec = row(shared::ACL, "acl");
+
+/// The subcommands of ACL. Those that change users also save them.
+const OF_ACL: [Spec; ACL.subcommands.len()] = {
+    let mut rows = *ACL.subcommands.first_chunk().expect("the length is theirs");
+    rows[position(ACL.subcommands, "deluser")].run = change_users;
+    rows[position(ACL.subcommands, "setuser")].run = change_users;
+    rows
+};
+
+const OF_SENTINEL: &[Spec] = &[
+sub("ckquorum", 3, own!(query::ckquorum), "2.8.4").doc("master-name", "Checks whether enough sentinels answer for the quorum, and for the majority that authorizes a failover."),
+sub("config", -3, own!(alter::config), "6.2.0").doc("<SET parameter value [parameter value ...] | GET parameter [parameter ...]>", "Sets or returns options of the sentinel itself."),
+sub("debug", -2, own!(alter::debug), "7.0.0").doc("[parameter value [parameter value ...]]", "Returns or sets periods and timeouts, in milliseconds."),
+sub("failover", -3, own!(alter::failover), "2.8.4").doc("master-name [COORDINATED]", "Promotes a replica without asking the other sentinels; with COORDINATED only if the primary hands over."),
+sub("flushconfig", 2, own!(alter::confirm_saved), "2.8.4").doc("", "Writes the configuration file, with the present state."),
+GET_ADDRESS,
+alias("get-primary-addr-by-name", GET_ADDRESS),
+sub("help", 2, help, "6.2.0").flags(Flags::none()).doc("", "Explains the subcommands."),
+sub("info-cache", -3, own!(query::info_cache), "3.2.0").doc("master-name [master-name ...]", "Returns the last INFO of primaries and their replicas."),
+IS_DOWN,
+alias("is-primary-down-by-addr", IS_DOWN),
+MASTER,
+alias("primary", MASTER),
+MASTERS,
+alias("primaries", MASTERS),
+sub("monitor", 6, own!(alter::monitor), "2.8.4").doc("name ip port quorum", "Starts watching a primary."),
+sub("myid", 2, own!(query::my_id), "6.2.0").doc("", "Returns the id of this sentinel."),
+sub("pending-scripts", 2, own!(query::pending_scripts), "2.8.4").doc("", "Describes the scripts that run or wait."),
+sub("remove", 3, own!(alter::remove_primary), "2.8.4").doc("master-name", "Stops watching a primary."),
+REPLICAS,
+alias("slaves", REPLICAS),
+sub("reset", 3, own!(alter::reset_matching), "2.8.4").doc("pattern", "Forgets the replicas and sentinels of the primaries whose names match."),
+sub("sentinels", 3, own!(query::sentinels), "2.8.4").doc("master-name", "Describes the other sentinels that watch a primary."),
+sub("set", -5, own!(alter::set), "2.8.4").doc("master-name option value [option value ...]", "Changes the settings of a primary."),
+sub("simulate-failure", -3, own!(alter::simulate_failure), "3.2.0").doc("[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]", "Lets this sentinel crash during its next failover."),
+];
+
+const GET_ADDRESS: Spec = sub(
+    "get-master-addr-by-name",
+    3,
+    own!(query::get_address),
+    "2.8.4",
+)
+.doc("master-name", "Returns the address of a primary.");
+const IS_DOWN: Spec = sub("is-master-down-by-addr", 6, own!(query::is_down), "2.8.4").doc(
+    "ip port current-epoch runid",
+    "Returns whether this sentinel sees a primary as down; with a run id, also votes.",
+);
+const MASTER: Spec =
+    sub("master", 3, own!(query::master), "2.8.4").doc("master-name", "Describes a primary.");
+const MASTERS: Spec =
+    sub("masters", 2, own!(query::masters), "2.8.4").doc("", "Describes all watched primaries.");
+const REPLICAS: Spec = sub("replicas", 3, own!(query::replicas), "5.0.0")
+    .doc("master-name", "Describes the replicas of a primary.");
+
+const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+    Spec::new(name, arity, run)
+        .of(
+            Group::Sentinel,
+            since,
+            "O(N) where N is the number of watched servers and sentinels",
+        )
+        .flags(Flags::ADMIN)
+}
+
+/// A subcommand under a second name. As in Redis, each name has a permission of its own.
+const fn alias(name: &'static str, spec: Spec) -> Spec {
+    Spec { name, ..spec }
+}
+
+/// The position of a command among `specs`. The build fails if there is none.
+const fn position(specs: &[Spec], name: &str) -> usize {
+    let mut at = 0;
+    while !specs[at].name.eq_ignore_ascii_case(name) {
+        at += 1;
+    }
+    at
+}
+
+/// The row that a server has for a command.
+const fn row(specs: &[Spec], name: &str) -> Spec {
+    specs[position(specs, name)]
+}
+
+/// The same with another handler.
+const fn replaced(specs: &[Spec], name: &str, run: Handler) -> Spec {
+    Spec {
+        run,
+        ..row(specs, name)
+    }
+}
+
+/// Runs the handler that a server has for this subcommand of ACL, and saves the users.
+fn change_users(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let name = ctx.commands.row(ctx.command).spec.name;
+    (row(ACL.subcommands, name).run)(ctx, args)?;
+    server::save_users(ctx);
+    Ok(())
+}
+
+fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    Err(CmdError::Arity("sentinel".into()))
+}
+
+fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    docs::help(ctx, "sentinel");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_docs_can_describe_the_arguments_of_all_subcommands() {
+        for spec in OF_SENTINEL {
+            let arguments = docs::arguments_of(spec).expect(spec.name);
+            assert_eq!(
+                arguments.is_empty(),
+                spec.syntax.is_empty(),
+                "{}",
+                spec.name
+            );
         }
     }
-
-    /// Whether clients may run it before they have logged in.
-    pub(crate) fn needs_no_login(&self) -> bool {
-        matches!(self.name, "auth" | "hello")
-    }
-
-    const fn of(mut self, categories: Categories) -> Self {
-        self.categories = categories;
-        self
-    }
-
-    const fn with(mut self, subcommands: &'static [Self]) -> Self {
-        self.subcommands = subcommands;
-        self
-    }
-
-    const fn also_called(mut self, aliases: &'static [&'static str]) -> Self {
-        self.aliases = aliases;
-        self
-    }
 }
-
-const fn row(
-    name: &'static str,
-    arity: i64,
-    run: fn(&mut Sentinel, &mut Call<'_>) -> CommandResult,
-    summary: &'static str,
-) -> Command {
-    Command {
-        name,
-        aliases: &[],
-        arity,
-        summary,
-        categories: Categories::SLOW,
-        subcommands: &[],
-        run,
-    }
-}
-
-const SLOW: Categories = Categories::SLOW;
-const FAST: Categories = Categories::FAST;
-const CONNECTION: Categories = Categories::CONNECTION;
-const PUBSUB: Categories = Categories::PUBSUB;
-const DANGEROUS: Categories = Categories::DANGEROUS;
-/// For operators.
-const ADMIN: Categories = Categories::ADMIN.union(DANGEROUS);
-
-/// What commands about other connections need.
-const OTHERS: Categories = SLOW.union(ADMIN).union(CONNECTION);
-const HELP: &str = "\nPrint this help.";
-
-/// A subcommand for operators.
-const fn admin(
-    name: &'static str,
-    arity: i64,
-    run: fn(&mut Sentinel, &mut Call<'_>) -> CommandResult,
-    summary: &'static str,
-) -> Command {
-    row(name, arity, run, summary).of(SLOW.union(ADMIN))
-}
-
-/// A subcommand about the client's own connection.
-const fn own(
-    name: &'static str,
-    arity: i64,
-    run: fn(&mut Sentinel, &mut Call<'_>) -> CommandResult,
-    summary: &'static str,
-) -> Command {
-    row(name, arity, run, summary).of(SLOW.union(CONNECTION))
-}
-
-/// All commands.
-pub(crate) const COMMANDS: &[Command] = &[
-    row(
-        "acl",
-        -2,
-        Sentinel::no_subcommand,
-        "Manages users and what they may do",
-    )
-    .with(OF_ACL),
-    row("auth", -2, Sentinel::auth, "Authenticates the client").of(FAST.union(CONNECTION)),
-    row(
-        "client",
-        -2,
-        Sentinel::no_subcommand,
-        "Lists, names and closes connections",
-    )
-    .with(OF_CLIENT),
-    row(
-        "command",
-        -1,
-        watching!(server::command_info),
-        "Describes the commands",
-    )
-    .of(SLOW.union(CONNECTION))
-    .with(OF_COMMAND),
-    row("hello", -1, Sentinel::hello, "Selects the protocol version").of(FAST.union(CONNECTION)),
-    row(
-        "info",
-        -1,
-        info::info,
-        "Returns information about the sentinel",
-    )
-    .of(SLOW.union(DANGEROUS)),
-    row(
-        "ping",
-        -1,
-        Sentinel::ping_back,
-        "Returns PONG or the given message",
-    )
-    .of(FAST.union(CONNECTION)),
-    row(
-        "psubscribe",
-        -2,
-        Sentinel::psubscribe,
-        "Subscribes to channels by pattern",
-    )
-    .of(SLOW.union(PUBSUB)),
-    row(
-        "publish",
-        3,
-        watching!(server::publish),
-        "Receives the hello of another sentinel",
-    )
-    .of(FAST.union(PUBSUB)),
-    row(
-        "punsubscribe",
-        -1,
-        Sentinel::punsubscribe,
-        "Unsubscribes from patterns",
-    )
-    .of(SLOW.union(PUBSUB)),
-    row(
-        "role",
-        1,
-        watching!(server::role),
-        "Lists the watched primaries",
-    )
-    .of(FAST.union(ADMIN)),
-    row(
-        "sentinel",
-        -2,
-        Sentinel::no_subcommand,
-        "Shows and changes the watched primaries",
-    )
-    .of(SLOW.union(ADMIN))
-    .with(OF_SENTINEL),
-    row(
-        "shutdown",
-        -1,
-        watching!(server::shutdown),
-        "Stops the sentinel",
-    )
-    .of(SLOW.union(ADMIN)),
-    row(
-        "subscribe",
-        -2,
-        Sentinel::subscribe,
-        "Subscribes to channels",
-    )
-    .of(SLOW.union(PUBSUB)),
-    row(
-        "unsubscribe",
-        -1,
-        Sentinel::unsubscribe,
-        "Unsubscribes from channels",
-    )
-    .of(SLOW.union(PUBSUB)),
-];
-
-/// The subcommands of ACL.
-const OF_ACL: &[Command] = &[
-    row(
-        "cat",
-        -2,
-        Sentinel::acl_cat,
-        "[<category>]\nList the categories, or the commands of a category.",
-    ),
-    admin(
-        "deluser",
-        -3,
-        Sentinel::acl_deluser,
-        "<username> [<username> ...]\nRemove users, and close their connections.",
-    ),
-    admin(
-        "dryrun",
-        -4,
-        Sentinel::acl_dryrun,
-        "<username> <command> [<arg> ...]\nCheck whether a user may run a command, without running it.",
-    ),
-    row(
-        "genpass",
-        -2,
-        Sentinel::acl_genpass,
-        "[<bits>]\nMake a password that nobody can guess.",
-    ),
-    admin(
-        "getuser",
-        3,
-        Sentinel::acl_getuser,
-        "<username>\nReturn the rules of a user.",
-    ),
-    row("help", 2, watching!(server::help), HELP),
-    admin(
-        "list",
-        2,
-        Sentinel::acl_list,
-        "\nReturn all users with their rules.",
-    ),
-    admin(
-        "load",
-        2,
-        Sentinel::acl_load,
-        "\nReplace all users by those in the ACL file.",
-    ),
-    admin(
-        "log",
-        -2,
-        Sentinel::acl_log,
-        "[<count>|RESET]\nShow the commands and logins that were denied lately.",
-    ),
-    admin(
-        "save",
-        2,
-        Sentinel::acl_save,
-        "\nWrite all users to the ACL file.",
-    ),
-    admin(
-        "setuser",
-        -3,
-        Sentinel::acl_setuser,
-        "<username> [<rule> ...]\nAdd a user, or change its rules.",
-    ),
-    admin(
-        "users",
-        2,
-        Sentinel::acl_users,
-        "\nReturn the names of all users.",
-    ),
-    row(
-        "whoami",
-        2,
-        Sentinel::acl_whoami,
-        "\nReturn the user of this connection.",
-    ),
-];
-
-/// The subcommands of CLIENT.
-const OF_CLIENT: &[Command] = &[
-    own("getname", 2, Sentinel::client_getname, "\nReturn the name of this connection."),
-    own("help", 2, watching!(server::help), HELP),
-    own("id", 2, Sentinel::client_id, "\nReturn the number of this connection."),
-    own("info", 2, Sentinel::client_info, "\nReturn information about this connection."),
-    admin("kill", -3, Sentinel::client_kill, "<ip:port>|<filter> <value> [<filter> <value> ...]\nClose connections by ADDR, LADDR, ID, TYPE or USER; SKIPME no includes this one.").of(OTHERS),
-    admin("list", -2, Sentinel::client_list, "\nReturn information about all connections.").of(OTHERS),
-    admin("no-evict", 3, Sentinel::client_flag, "(ON|OFF)\nAccepted for client libraries: it has no effect.").of(OTHERS),
-    own("no-touch", 3, Sentinel::client_flag, "(ON|OFF)\nAccepted for client libraries: it has no effect."),
-    own("setinfo", 4, Sentinel::client_setinfo, "<option> <value>\nSet the name (LIB-NAME) or version (LIB-VER) of the client library."),
-    own("setname", 3, Sentinel::client_setname, "<name>\nSet the name of this connection."),
-];
-
-/// The subcommands of COMMAND.
-const OF_COMMAND: &[Command] = &[
-    own(
-        "count",
-        2,
-        watching!(server::command_count),
-        "\nReturn the number of commands.",
-    ),
-    own(
-        "docs",
-        -2,
-        watching!(server::command_docs),
-        "[<command-name> ...]\nReturn the documentation of commands.",
-    ),
-    own("help", 2, watching!(server::help), HELP),
-    own(
-        "info",
-        -2,
-        watching!(server::command_info),
-        "[<command-name> ...]\nReturn details about commands.",
-    ),
-    own(
-        "list",
-        2,
-        watching!(server::command_list),
-        "\nReturn the names of all commands.",
-    ),
-];
-
-/// The subcommands of SENTINEL.
-const OF_SENTINEL: &[Command] = &[
-    admin(
-        "ckquorum",
-        3,
-        watching!(query::ckquorum),
-        "<master-name>\n\
-         Check if the current Sentinel configuration is able to reach the quorum\n\
-         needed to failover a master and the majority needed to authorize the\n\
-         failover.",
-    ),
-    admin(
-        "config",
-        -3,
-        watching!(alter::config),
-        "SET <param> <value> [<param> <value> ...] | GET <param> [<param> ...]\n\
-         Set or get global Sentinel configuration parameters.",
-    ),
-    admin(
-        "debug",
-        -2,
-        watching!(alter::debug),
-        "[<param> <value> ...]\n\
-         Show a list of configurable time parameters and their values (milliseconds).\n\
-         Or update current configurable parameters values (one or more).",
-    ),
-    admin(
-        "get-master-addr-by-name",
-        3,
-        watching!(query::get_address),
-        "<master-name>\n\
-         Return the ip and port number of the master with that name.",
-    )
-    .also_called(&["get-primary-addr-by-name"]),
-    admin(
-        "failover",
-        -3,
-        watching!(alter::failover),
-        "<master-name> [COORDINATED]\n\
-         Manually failover a master node without asking for agreement from other\n\
-         Sentinels. With COORDINATED only if the master can hand over itself.",
-    ),
-    admin(
-        "flushconfig",
-        2,
-        watching!(alter::confirm_saved),
-        "\nForce Sentinel to rewrite its configuration on disk, including the current\n\
-         Sentinel state.",
-    ),
-    admin(
-        "info-cache",
-        -3,
-        watching!(query::info_cache),
-        "<master-name>\n\
-         Return last cached INFO output from masters and all its replicas.",
-    ),
-    admin(
-        "is-master-down-by-addr",
-        6,
-        watching!(query::is_down),
-        "<ip> <port> <current-epoch> <runid>\n\
-         Check if the master specified by ip:port is down from current Sentinel's\n\
-         point of view.",
-    )
-    .also_called(&["is-primary-down-by-addr"]),
-    admin(
-        "master",
-        3,
-        watching!(query::master),
-        "<master-name>\nShow the state and info of the specified master.",
-    )
-    .also_called(&["primary"]),
-    admin(
-        "masters",
-        2,
-        watching!(query::masters),
-        "\nShow a list of monitored masters and their state.",
-    )
-    .also_called(&["primaries"]),
-    admin(
-        "monitor",
-        6,
-        watching!(alter::monitor),
-        "<name> <ip> <port> <quorum>\n\
-         Start monitoring a new master with the specified name, ip, port and quorum.",
-    ),
-    admin(
-        "myid",
-        2,
-        watching!(query::my_id),
-        "\nReturn the ID of the Sentinel instance.",
-    ),
-    admin(
-        "pending-scripts",
-        2,
-        watching!(query::pending_scripts),
-        "\nGet pending scripts information.",
-    ),
-    admin(
-        "remove",
-        3,
-        watching!(alter::remove_primary),
-        "<master-name>\nRemove master from Sentinel's monitor list.",
-    ),
-    admin(
-        "replicas",
-        3,
-        watching!(query::replicas),
-        "<master-name>\nShow a list of replicas for this master and their state.",
-    )
-    .also_called(&["slaves"]),
-    admin(
-        "reset",
-        3,
-        watching!(alter::reset_matching),
-        "<pattern>\nReset masters for specific master name matching this pattern.",
-    ),
-    admin(
-        "sentinels",
-        3,
-        watching!(query::sentinels),
-        "<master-name>\nShow a list of Sentinel instances for this master and their state.",
-    ),
-    admin(
-        "set",
-        -5,
-        watching!(alter::set),
-        "<master-name> <option> <value> [<option> <value> ...]\n\
-         Set configuration parameters for certain masters.",
-    ),
-    admin(
-        "simulate-failure",
-        -3,
-        watching!(alter::simulate_failure),
-        "[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]\n\
-         Simulate a Sentinel crash.",
-    ),
-    row("help", 2, watching!(server::help), HELP),
-];

@@ -38,7 +38,7 @@ pub(crate) struct Watcher {
 
 /// The course of the process.
 impl Watcher {
-    /// Watches the primaries of `config`, and writes the sentinel's id to the file.
+    /// Watches the primaries of `config`.
     pub(crate) fn new(config: &Config, world: World) -> Self {
         let mut watcher = Self {
             next_tick_at: world.time(),
@@ -52,7 +52,6 @@ impl Watcher {
             let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.world);
             watcher.watches.insert(watch.group().id(), watch);
         }
-        watcher.save_state();
         watcher
     }
 

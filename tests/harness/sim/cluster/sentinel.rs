@@ -3,15 +3,13 @@
 use super::promises::{SavedState, SentinelHistory};
 use super::{CrashKind, Program, StartInfo};
 use crate::sim::disk::SimDisk;
-use dovetail_acl::Acl;
 use dovetail_base::{ConnId, Endpoint, Now};
-use dovetail_config::Security;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
-use dovetail_sentinel::{Config, Parts, ScriptEnd, Sentinel, SentinelHost, catalog};
+use dovetail_sentinel::{Config, Parts, ScriptEnd, Sentinel, SentinelHost};
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -19,8 +17,6 @@ use std::rc::Rc;
 
 /// The port of every sentinel; each has a machine of its own.
 const PORT: u16 = 26379;
-/// The largest number of clients per sentinel.
-const CLIENTS_MAX: usize = 1_000;
 
 /// A crash while the process saves its configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,21 +139,17 @@ impl Program for SentinelProgram {
         (process.ip, process.has_crashed) = (birth.ip, false);
         let file = process.read_file();
         drop(process);
+        let mut server = dovetail_config::Config::default();
+        (server.network.port, server.network.protected_mode) = (PORT, false);
         let parts = Parts {
             host: Box::new(SimSentinelHost(Rc::clone(&self.0))),
             config: Config::read(&file, &mut |_| false)
                 .expect("a sentinel reads what it has written"),
             seed: birth.seed,
-            port: PORT,
-            tls: false,
-            acl: Acl::new(catalog(), &Security::default()).expect("it has no rules"),
-            security: Security::default(),
-            clients_max: CLIENTS_MAX,
-            protected_mode: false,
+            server,
             identity: ProcessInfo::default(),
-            version: "7.2.4",
         };
-        let sentinel = Sentinel::new(parts, birth.now);
+        let sentinel = Sentinel::new(parts, birth.now).expect("it has no rules for users");
         Box::new(WatchedSentinel {
             sentinel,
             process: Rc::clone(&self.0),

@@ -123,9 +123,16 @@ const SECTIONS: &[Section] = &[
 
 /// Replies: verbatim text; empty when none of the given sections exists.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let text = sections(ctx, args, |_| true);
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+/// The text of the sections that `args` asks for, as far as `is_offered` accepts their titles.
+pub fn sections(ctx: &mut Ctx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
     let wanted: Vec<&Section> = SECTIONS
         .iter()
-        .filter(|section| is_wanted(section, args))
+        .filter(|section| is_offered(section.title) && is_wanted(section, args))
         .collect();
     let view = View::of(ctx);
     let mut text = String::new();
@@ -137,8 +144,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         let _ = write!(text, "# {}\r\n{}", section.title, fields.0);
     }
-    ctx.reply.verbatim("txt", text.as_bytes());
-    Ok(())
+    text
 }
 
 /// The lines `name:value` of all figures that can be read without walking over clients or keys.

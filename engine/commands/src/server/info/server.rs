@@ -16,6 +16,7 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("redis_build_id", "0");
     let mode = match ctx.cluster.is_some() {
         true => "cluster",
+        false if ctx.host.sentinel().is_some() => "sentinel",
         false => "standalone",
     };
     out.put("redis_mode", mode);
