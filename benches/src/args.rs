@@ -24,7 +24,7 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// Compare parts of Dovetail with each other and with other servers, and write a page of charts
-    Compare(CompareArgs),
+    Compare(Box<CompareArgs>),
     /// List the plans, subjects, workloads, pollers and servers; or the words of some subjects or plans
     List {
         /// Subjects or plans

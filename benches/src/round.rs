@@ -170,49 +170,19 @@ impl Round {
                 kept.fill_with(|| None);
             }
             let order = order(self.systems.len(), self.number, self.seed);
-            for (is_prepared, &index) in [false, true]
-                .into_iter()
-                .flat_map(|step| order.iter().map(move |index| (step, index)))
-            {
-                let system = &self.systems[index];
-                let key = (load.clone(), system.name.clone());
-                bar.set_message(format!("{}: {load}", system.name));
-                bar.inc(u64::from(is_prepared));
-                if self.failed.contains(&key) {
-                    continue;
+            for &index in &order {
+                let earlier = kept[index].take();
+                kept[index] = self.attempt(load, index, &bar, |trial, _| prepare(trial, earlier));
+            }
+            for &index in &order {
+                if let Some(mut state) = kept[index].take() {
+                    let measured = self.attempt(load, index, &bar, |trial, row| {
+                        measure(trial, &mut state, row)
+                    });
+                    // After an error the server is not used again, because it may still be busy.
+                    kept[index] = measured.map(|()| state);
                 }
-                let seed = self.seed.wrapping_add(u64::from(self.number));
-                let trial = Trial {
-                    system,
-                    load,
-                    stage: &self.stage,
-                    seed,
-                    is_first: self.number == 0,
-                };
-                let mut row = Row::new(load, system);
-                let state = match kept[index].take() {
-                    Some(mut state) if is_prepared => {
-                        measure(trial, &mut state, &mut row).map(|()| state)
-                    }
-                    earlier => prepare(trial, earlier),
-                };
-                // After an error the server is not used again, because it may still be busy.
-                match state {
-                    Ok(state) => {
-                        kept[index] = Some(state);
-                        self.found
-                            .rows
-                            .extend((!row.figures.is_empty()).then_some(row));
-                    }
-                    Err(error) => {
-                        self.found.remarks.push(format!(
-                            "{}, {}: {error:#}",
-                            system.name,
-                            self.name_of(load)
-                        ));
-                        self.failed.push(key);
-                    }
-                }
+                bar.inc(1);
             }
         }
         bar.finish_and_clear();
@@ -225,14 +195,40 @@ impl Round {
         Ok(())
     }
 
-    /// The words in which a load differs from the others, for messages.
-    fn name_of(&self, load: &Load) -> String {
-        let differing = load.only(|word| values_of(&self.words, word).len() > 1);
-        if differing.0.is_empty() {
-            self.subject.name.to_owned()
-        } else {
-            differing.to_string()
+    /// Runs a step of one system under a load, unless the system has failed there. Keeps the row, or the error as a remark.
+    fn attempt<T>(
+        &mut self,
+        load: &Load,
+        index: usize,
+        bar: &ProgressBar,
+        step: impl FnOnce(Trial<'_>, &mut Row) -> Result<T>,
+    ) -> Option<T> {
+        let system = &self.systems[index];
+        let key = (load.clone(), system.name.clone());
+        if self.failed.contains(&key) {
+            return None;
         }
+        let differing = load.only(|word| values_of(&self.words, word).len() > 1);
+        let name = format!("{} {differing}", system.name).trim_end().to_owned();
+        bar.set_message(name.clone());
+        let trial = Trial {
+            system,
+            load,
+            stage: &self.stage,
+            seed: self.seed.wrapping_add(u64::from(self.number)),
+            is_first: self.number == 0,
+        };
+        let mut row = Row::new(load, system);
+        let result = step(trial, &mut row);
+        match &result {
+            Ok(_) if row.figures.is_empty() => {}
+            Ok(_) => self.found.rows.push(row),
+            Err(error) => {
+                self.found.remarks.push(format!("{name}: {error:#}"));
+                self.failed.push(key);
+            }
+        }
+        result.ok()
     }
 
     /// Adds a detail to every row for which `value` can compute it from all rows of this round.
@@ -329,7 +325,7 @@ mod tests {
             });
             measured.unwrap();
         }
-        assert_eq!(round.found.remarks, ["b, clients=2: no"]);
+        assert_eq!(round.found.remarks, ["b clients=2: no"]);
         assert_eq!(round.found.rows.len(), 6);
     }
 
