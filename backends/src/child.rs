@@ -23,7 +23,7 @@ use std::{fmt, io};
 
 /// Three words: keys written, private memory in bytes, time of the report.
 const MESSAGE_BYTES: usize = 24;
-/// First word of a failure message, in place of the key count; no count reaches it.
+/// The first word of a failure message, instead of the key count. No real count is this high.
 const FAILURE_MARK: u64 = u64::MAX;
 /// Shortest time between two progress messages.
 const PROGRESS_EVERY: Micros = Micros::from_millis(100);
@@ -47,7 +47,8 @@ const CHUNKS_MAX: usize = 8;
 pub struct Child {
     running: Option<RunningChild>,
     wake: Option<Arc<dyn Wake>>,
-    /// Whether children keep the priority of this process, because a system call filter would kill them.
+    /// Whether children keep the priority of this process, because a system call filter would kill them for changing
+    /// it.
     keeps_priority: bool,
 }
 
@@ -239,9 +240,9 @@ impl RunningChild {
     }
 }
 
-/// Kills a child, if it still runs, and waits for its end.
+/// Kills the child `pid`, if it still runs, and waits for its end.
 pub(crate) fn kill_and_reap(pid: u32) {
-    // Both fail only if the child has ended already.
+    // Both calls fail only if the child has ended already.
     let _ignored = process::kill(pid, SIGKILL);
     let _ignored = process::wait_for(pid);
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Groups with a higher limit have none: version 1 shows a huge number then.
+/// A limit above this means "no limit": cgroup version 1 shows a huge number for that.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// The limits of the control groups of this process. `None`: as much as the machine has.
@@ -57,7 +57,7 @@ impl Allowance {
     }
 }
 
-/// The folder of the process's group, and those of the groups around it, as far as they are visible here.
+/// The folders of the process's control group and of its parent groups, as far as they are visible here.
 fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec<PathBuf> {
     let Some((mount_root, mount)) = mounts.lines().find_map(|line| mounted(line, hierarchy)) else {
         return Vec::new();
@@ -79,7 +79,7 @@ fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec
     own.map(Path::to_path_buf).collect()
 }
 
-/// The group that is visible, and where, if this line of `mountinfo` is about the hierarchy.
+/// The mounted group and its mount point, if this line of `mountinfo` is about `hierarchy`.
 fn mounted(line: &str, hierarchy: Hierarchy) -> Option<(&str, &str)> {
     let (place, system) = line.split_once(" - ")?;
     let mut place = place.split(' ').skip(3);
@@ -96,7 +96,8 @@ fn number_in(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// The limit of version 2. Above `memory.high` the kernel slows the processes down so much that it is a limit too.
+/// The memory limit under cgroup version 2. `memory.high` counts as a limit too, because the kernel slows processes
+/// down severely above it.
 fn memory_max(folder: &Path) -> Option<u64> {
     let limits = ["memory.max", "memory.high"].map(|name| number_in(&folder.join(name)));
     limits.into_iter().flatten().min()
@@ -107,14 +108,14 @@ fn memory_limit(folder: &Path) -> Option<u64> {
     number_in(&folder.join("memory.limit_in_bytes")).filter(|bytes| *bytes < UNLIMITED_BYTES)
 }
 
-/// The limit of version 2: `QUOTA PERIOD`, or `max PERIOD`.
+/// The processor limit under cgroup version 2. The file has `QUOTA PERIOD`, or `max PERIOD`.
 fn cpu_max(folder: &Path) -> Option<u64> {
     let text = fs::read_to_string(folder.join("cpu.max")).ok()?;
     let (quota, period) = text.trim().split_once(' ')?;
     percent(quota.parse().ok()?, period.parse().ok()?)
 }
 
-/// The limit of version 1; a quota of -1 is none.
+/// The processor limit under cgroup version 1. A quota of -1 means no limit.
 fn cpu_quota(folder: &Path) -> Option<u64> {
     let [quota, period] =
         ["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|name| number_in(&folder.join(name)));

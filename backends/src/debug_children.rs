@@ -21,7 +21,7 @@ const CHILDREN_MAX: usize = 64;
 /// The bytes that a child reads at a time.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// The children in which clients debug scripts.
+/// The processes forked for SCRIPT DEBUG, one for each client.
 pub struct DebugChildren {
     running: Vec<DebugChild>,
     wake: Arc<dyn Wake>,
@@ -39,7 +39,7 @@ impl fmt::Debug for DebugChildren {
 struct DebugChild {
     client: ConnId,
     pid: u32,
-    /// `None` when nothing more will be sent to the child.
+    /// The pipe to the child. `None` when nothing more will be sent.
     input: Option<Fd>,
     output: Receiver<Vec<u8>>,
 }
@@ -81,7 +81,8 @@ impl DebugChildren {
         let parent = process::pid();
         match process::fork().map_err(refused)? {
             Forked::Child => {
-                // Close the other ends here: `become_child` would close them behind the back of their `Fd`.
+                // Close the parent's ends here: otherwise `become_child` would close descriptors that an `Fd` still
+                // owns.
                 drop((to_child, from_child));
                 let kept = [Some(from_server.as_fd()), Some(to_server.as_fd()), log];
                 become_child(parent, &kept.into_iter().flatten().collect::<Vec<_>>());
@@ -116,7 +117,7 @@ impl DebugChildren {
     /// Sends bytes to the child of `client`. Does not wait: returns how many bytes the pipe had room for.
     pub fn send(&mut self, client: ConnId, bytes: &[u8]) -> usize {
         let input = self.of(client).and_then(|child| child.input.as_ref());
-        // A write fails if the pipe is full, or if the child has ended, which its output will tell.
+        // A write fails if the pipe is full or the child has ended. The end of the child shows in its output.
         input.map_or(0, |input| file::write(input.as_fd(), bytes).unwrap_or(0))
     }
 
@@ -160,7 +161,7 @@ impl Drop for DebugChildren {
     }
 }
 
-/// The conversation, as the child sees it.
+/// The child's side of the conversation with its client.
 struct PipedConversation {
     input: Fd,
     output: Fd,

@@ -12,7 +12,7 @@ type Garbage = Box<dyn Send>;
 #[derive(Debug, Default)]
 pub struct Lazyfree {
     queue: Option<Sender<Garbage>>,
-    /// Values in the queue, and the one that is being freed.
+    /// The number of values that are queued or being freed.
     pending: Arc<AtomicUsize>,
 }
 
@@ -26,7 +26,7 @@ impl Lazyfree {
         if let Some(queue) = &self.queue {
             self.pending.fetch_add(1, Ordering::Relaxed);
             if queue.send(garbage).is_err() {
-                // The thread has ended; the failed message freed the value with it.
+                // The thread has ended. The failed send has dropped the value.
                 self.pending.fetch_sub(1, Ordering::Relaxed);
                 self.queue = None;
             }

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const READ_ANSWER_TTL: Micros = Micros::from_secs(1);
 /// How long an unread answer is kept.
 const UNREAD_ANSWER_TTL: Micros = Micros::from_secs(60);
-/// Lookups that run at the same time; other names wait until the caller asks again.
+/// The maximum number of lookups at the same time. Other names wait until the caller asks again.
 const LOOKUPS_MAX: usize = 16;
 
 /// The address of a host name, as far as it is known.

@@ -77,7 +77,7 @@ impl Lab {
         })
     }
 
-    /// The same for a policy that must see each new key, or the size of each.
+    /// Like [`Self::policy`], for a policy that must see each new key, or the size of each key.
     #[must_use]
     pub fn policy_entry(mut self, entry: PolicyEntry) -> Self {
         self.own.policies.push(entry);
@@ -112,7 +112,7 @@ impl Lab {
         self
     }
 
-    /// Adds a way for changes to travel: `compare link=none,NAME`.
+    /// Adds a replication link: `compare link=none,NAME`.
     #[must_use]
     pub fn link(mut self, name: &'static str, open: OpenLink) -> Self {
         self.own.links.push((name, open));
@@ -124,7 +124,7 @@ impl Lab {
     pub fn run(self) -> ExitCode {
         let ended = self.own.add().and_then(|()| run(CommandLine::parse().task));
         ended.unwrap_or_else(|error| {
-            // If standard error is closed, the exit code still tells.
+            // If standard error is closed, the exit code still reports the failure.
             writeln!(std::io::stderr(), "Error: {error:#}").ok();
             ExitCode::FAILURE
         })

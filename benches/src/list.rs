@@ -37,7 +37,7 @@ pub(crate) fn everything(programs: &Programs) -> Result<()> {
     Ok(())
 }
 
-/// Prints the words of subjects or plans, with the values that count unless the user gives others.
+/// Prints the words (parameters) of subjects or plans, with their default values.
 pub(crate) fn words(names: &[String]) -> Result<()> {
     for name in names {
         for question in plan::questions(plan::named(name)?, &Words::new())? {

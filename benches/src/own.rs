@@ -30,7 +30,7 @@ pub(crate) const LINK_OPTION: &str = "--own-link";
 /// The value of `replication-mode` that selects an added acknowledgement policy.
 pub(crate) const ACK_PLACE: &str = ReplicationMode::Quorum.word();
 
-/// What was added. It is set once, when the program starts.
+/// The parts that another crate has added. They are set once, when the program starts.
 static OWN: OnceLock<Own> = OnceLock::new();
 
 /// Parts of another crate.
@@ -122,10 +122,10 @@ pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
     Ok(own)
 }
 
-/// Runs Dovetail's server until it is stopped. `options` are those of the server, and those that name added parts.
+/// Runs Dovetail's server until it is stopped. `options` are the server's options, plus those that name added parts.
 ///
-/// The configuration only knows the built-in names. So an added persistence takes the places of all built-in ones,
-/// and an added acknowledgement policy that of [`ACK_PLACE`].
+/// The configuration only knows the built-in names. So an added persistence replaces all built-in ones, and an added
+/// acknowledgement policy replaces the one named [`ACK_PLACE`].
 ///
 /// # Errors
 /// If a part does not exist.

@@ -24,9 +24,9 @@ pub(crate) struct Subject {
     pub(crate) title: &'static str,
     /// What is measured.
     pub(crate) text: &'static str,
-    /// The words that it understands, apart from those that choose servers.
+    /// The words (parameters) that the subject accepts, apart from those that choose servers.
     pub(crate) words: &'static [Word],
-    /// Whether it measures servers. Otherwise it runs in this process.
+    /// Whether the subject measures servers. Otherwise it runs in this process.
     pub(crate) has_servers: bool,
     /// The usual number of rounds.
     pub(crate) rounds: u32,
@@ -39,7 +39,7 @@ pub(crate) struct Subject {
 pub(crate) struct Round {
     /// The subject.
     pub(crate) subject: &'static Subject,
-    /// All words with their values, also the usual ones.
+    /// All words with their values, including the defaults.
     pub(crate) words: Words,
     /// The systems to measure.
     pub(crate) systems: Vec<System>,
@@ -77,7 +77,7 @@ pub(crate) struct Trial<'a> {
     pub(crate) load: &'a Load,
     /// Starts the servers.
     pub(crate) stage: &'a Stage,
-    /// The seed of all random choices: the same for all systems, and another one in each round.
+    /// The seed of all random choices. It is the same for all systems, and differs from round to round.
     pub(crate) seed: u64,
     /// Whether this is the first round. Values that hardly vary are measured only then.
     pub(crate) is_first: bool,
@@ -92,7 +92,7 @@ impl Trial<'_> {
 }
 
 impl Round {
-    /// Makes each system one system for each value of a word, which [`System::variant`] then holds.
+    /// Replaces each system by one copy for each value of `word`. [`System::variant`] holds that value.
     pub(crate) fn split_systems_by(&mut self, word: &str) {
         let mut all = Vec::new();
         for system in &self.systems {
@@ -106,7 +106,7 @@ impl Round {
         self.systems = all;
     }
 
-    /// All combinations of the values. Loads with the same data follow each other.
+    /// The loads: all combinations of the values of the words. Loads that need the same data are adjacent.
     pub(crate) fn loads(&self) -> Vec<Load> {
         let mut words: Vec<&Word> = self.subject.words.iter().collect();
         words.retain(|word| {
@@ -138,8 +138,9 @@ impl Round {
         self.measure_prepared(|_, _| Ok(()), |trial, (), row| measure(trial, row))
     }
 
-    /// The same, but under each load all systems are prepared first, so that their measurements follow each other
-    /// closely. `prepare` gets what it returned for the previous load, such as a filled server, if the data are the same.
+    /// Like [`Self::measure_each`], but prepares all systems before it measures a load, so that their measurements
+    /// follow each other closely. If the load needs the same data as the previous one, `prepare` gets its earlier
+    /// result, such as a filled server.
     pub(crate) fn measure_prepared<T>(
         &mut self,
         mut prepare: impl FnMut(Trial<'_>, Option<T>) -> Result<T>,
@@ -186,7 +187,7 @@ impl Round {
             }
         }
         bar.finish_and_clear();
-        // Tables have the systems in the order of the user.
+        // Tables list the systems in the order in which the user gave them.
         let place = |row: &Row| {
             let system = self.systems.iter().position(|one| one.name == row.system);
             (loads.iter().position(|load| *load == row.load), system)
@@ -195,7 +196,8 @@ impl Round {
         Ok(())
     }
 
-    /// Runs a step of one system under a load, unless the system has failed there. Keeps the row, or the error as a remark.
+    /// Runs `step` for one system under a load, unless the system has failed under that load before. Stores the row,
+    /// or the error as a remark.
     fn attempt<T>(
         &mut self,
         load: &Load,

@@ -1,4 +1,4 @@
-//! The one way to give parameters: words with their values, such as `clients=1,16 keys=5M`.
+//! The parameters of the benchmarks. They are called words, and are given with their values: `clients=1,16 keys=5M`.
 
 use std::fmt;
 use std::time::Duration;
@@ -81,13 +81,13 @@ fn with_unit(value: f64) -> String {
 pub(crate) struct Word {
     /// The text before `=`.
     pub(crate) name: &'static str,
-    /// The values that count if the word is not given, with commas between them; empty for none.
+    /// The default values, separated by commas; empty if there are none.
     pub(crate) usual: &'static str,
     /// What the word means.
     pub(crate) help: &'static str,
     /// What its values are for.
     pub(crate) role: Role,
-    /// The word whose usual values do not count if this word is given.
+    /// The name of another word whose default values are dropped if this word is given.
     pub(crate) replaces: &'static str,
     values: Values,
 }
@@ -97,7 +97,7 @@ pub(crate) struct Word {
 pub(crate) enum Role {
     /// Each value has its own rows.
     Rows,
-    /// The same, but each value needs other data in the servers.
+    /// Each value has its own rows, and needs different data in the servers.
     Data,
     /// There is one value, which holds for all rows.
     Setting,
@@ -159,7 +159,7 @@ impl Word {
         }
     }
 
-    /// The word with other usual values. With `all`, these are all names that it allows.
+    /// The word with other default values. `all` stands for all names that the word allows.
     pub(crate) const fn usually(self, usual: &'static str) -> Self {
         Self { usual, ..self }
     }
@@ -182,7 +182,7 @@ impl Word {
         }
     }
 
-    /// The values that count if the word is not given.
+    /// The default values, which apply if the word is not given.
     pub(crate) fn usual_values(&self) -> Vec<String> {
         let values = match self.usual {
             "all" => self.allowed_names(),
@@ -224,7 +224,7 @@ impl Word {
                 return Ok(found.to_owned());
             }
         };
-        // With a unit, a whole number such as 1.1k is not exact.
+        // A unit causes rounding errors: 1.1k is not exactly a whole number.
         let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
         let value =
             number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });
@@ -240,7 +240,7 @@ impl Word {
     }
 }
 
-/// One value for each word: the circumstances of a row. The values were checked, and a missing number counts as 0.
+/// The parameters of one row: one value for each word. The values were checked, and a missing number counts as 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
 pub(crate) struct Load(pub(crate) Vec<(String, String)>);

@@ -80,7 +80,7 @@ pub struct Backends {
     pub persistence: &'static [PersistenceEntry],
     /// The table from which `replication-mode` selects a policy.
     pub ack_policies: &'static [AckPolicyEntry],
-    /// A link that gets the changes, beside the configured ones.
+    /// An additional replication link, which gets the changes like the configured ones.
     pub link: Option<OpenLink>,
 }
 
@@ -96,7 +96,7 @@ impl Default for Backends {
 }
 
 impl Backends {
-    /// Opens the links of the configuration, and that of the other program.
+    /// Opens the configured replication links, and the additional one in `link`.
     fn links(&self, config: &Config, waker: Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
         let mut links = replication_log::open(&config.replication, &waker)?;
         let added = self.link.map(|open| open(waker)).transpose();
@@ -139,7 +139,8 @@ impl Assembly {
         let tls = ServerTls::start(&config.tls, &log, OutgoingFailures::LoggedByMachine)
             .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
         let sockets = Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls));
-        // Before the listeners: another process may be this node, and have the unix socket.
+        // Lock `nodes.conf` before opening the listeners: another process may run as this node, and own the unix
+        // socket.
         let node = ClusterNode::open(&config, &log)?;
         let listeners = Rc::new(RefCell::new(Listeners::open(&config, &log)?));
         let supervised = supervisor.as_ref().map_or("no", Supervisor::word);
@@ -171,7 +172,7 @@ impl Assembly {
         };
         host.watch(&config).map_err(|error| anyhow!(error.0))?;
         host.show_title(&config);
-        // The log has the reason. The server works with any score.
+        // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
         let links = backends.links(&config, sockets.waker())?;
@@ -243,7 +244,7 @@ impl Assembly {
     }
 }
 
-/// The poller of the surrounding program, or else the configured one.
+/// The poller that the embedding program has given, or else the configured one.
 fn choose_poller(config: &Config, given: Option<&'static PollerEntry>) -> Result<Chosen> {
     let configured = || choose(config.network.poller.word());
     let given = given.map(|entry| Chosen {

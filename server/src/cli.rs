@@ -18,13 +18,13 @@ pub(crate) enum Invocation {
     Server(Sources),
     /// Run a sentinel.
     Sentinel(Sources),
-    /// Ask the server that these arguments would start.
+    /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
     /// Run another program with its arguments instead of this one.
     Other(Vec<OsString>),
 }
 
-/// The question of a health check to the server.
+/// The question that a health check asks the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     /// Whether the server serves its data.

@@ -1,10 +1,10 @@
 //! This process as a node of a cluster: the file `nodes.conf`, and the cluster bus that is made from it.
 //!
-//! Invariant: a running node has locked its file, so no other process can be the same node. When a new file replaces it, that
-//! is locked before it gets the name, so there is no moment without a lock. Redis and Valkey lock their file as well, so none
-//! of them starts as a node that runs already.
-//! Shape: a thread writes each new version into the journal, while the event loop goes on. That takes the disk a fraction of a
-//! millisecond. Then another thread replaces the file, and the next version does not wait for it.
+//! Invariant: a running node holds a lock on its file, so no other process can be the same node. A new file is
+//! locked before it is renamed, so there is no moment without a lock. Redis and Valkey lock their file as well, so
+//! they cannot start as a running node either.
+//! Shape: a thread writes each new version into a journal file, while the event loop goes on. That takes the disk a
+//! fraction of a millisecond. Then another thread replaces `nodes.conf`; the next version does not wait for that.
 
 mod files;
 
@@ -26,8 +26,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// How long `nodes.conf` waits for its next version, after the journal has it. So the thread that replaces the file does not
-/// compete with the replies that have waited for the journal, and of several changes in a row it writes only some.
+/// The delay between writing a version to the journal and replacing `nodes.conf`. It keeps the replacement from
+/// competing with the replies that have waited for the journal, and lets it skip versions in a burst of changes.
 const REPLACEMENT_DELAY: Micros = Micros::from_millis(2);
 
 /// The log and the files of this process, for the cluster bus.
@@ -47,8 +47,8 @@ struct NodeHost {
     is_saving: bool,
     /// Why `nodes.conf` could not be replaced. The reason is kept until the bus has asked for it.
     failure: Option<HostError>,
-    /// The last replacement of `nodes.conf` has failed. Until one succeeds, a version counts as saved only when that file has
-    /// it.
+    /// The last replacement of `nodes.conf` has failed. Until one succeeds, a version counts as saved only when it
+    /// is in `nodes.conf`; the journal is not enough.
     is_failing: bool,
 }
 
@@ -101,7 +101,8 @@ impl NodeHost {
         (done.result).map_err(|error| HostError(format!("{path}: {}", reason(&error))))
     }
 
-    /// Lets `nodes.conf` follow the journal.
+    /// Starts a job that brings `nodes.conf` up to date with the journal, or that closes the journal if the file is
+    /// up to date.
     fn replace_file(&mut self) {
         if self.is_failing {
             return;
@@ -110,14 +111,14 @@ impl NodeHost {
         if let Some(version) = self.journal.next_replacement() {
             self.node_disk.start_job(Box::new(move || {
                 clock::sleep_for(REPLACEMENT_DELAY);
-                // Without a receiver the process ends.
+                // The send fails only if the process is ending.
                 let _ignored = results.send((None, files.replace(&version)));
             }));
         } else if !self.is_saving
             && let Some(closing) = self.journal.closing_record()
         {
             self.journal_disk.start_job(Box::new(move || {
-                // If this fails, the record before has the text of `nodes.conf`, so a restart reads the same.
+                // A failure is harmless: the previous record has the same text as `nodes.conf`.
                 let _ignored = files.close(&closing);
             }));
         }
@@ -132,7 +133,7 @@ impl ClusterHost for NodeHost {
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         self.journal_disk.finish_jobs();
         self.node_disk.finish_jobs();
-        // The version of this call replaces the versions that the threads have written.
+        // Discard the results of the threads: the version that is saved now supersedes theirs.
         let _ignored = self.finished_save();
         (self.is_saving, self.failure) = (false, None);
         let version = self.journal.next(text);
@@ -173,7 +174,7 @@ impl ClusterHost for NodeHost {
     }
 }
 
-/// A node whose file is locked and read, before anything was changed.
+/// A node whose `nodes.conf` is locked and read, but whose cluster bus has not started yet.
 #[derive(Debug)]
 pub(crate) struct ClusterNode {
     log: Rc<Log>,
@@ -202,7 +203,7 @@ impl ClusterNode {
         }))
     }
 
-    /// Makes the cluster bus, which writes the file by threads of `disk`.
+    /// Makes the cluster bus, which writes `nodes.conf` in the threads of `disk`.
     ///
     /// # Errors
     /// When the file cannot be written.

@@ -27,7 +27,7 @@ pub(crate) struct Loaded {
 /// Reads the configuration from all `sources`. Also changes to the working directory in `dir`.
 ///
 /// # Errors
-/// With the full text for standard error: the wrong line, its place and the reason.
+/// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources) -> Result<Loaded> {
     let config = match sources.defaults {
         Defaults::Container => Config::in_container(Resources::now().has_limit()),
@@ -123,7 +123,7 @@ pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {
     text.map_err(|error| HostError(reason(&error)))
 }
 
-/// Replaces that file atomically.
+/// Replaces the ACL file atomically.
 ///
 /// # Errors
 /// The error text of the system. The old file stays.
@@ -137,7 +137,7 @@ pub(crate) fn write_acl_file(path: &[u8], text: &[u8]) -> Result<(), HostError> 
 #[derive(Debug)]
 struct SourceFiles {
     commands: CommandTable,
-    /// The commands, as the rules of users name them.
+    /// The commands, as ACL rules name them.
     catalog: Catalog,
     /// Paths and texts of the files read so far, for error messages.
     read: Vec<ReadFile>,
@@ -240,8 +240,8 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
 /// Passes the contents of the file at `path` to `edit`, and replaces the file by the result. Even after a power
 /// loss, the file is either the old or the new one. Keeps its permissions, and creates a missing file.
 ///
-/// A container may have only this one file from outside, which cannot be replaced then, or lie in a folder that
-/// is read-only. In these cases the text is written into the old file.
+/// In a container, the file may be a mount point or lie in a read-only folder, so that it cannot be replaced. The
+/// text is then written into the old file.
 ///
 /// # Errors
 /// When a step fails; the old text stays.
@@ -269,7 +269,7 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     }
 }
 
-/// Whether a file could not be replaced because of its place, so that writing into it may still work.
+/// Whether the error means that a file cannot be replaced where it is, although writing into it may still work.
 fn is_irreplaceable(error: &io::Error) -> bool {
     matches!(
         error.kind(),

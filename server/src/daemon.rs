@@ -16,7 +16,7 @@ use std::io::{self, Read as _, Write as _};
 /// The report of a server that clients can connect to.
 const STARTED: &[u8] = b"\0";
 
-/// The process that waits for the start of this server; empty if there is none.
+/// The pipe to the process that waits for the start of this server; empty if no process waits.
 #[derive(Debug, Default)]
 pub(crate) struct Launcher(RefCell<Option<File>>);
 
@@ -35,7 +35,7 @@ impl Launcher {
         Ok(Self(RefCell::new(Some(to.into()))))
     }
 
-    /// Clients can connect: ends the waiting process with success.
+    /// Reports that clients can connect, so that the waiting process exits with success.
     pub(crate) fn report_started(&self) {
         self.report(STARTED);
     }

@@ -1,5 +1,5 @@
-//! `--check-ready` and `--check-alive`: asks the server that has the same configuration how it is. Containers have no
-//! other program that could.
+//! `--check-ready` and `--check-alive`: asks the server that runs with the same configuration for its health. The
+//! container image has no other program that could do this.
 
 use crate::cli::{self, Invocation, Question, Sources};
 use crate::config_file;
@@ -68,7 +68,7 @@ struct Answer {
     replication: String,
 }
 
-/// How the process 1 was started, if it is this program. In a container, it is the server.
+/// The arguments of process 1, if it runs this program. In a container, process 1 is the server.
 fn first_process() -> Option<Invocation> {
     let is_ours = fs::read_link("/proc/1/exe").ok()? == std::env::current_exe().ok()?;
     let words = fs::read("/proc/1/cmdline").ok()?;

@@ -53,7 +53,7 @@ pub(crate) enum StopSource {
         /// Whether a SIGINT has arrived already.
         interrupted: bool,
     },
-    /// From a flag that the surrounding program sets.
+    /// From a flag that the embedding program sets.
     Flag(Arc<AtomicBool>),
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct ServerHost {
     pub(crate) is_replica: bool,
     /// The child process, if there is one.
     pub(crate) child: Child,
-    /// The children in which clients debug scripts.
+    /// The processes forked for SCRIPT DEBUG.
     pub(crate) debug_children: DebugChildren,
     /// Frees large values in a thread.
     pub(crate) lazyfree: Lazyfree,
@@ -95,7 +95,7 @@ pub(crate) struct ServerHost {
     pub(crate) invoked: Option<Invoked>,
     /// The title of the process, if the server may change it.
     pub(crate) title: Option<Title>,
-    /// Reports while the event loop is blocked.
+    /// Writes to the server's log while the event loop is blocked.
     pub(crate) watchdog: Watchdog,
     /// The certificates for encrypted connections.
     pub(crate) tls: Arc<ServerTls>,
@@ -191,10 +191,10 @@ pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
     received
 }
 
-/// Looks for the second SIGINT in a thread, because the event loop may save the dataset for minutes.
+/// Starts a thread that exits at the second SIGINT, because the event loop may be saving the dataset for minutes.
 fn await_second_interrupt(log: Log) {
     let thread = std::thread::Builder::new().name("interrupt".to_owned());
-    // Without the thread, the third signal ends the process.
+    // If the thread cannot start, the third signal still ends the process.
     drop(thread.spawn(move || {
         while !signal::has_interrupt() {
             clock::sleep_for(Micros::from_millis(50));
@@ -225,7 +225,7 @@ impl Host for ServerHost {
         if self.is_replica != is_replica {
             self.is_replica = is_replica;
             let config = self.applied.clone();
-            // The log has the reason. The server works with any score.
+            // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
             let _ignored = self.apply_oom_score(&config);
         }
     }
@@ -358,7 +358,7 @@ impl Host for ServerHost {
         }
         self.log.apply(config);
         self.show_title(config);
-        // These two belong to `update_listeners`.
+        // Keep the old network and TLS settings: `update_listeners` applies those.
         let network = std::mem::take(&mut self.applied.network);
         let tls = std::mem::take(&mut self.applied.tls);
         self.applied = config.clone();
@@ -417,7 +417,7 @@ impl Host for ServerHost {
 
     fn tidy_up(&mut self) {
         self.log.follow_rotation();
-        // Inside another program, the children are its business.
+        // If the server is embedded in another program, that program reaps its own children.
         if matches!(self.stop_source, StopSource::Signals { .. }) {
             system::reap_others(&|pid| self.child.has(pid) || self.debug_children.has(pid));
         }
@@ -442,7 +442,7 @@ impl Host for ServerHost {
     fn on_loading(&mut self, loaded: u64, total: u64) {
         if let Some(supervisor) = &self.supervisor {
             let now = clock::monotonic();
-            // A failure is logged when the server is ready.
+            // Ignore a failure here: it is logged when the server reports that it is ready.
             let _ignored = self
                 .loading_reports
                 .report(supervisor, now, (loaded, total));
@@ -525,7 +525,7 @@ impl Host for ServerHost {
         // With `io_uring` the listeners would stay open for some milliseconds, and keep the ports in use.
         self.listeners.borrow().refuse_connections();
         let error = invoked.run_again(pause);
-        // There is no way back, because the server accepts no clients any more.
+        // The server cannot continue, because it has stopped accepting clients.
         let line = format!("Can't start again: {}", config_file::reason(&error));
         self.log.line(log_event::RESTART_FAILED, &line);
         system::exit_now(1)

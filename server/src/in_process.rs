@@ -94,7 +94,7 @@ fn join(thread: JoinHandle<Result<()>>) -> Result<()> {
 }
 
 fn run_server(config: Config, flag: Arc<AtomicBool>, sender: &mpsc::Sender<Started>) -> Result<()> {
-    // Count this server's memory separately from that of the surrounding program.
+    // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
     let log = Rc::new(Log::open(&config)?);
     log.set_role(Role::Primary);

@@ -88,7 +88,7 @@ pub(crate) struct Log {
     path: Option<PathBuf>,
     /// The open file. All threads share it, so that no thread keeps a deleted file open.
     file: Arc<Mutex<Option<Arc<LogFile>>>>,
-    /// The log of the system, which gets all lines, too.
+    /// Syslog, which gets all lines, too.
     syslog: Option<Arc<Syslog>>,
     present: Arc<Mutex<Present>>,
 }
@@ -158,7 +158,7 @@ impl Log {
         };
     }
 
-    /// Locked only for a moment, so this does not wait.
+    /// Locks the shared settings. The lock is always held only briefly, so this hardly waits.
     fn present(&self) -> MutexGuard<'_, Present> {
         self.present.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -218,7 +218,7 @@ impl Log {
         self.line_with(event, text, &[]);
     }
 
-    /// Writes a line with values that structured formats show as members of their own.
+    /// Writes a line with values that structured formats show as separate fields.
     pub(crate) fn line_with(&self, event: LogEvent, text: &str, fields: &[LogField<'_>]) {
         let present = *self.present();
         if !event.level.is_logged_at(present.level) {
@@ -248,8 +248,8 @@ impl Log {
         }
     }
 
-    /// Begins a new file if log rotation has renamed or deleted the open one: it usually sends no signal. If that fails,
-    /// lines go to the old one.
+    /// Opens a new file if log rotation has renamed or deleted the open one, which usually happens without a signal.
+    /// If the new file cannot be opened, lines go to the old one.
     pub(crate) fn follow_rotation(&self) {
         let open = self.file().clone();
         if let (Some(open), Some(path)) = (open, &self.path)

@@ -17,17 +17,17 @@ pub(crate) enum Process {
     Child = 2,
 }
 
-/// The score that this process had before the server changed it; `None` as long as the server has not.
+/// Remembers the score that this process had before the server first changed it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OomScore {
     before: Option<i32>,
 }
 
 impl OomScore {
-    /// Sets the score that `config` gives to `process`. With `oom-score-adj no`, restores the former one.
+    /// Sets the score that `config` gives to `process`. With `oom-score-adj no`, restores the original score.
     ///
     /// # Errors
-    /// The reason of the system. Only a privileged process may lower its score.
+    /// The error text of the system. Only a privileged process may lower its score.
     pub(crate) fn apply(&mut self, config: &Config, process: Process) -> Result<(), String> {
         let is_on = config.process.oom_score_adj != OomScoreAdj::No;
         let before = match self.before {

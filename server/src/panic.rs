@@ -9,8 +9,8 @@ use std::io::Write as _;
 use std::panic::PanicHookInfo;
 use std::path::PathBuf;
 
-/// Installs a panic hook that writes the report to `logfile`, or to standard output without one. The log of the system gets
-/// its first line.
+/// Installs a panic hook that writes the report to `logfile`, or to standard output without one. Syslog gets the
+/// first line of the report.
 ///
 /// The hook does not use [`crate::log::Log`], because the log itself may have panicked.
 pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {

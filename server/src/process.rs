@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub(crate) const RESERVED_DESCRIPTORS: u16 = 32;
 /// The pid file of a daemon, if the configuration names no other.
 const DEFAULT_PID_FILE: &str = "/var/run/dovetail.pid";
-/// The event loop can sleep for less than 50 us, the kernel's default timer slack, so lower it.
+/// The timer slack in nanoseconds. The kernel's default of 50 us is too coarse for the event loop's short sleeps.
 const TIMER_SLACK_NANOS: u32 = 1;
 
 /// The pid file. Dropping the value removes the file.
@@ -137,7 +137,7 @@ pub(crate) fn apply_kernel_settings(config: &Config) {
     }
 }
 
-/// Gives the parts of the server the CPUs that the configuration names. Warns if that is impossible.
+/// Pins the parts of the server to the CPUs that the configuration names. Warns if that is impossible.
 pub(crate) fn assign_cpus(config: &Config, log: &Log) {
     let process = &config.process;
     let lists = [

@@ -1,18 +1,20 @@
-//! How much memory and processor time the server may use, and what it chooses because of that: `maxmemory auto` and
+//! How much memory and processor time the server may use, and the limits that follow from that: `maxmemory auto` and
 //! `maxmemory-clients auto`.
 //!
-//! Shares, not differences: what is needed beside the data grows with them. Saving copies each page of memory that
-//! clients change meanwhile. When clients overwrote two thirds of all values during one save, the copies took 46% of
-//! the size of the data. Buffers, the backlog for replicas and unused parts of pages come on top.
+//! The limits are a percentage of memory, not memory minus a fixed reserve, because the overhead grows with the
+//! dataset. A save copies each page that clients change meanwhile. When clients overwrote two thirds of all values
+//! during one save, the copies took 46% of the size of the data. Buffers, the backlog for replicas and unused parts
+//! of pages come on top.
 
 use dovetail_backends::container::Allowance;
 use dovetail_backends::sys::process as system;
 use dovetail_config::{Config, MemoryOrPercent, memory_text};
 use dovetail_seam::log_event::{self, LogEvent};
 
-/// The part of the memory for the data, in percent, if the server saves them.
+/// The percentage of memory for the dataset, if the server saves it to disk.
 const SAVED_PERCENT: u64 = 60;
-/// The part of the memory for the data, in percent, if the server saves nothing. A new replica still needs a copy.
+/// The percentage of memory for the dataset, if the server saves nothing. A full resync of a replica still needs a
+/// snapshot.
 const UNSAVED_PERCENT: u64 = 80;
 const MIB: u64 = 1 << 20;
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// The environment variable with the milliseconds that the new program waits first. Meanwhile nothing listens.
+/// The environment variable that tells the restarted program how many milliseconds to wait before it listens.
 const PAUSE: &str = "DOVETAIL_RESTART_PAUSE_MS";
 
 /// Waits for the pause that DEBUG RESTART has asked for, if this start is such a restart.
@@ -30,8 +30,8 @@ pub(crate) struct Invoked {
 }
 
 impl Invoked {
-    /// Call this before the working directory changes. `None` if the program cannot be started in the same way again:
-    /// configuration from standard input can be read once.
+    /// Records how the program was started. Call this before the working directory changes. `None` if the start
+    /// cannot be repeated, because standard input can be read only once.
     pub(crate) fn with(words: &[OsString]) -> Option<Self> {
         if words.iter().skip(1).any(|word| word == "-") {
             return None;

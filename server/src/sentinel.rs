@@ -38,7 +38,7 @@ const DEFAULT_PORT: u16 = 26379;
 /// Exit code after SENTINEL SIMULATE-FAILURE.
 const SIMULATED_FAILURE: i32 = 99;
 
-/// Why a sentinel does not start if certificates shall log clients in.
+/// The error for a sentinel that is configured to log clients in by their certificates.
 const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Leave this setting out; clients can \
     log in with AUTH.";
 
@@ -56,7 +56,7 @@ pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
         blank_sentinel_lines(lines);
         Ok(())
     })?;
-    // Only now `dir` is the working directory, to which the paths of scripts refer.
+    // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
     let sentinel_config =
         SentinelConfig::read(&all_lines, &mut is_executable).map_err(|error| {
             let headline = dovetail_config::fatal_headline();

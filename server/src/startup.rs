@@ -36,7 +36,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     main_with(arguments, Backends::default())
 }
 
-/// The same with other implementations of the seams. A program can try its own with this.
+/// Like [`main`], with other implementations of the seams. Another program can run its own implementations this way.
 #[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
     let words: Vec<OsString> = arguments.into_iter().collect();

@@ -19,10 +19,10 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// The number of SIGSTOP, on all architectures but MIPS.
 const SIGSTOP: i32 = 19;
 
-/// systemd learns at most this often how far loading has come.
+/// The shortest time between two reports to systemd about the progress of loading.
 const LOADING_INTERVAL: Micros = Micros::from_secs(1);
-/// How long systemd waits for the next sign of progress, in seconds. Without such signs it would stop a server that
-/// loads for longer than `TimeoutStartSec`. One that makes no progress is still stopped.
+/// How long systemd waits for the next progress report, in seconds. Without these reports it would stop a server
+/// that loads for longer than `TimeoutStartSec`. A server that makes no progress is still stopped.
 const LOADING_PATIENCE_SECS: u32 = 60;
 
 /// The supervisor of this process.

@@ -1,6 +1,6 @@
 //! Sends the lines of the log to syslog, too (`syslog-enabled`).
 //!
-//! The server never waits for the system's log: if that is full or gone, it misses lines. The log of the server has them all.
+//! The server never waits for syslog: if syslog is full or gone, it misses lines. The server's log has them all.
 
 use crate::log::MONTHS;
 use dovetail_backends::sys::clock::LocalTime;

@@ -12,8 +12,8 @@ pub(crate) struct Title {
 }
 
 impl Title {
-    /// Takes the place of the command line, if `config` allows that. Call it before the process has other threads. In a
-    /// container, health checks need the command line of the first process.
+    /// Takes over the memory of the command line for the title, if `config` allows that. Call it before the process
+    /// has other threads. Returns `None` for process 1, whose command line the health checks of a container need.
     pub(crate) fn take(config: &Config) -> Option<Self> {
         if std::process::id() == 1 {
             return None;

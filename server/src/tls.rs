@@ -98,7 +98,7 @@ impl ServerTls {
         credentials.map_or_else(TlsCertificates::default, |it| it.certificates().clone())
     }
 
-    /// Hardly ever waits: other threads than that of the event loop need it for new clients only.
+    /// Locks the state. This hardly ever waits: the I/O threads need the lock only for new clients.
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -139,7 +139,7 @@ impl State {
             return;
         }
         let settings = self.settings.clone();
-        // The log has the reason if they are refused.
+        // If the new files are refused, `apply` logs the reason.
         if self.apply(&settings).is_ok() {
             let line = "TLS: using the new certificates for new connections";
             self.log.line(log_event::CERTIFICATES_CHANGED, line);
@@ -159,7 +159,7 @@ impl TlsHost for ServerTls {
             return;
         }
         let interval = state.settings.tls_auto_reload_interval_secs;
-        // Without an interval, look every second whether there is one now.
+        // If the interval is 0, check every second whether CONFIG SET has changed it.
         state.next_check = now.plus(Micros::from_secs(u64::from(interval.max(1))));
         if interval > 0 {
             state.look_for_new_files();

@@ -1,7 +1,7 @@
-//! Reports while the event loop is blocked, if `watchdog-period` is set. The engine names the command when it has
-//! ended; one that never ends would leave no trace.
+//! Writes to the server's log while the event loop is blocked, if `watchdog-period` is set. The engine logs a slow
+//! command only when it ends, so a command that never ends would leave no trace.
 //!
-//! Shape: a thread wakes the event loop, waits for the period, and looks whether the loop has begun a turn.
+//! Shape: a thread wakes the event loop, waits for the period, and checks whether the loop has begun a turn.
 
 use crate::log::Log;
 use dovetail_backends::sys::cpus::{self, Part};
@@ -80,12 +80,12 @@ impl Watchdog {
     }
 }
 
-/// Watches until the sender of `end` is dropped. Reports each time that the loop is blocked once.
+/// Watches the event loop until the sender of `end` is dropped. Reports each stall once.
 fn watch(period_ms: u32, heartbeat: &Heartbeat, waker: &Waker, log: &Log, end: &Receiver<()>) {
     let mut reported = None;
     loop {
         let before = heartbeat.count();
-        // An event loop without work would sleep for longer than the period.
+        // Wake the loop: an idle loop would sleep for longer than the period, and look blocked.
         waker.wake();
         let ended = end.recv_timeout(Duration::from_millis(period_ms.into()));
         if ended != Err(RecvTimeoutError::Timeout) {

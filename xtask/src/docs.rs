@@ -21,7 +21,7 @@ const GENERATED: &[(&str, &str)] = &[
 /// The folder of the manual pages and the completions for shells. Only packages need them, so git ignores it.
 const PACKAGED_FOLDER: &str = "server/packaging/generated";
 
-/// The files in that folder, and the names of their texts.
+/// The files in `PACKAGED_FOLDER`, each with the name of its text in the example `render`.
 const PACKAGED: &[(&str, &str)] = &[
     ("dovetail-server.1", "server-manual"),
     ("dovetail-server.bash", "server-bash"),
@@ -64,7 +64,8 @@ pub(crate) fn write_packaged(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Compares every generated file in git with the text that would be written now, and checks that the others can be made.
+/// Compares every generated file in git with the text that would be written now, and checks that the files for
+/// packages can be generated.
 pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
     build(workspace)?;
     let mut stale = Vec::new();

@@ -44,7 +44,7 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     Ok(fs::write(folder.join(".gitignore"), "/target\n")?)
 }
 
-/// The paragraphs of a TOML file that have such a heading. Cargo would warn about the one that names this package.
+/// The paragraphs of a TOML file with `heading`, except the one that names this package: Cargo would warn about it.
 fn paragraphs(text: &str, heading: &str) -> String {
     let is_wanted = |part: &&str| part.contains(heading) && !part.contains("package.xtask");
     let wanted: Vec<&str> = text.split("\n\n").filter(is_wanted).collect();

@@ -6,8 +6,8 @@
 /// Roots of crates that are not part of the workspace, so that no other build needs what they import.
 pub(crate) const SEPARATE_CRATES: &[&str] = &["tests/model/lib.rs"];
 
-/// The layers inside a package, the lowest first. A module may import those of lower layers, and itself. `*` stands for all
-/// modules that have no place of their own.
+/// The layers inside a package, the lowest first. A module may import itself and the modules of lower layers. `*`
+/// stands for all modules that are not listed.
 pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
     ("engine/dataset", &[&["value"], &["rdb"], &["keyspace"]]),
     ("engine/context", &[&["*"], &["persist"], &["command"]]),
@@ -34,7 +34,8 @@ pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
 /// The modules that hold the shared state of a package. They name the types of all layers, and all layers may import them.
 pub(crate) const SHARED: &[(&str, &str)] = &[("engine/executor", "world")];
 
-/// Imports that are refused although they lead down: the files whose paths begin like this, and the beginning of the import.
+/// Imports that are refused although the layers allow them. Each row has a prefix of file paths, and the prefixes of
+/// the imports that these files must not use.
 pub(crate) const NEVER: &[(&str, &[&str])] = &[
     ("engine/dataset/src/keyspace", OUTSIDE),
     // A command requests effects; the executor carries them out.
@@ -42,7 +43,7 @@ pub(crate) const NEVER: &[(&str, &[&str])] = &[
     ("engine/commands/src", &["dovetail_context::conn::table"]),
 ];
 
-/// The seams through which the executor alone reaches the outside.
+/// The seams to the outside, which only the executor may use.
 const OUTSIDE: &[&str] = &[
     "dovetail_seam::disk",
     "dovetail_seam::host",
@@ -53,9 +54,9 @@ const OUTSIDE: &[&str] = &[
     "dovetail_seam::replication",
 ];
 
-/// In how many files of its package a type may have methods. A call of a method needs no import, so the rules above do not see
-/// that these files depend on each other.
+/// The maximum number of files in which one type may have methods. A method call needs no import, so the rules for
+/// imports do not see that these files depend on each other.
 pub(crate) const FILES_OF_TYPE_MAX: usize = 6;
 
-/// How many files of a package may call each other's methods in a circle.
+/// The maximum number of files of a package that may call each other's methods in a cycle.
 pub(crate) const FILES_OF_CIRCLE_MAX: usize = 10;

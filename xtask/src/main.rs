@@ -85,7 +85,7 @@ pub(crate) struct TestArgs {
     /// Run only these suites, and those that they need.
     #[arg(long, value_name = "SUITE", num_args = 1..)]
     only: Vec<String>,
-    /// Let so many threads of each server serve the clients in the tests, all the time.
+    /// Make each server in the tests serve its clients with this many threads, all the time.
     #[arg(long, value_name = "N")]
     io_threads: Option<u32>,
     /// Let each server in the tests wait for its sockets with this poller.

@@ -27,7 +27,8 @@ const PROGRAMS: &[&str] = &[
 /// For each server: its folder in DIR, the prefix of its programs, and the expected major version.
 const KINDS: &[(&str, &str, &str)] = &[("redis8", "redis", "8."), ("valkey9", "valkey", "9.")];
 
-/// The package with Redis 8.10, as options of pip: it is for a newer Python and newer libraries than a machine may have.
+/// The pip options that select the package with Redis 8.10. It is built for a newer Python and newer libraries than
+/// the machine may have.
 const REDIS810: &[&str] = &[
     "--no-deps",
     "--ignore-requires-python",

@@ -56,7 +56,7 @@ const PYTHON: &[&str] = &[
     "wrapt==2.5.2",
 ];
 
-/// The programs for Node. Of the packages that they need, npm takes the newest of that day.
+/// The programs for Node. Their dependencies are not pinned: npm installs the newest versions.
 const NODE: &[&str] = &[
     "--before=2026-12-20",
     "@socket.io/redis-adapter@8.3.0",
@@ -113,7 +113,7 @@ fn debian() -> Result<()> {
     if let Some(missing) = missing() {
         bail!("{missing} is still missing");
     }
-    // Other systems than Debian have no such list.
+    // Only Debian systems have `dpkg-query`.
     if let Ok(versions) = output_of(Command::new("dpkg-query").arg("--show").args(packages)) {
         print!("{versions}");
     }
@@ -131,8 +131,8 @@ fn missing() -> Option<&'static str> {
     })
 }
 
-/// Installs the packages unless the folder has exactly these. Their list is written last, so an installation
-/// that was interrupted starts again.
+/// Installs the packages, unless the folder has exactly these. The list of packages is written last, so an
+/// interrupted installation starts again.
 fn renew(
     folder: &Path,
     packages: &[&str],

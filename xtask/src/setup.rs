@@ -18,8 +18,8 @@ const REDIS_LINE: &str = "7.0.";
 /// The version of redis-py.
 const REDIS_PY: &str = "8.1.0";
 
-/// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and a browser
-/// without a screen.
+/// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and a headless
+/// browser.
 const NODE: &[(&str, &str)] = &[
     ("ioredis", "5.8.2"),
     ("redis", "6.4.0"),

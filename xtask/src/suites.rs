@@ -20,7 +20,7 @@ pub(crate) enum Program {
 /// ends afterwards uses it.
 const DRAINING: &str = "memory_order::";
 
-/// Suites of different lanes run at the same time, those of one lane one after the other.
+/// A group of suites that run one after the other. Different lanes run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Suites that build or compute, and keep the processor busy.
@@ -34,7 +34,7 @@ pub(crate) enum Lane {
 pub(crate) enum When {
     /// In every run.
     Always,
-    /// With `--long`, or when the command line names it.
+    /// The suite runs with `--long`, or when the command line names it.
     Long,
 }
 
@@ -104,7 +104,7 @@ impl Suite {
     }
 }
 
-/// Needed by suites that compare the built server with a real one.
+/// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
 
 /// A suite that is one `[[test]]` target of `dovetail-tests`. It builds the whole workspace: cargo
@@ -278,7 +278,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ],
         )],
     ),
-    // The same code as in `conformance`, which a plain run tests without the sanitizer.
+    // This covers the same code as `conformance`, which a run without `--long` tests without the sanitizer.
     suite(
         "conformance-asan",
         600,

@@ -1,4 +1,4 @@
-//! What the engine and the thread of the log tell each other, besides the bytes of their connections.
+//! The state that the engine and the JetStream thread share: the role, new connections, and reports for INFO.
 
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use dovetail_seam::poller::Wake;
@@ -16,7 +16,7 @@ struct Reports {
     opened: VecDeque<EngineEnd>,
 }
 
-/// Shared by the engine and the thread.
+/// The state that the engine and the JetStream thread share.
 pub(crate) struct Control {
     reports: Mutex<Reports>,
     /// `None` when the server ends.
@@ -54,12 +54,13 @@ impl Control {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The engine has another role, or ends.
+    /// Tells the JetStream thread the new role of the server. `None` means that the server shuts down.
     pub(crate) fn set_role(&self, role: Option<LinkRole>) {
         self.role.send_replace(role);
     }
 
-    /// Waits until the server gives its changes, or until it gives none. Returns as well if the server ends.
+    /// Waits until the server is a primary or, without `is_primary`, a replica. Also returns if the server shuts
+    /// down.
     pub(crate) async fn until_primary(&self, is_primary: bool) {
         let mut changes = self.role.subscribe();
         let is_reached = |role: &Option<LinkRole>| {
@@ -84,14 +85,14 @@ impl Control {
         self.lock().status.clone()
     }
 
-    /// Changes the state, and says that nothing is wrong.
+    /// Sets the state that INFO shows, and clears the last problem.
     pub(crate) fn report_state(&self, state: &'static str) {
         let mut reports = self.lock();
         reports.status.state = state;
         reports.status.problem.clear();
     }
 
-    /// The last message that was written or read.
+    /// Reports the sequence of the last message that was written or read.
     pub(crate) fn report_sequence(&self, sequence: u64) {
         self.lock().status.sequence = sequence;
     }
@@ -139,7 +140,7 @@ impl Control {
         self.lock().opened.pop_front()
     }
 
-    /// Both ends of a connection that the engine opens.
+    /// Creates both ends of a connection that the engine opens.
     pub(crate) fn pipe(&self) -> (EngineEnd, TaskEnd) {
         pipe(Arc::clone(&self.waker))
     }

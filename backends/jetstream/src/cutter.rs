@@ -1,8 +1,8 @@
 //! Cuts the replication stream into messages.
 //!
-//! Shape: a message has whole commands and whole transactions, so that other programs can read it by itself. Under load
-//! it has many. Only a change that is longer than a message is cut in two. The engine says where changes end. Only if very
-//! much has changed at once, the commands are parsed to find more such places.
+//! Shape: a message has whole commands and whole transactions, so that other programs can read it by itself. Under
+//! load it has many. Only a change that is longer than a message is split. The engine says where changes end. The
+//! cutter parses the commands to find more ends only if very much has changed at once.
 
 use crate::message::{Changes, Part, Position};
 use crate::pipe::Received;
@@ -24,13 +24,13 @@ pub(crate) struct Cutter {
     pending: Vec<u8>,
     /// The offset of the first pending byte.
     start: u64,
-    /// The last known place between two changes.
+    /// The last known boundary between two changes.
     complete: Boundary,
     /// The selected database at `start`.
     db: DbIndex,
     /// The first pending byte is in the middle of a change.
     is_inside_change: bool,
-    /// Looks for the ends of changes behind `complete`.
+    /// The running search for the ends of changes after `complete`.
     search: Option<Search>,
 }
 
@@ -38,9 +38,9 @@ pub(crate) struct Cutter {
 #[derive(Debug)]
 struct Search {
     reader: Reader,
-    /// The offset behind the last byte that the reader has.
+    /// The offset after the last byte that the reader was given.
     fed: u64,
-    /// The selected database behind the last command.
+    /// The database that is selected after the last command.
     db: DbIndex,
 }
 
@@ -125,7 +125,7 @@ impl Cutter {
         Ok(())
     }
 
-    /// The place of an offset in the pending bytes.
+    /// The index in the pending bytes for an offset of the stream.
     fn place(&self, offset: u64) -> usize {
         usize::try_from(offset - self.start).unwrap_or(usize::MAX)
     }

@@ -20,14 +20,15 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{sleep, timeout};
 
-/// If there is no message for so long, the log is asked whether it is still the same, and whether it has more.
+/// After so long without a message, the follower checks whether the log was replaced, and whether it has more
+/// messages.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The time between two looks at the connection with the log.
+/// The time between two checks of the connection to NATS.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes of a snapshot that are sent to the engine at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Changes that the log does not have.
+/// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
     /// The follower has everything before this offset.
@@ -36,7 +37,8 @@ pub(crate) struct Gap {
     sequence: u64,
 }
 
-/// Serves one connection of the engine until it ends. `gap` is what the last one has found.
+/// Serves one connection of the engine until it ends. `gap` is the gap in the log that the previous connection
+/// found.
 pub(crate) async fn serve(
     control: &Control,
     client: &Client,
@@ -119,7 +121,7 @@ async fn follow(
     }
 }
 
-/// Returns when there is no connection with a server of the log, and no other one was found at once.
+/// Returns when two checks in a row find no connection to a NATS server.
 async fn until_cut_off(client: &Client) {
     let mut looks = 0;
     while looks < 2 {
@@ -131,7 +133,8 @@ async fn until_cut_off(client: &Client) {
     }
 }
 
-/// Answers the handshake of the engine, up to its PSYNC. Returns the position from which it continues.
+/// Answers the handshake of the engine, up to its PSYNC. Returns the position from which the engine wants to
+/// continue.
 async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
     let mut reader = Reader::for_stream(0);
     loop {
@@ -163,7 +166,7 @@ async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
     }
 }
 
-/// The engine acknowledges changes every second. Returns when it closes the connection.
+/// Discards the acknowledgements that the engine sends every second. Returns when the engine closes the connection.
 async fn skip_acknowledgements(pipe: &TaskEnd) -> Result<()> {
     while let Ok(received) = pipe.receive().await {
         pipe.settle(received.bytes.len());

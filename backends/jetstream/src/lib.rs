@@ -40,8 +40,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// How often the connected server of NATS is asked whether it is there. If it is silent for three times as long, another
-/// one is used: a machine without power or network does not close its connections.
+/// The time between two pings to the connected NATS server. After three intervals of silence the client uses another
+/// server, because a machine without power or network does not close its connections.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The link to a log in JetStream.
@@ -102,7 +102,7 @@ async fn run(
     }
 }
 
-/// Serves the connections of the engine, one after the other: it has one primary at a time.
+/// Serves the connections of the engine one after the other, because a replica has one primary at a time.
 async fn serve_followers(
     control: &Control,
     client: &Client,

@@ -1,7 +1,7 @@
-//! The log in JetStream: a stream with changes and announcements, and an object store with snapshots.
+//! The log in JetStream: a stream with changes and snapshot announcements, and an object store with snapshots.
 //!
-//! Invariant: a message that is not valid counts as missing. So what follows from a position in the log never depends on
-//! what a stranger has written.
+//! Invariant: an invalid message counts as missing. So messages that another program writes into the stream never
+//! affect the changes that a follower reads.
 
 use crate::message::{Announcement, Message, Position};
 use anyhow::{Context as _, Result, anyhow};
@@ -16,7 +16,7 @@ use async_nats::{Client, HeaderMap};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 
-/// Copies of the log and of its snapshots, if there are enough servers of NATS.
+/// The number of copies of the log and of its snapshots, if there are enough NATS servers.
 const COPIES: usize = 3;
 
 /// An open log.
@@ -34,7 +34,7 @@ pub(crate) struct Log {
 pub(crate) struct Extent {
     /// The first message.
     pub(crate) first: u64,
-    /// The last one. Lower than `first` if there is none.
+    /// The sequence of the last message. Lower than `first` if the log is empty.
     pub(crate) last: u64,
 }
 
@@ -77,7 +77,7 @@ impl Log {
         };
         let stream = match context.get_or_create_stream(config(COPIES)).await {
             Ok(stream) => stream,
-            // A server of its own cannot have copies elsewhere.
+            // A NATS server outside a cluster cannot keep several copies.
             Err(error) if error.to_string().contains("non-clustered") => {
                 let stream = context.get_or_create_stream(config(1)).await;
                 stream.context("cannot create the stream")?
@@ -165,7 +165,7 @@ impl Log {
         if let Some(Message::Snapshot(known)) = valid(&found.headers, &found.payload) {
             return Ok(Some((found.sequence, known)));
         }
-        // A stranger has written the last one: look at those before.
+        // Another program has written the last message: check the earlier ones.
         let extent = self.extent().await?;
         for sequence in (extent.first..found.sequence).rev() {
             if let Some(Message::Snapshot(known)) = self.read(sequence).await? {
@@ -202,8 +202,8 @@ impl Log {
         })
     }
 
-    /// Where a follower continues that has executed everything before `position`. `None` if the log does not have all
-    /// changes since then.
+    /// Finds where a follower continues to read, if it has executed everything before `position`. `None` if the log
+    /// lacks some of the changes since then.
     ///
     /// # Errors
     /// When the servers do not answer.
@@ -247,7 +247,8 @@ impl Log {
         Ok(Some(Start { sequence, id }))
     }
 
-    /// The replication ID of the changes that follow `position`. It is another one after a change of the primary.
+    /// The replication ID of the changes that follow `position`. It differs from the ID in `position` after a change
+    /// of the primary.
     async fn next_id(
         &self,
         from: u64,
@@ -259,7 +260,7 @@ impl Log {
         Ok(next.map_or(position.id, |(_, next)| next.start.id))
     }
 
-    /// The first message with changes from `from` on and before `end`.
+    /// The first message that has changes, among the sequences `from..end`.
     async fn next_changes(
         &self,
         from: u64,

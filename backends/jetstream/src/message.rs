@@ -1,7 +1,7 @@
 //! The messages of the log. `docs/formats/replication-log.md` describes them for other programs.
 //!
-//! Invariant: a message counts only if its checksum is that of all its fields and its bytes. Anybody may write into the
-//! log by mistake.
+//! Invariant: a message is valid only if its checksum matches all its fields and its payload, because any program
+//! may write into the log by mistake.
 
 use async_nats::HeaderMap;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ const FIELDS: [&str; 11] = [
 ];
 const CHECKSUM: &str = "Dovetail-Checksum";
 
-/// A position in a replication stream: two servers with the same one have executed the same changes.
+/// A position in a replication stream. Two servers at the same position have executed the same changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     /// The replication ID.
@@ -90,9 +90,9 @@ impl Part {
 pub(crate) struct Changes {
     /// The position of the first byte.
     pub(crate) start: Position,
-    /// The database that is selected there.
+    /// The database that is selected at the first byte of the message.
     pub(crate) db: u32,
-    /// The one that is selected behind the last byte, unless the message ends within a change.
+    /// The database that is selected after the last byte, unless the message ends within a change.
     pub(crate) next_db: u32,
     /// Whether it has whole changes.
     pub(crate) part: Part,
@@ -111,8 +111,8 @@ pub(crate) struct Announcement {
     pub(crate) snapshot: Position,
     /// The first message with changes that are not in the snapshot.
     pub(crate) next_sequence: u64,
-    /// The announcement from which on the log has all changes without a gap. Its own sequence if the changes before it do
-    /// not lead to its snapshot.
+    /// The sequence of the announcement after which the log has all changes without a gap. It is this announcement
+    /// itself if the earlier changes do not lead to its snapshot.
     pub(crate) begin: u64,
 }
 
@@ -134,7 +134,7 @@ impl Changes {
         }
     }
 
-    /// The headers of the message. Its payload are the bytes.
+    /// The headers of the message. The bytes of the changes are its payload.
     pub(crate) fn headers(&self) -> HeaderMap {
         let mut fields = begin_fields(self.start);
         fields[3] = self.db.to_string();
@@ -226,7 +226,7 @@ fn headers(fields: &[String; FIELDS.len()], payload: &[u8]) -> HeaderMap {
     headers
 }
 
-/// The CRC-64 of snapshots, over all fields with a line end after each, and the payload.
+/// Computes the CRC-64 (as in snapshots) of all fields, each followed by a line end, and of the payload.
 fn checksum<'a>(fields: impl Iterator<Item = &'a str>, payload: &[u8]) -> String {
     let mut lines = String::new();
     for field in fields {

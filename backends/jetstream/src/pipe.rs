@@ -13,19 +13,20 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Bytes for the engine that may wait.
+/// The maximum number of bytes that may wait for the engine to take them.
 const TO_ENGINE_BYTES_MAX: usize = 8 << 20;
-/// So many buffers are kept for the next bytes of the engine, if they are not larger than this.
+/// The maximum number of empty buffers that are kept for the engine to reuse, and the maximum size of each.
 const SPARE_MAX: usize = 4;
 const SPARE_BYTES_MAX: usize = 512 << 10;
-/// The engine sends less when more bytes than this are unsettled. It is woken when there are fewer again.
+/// The engine sends less while more than this many bytes are unsettled (may be needed again). It is woken when the
+/// number falls to this limit.
 const UNSETTLED_BYTES_LOW: usize = 256 << 10;
 
 /// What the engine has sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) bytes: Vec<u8>,
-    /// Places in the replication stream between two changes, in order.
+    /// The boundaries between changes in the replication stream, in order.
     pub(crate) boundaries: Vec<Boundary>,
 }
 
@@ -40,12 +41,12 @@ impl Received {
 #[derive(Debug, Default)]
 struct Queues {
     to_task: Received,
-    /// Empty buffers. New ones would have to get their pages from the system again and again.
+    /// Empty buffers for reuse, which saves requesting new pages from the system.
     spare: Vec<Vec<u8>>,
     to_engine: VecDeque<LinkEvent>,
     /// Bytes in `to_engine`.
     to_engine_bytes: usize,
-    /// Bytes of the engine that may still be needed again.
+    /// The number of bytes from the engine that the task may still need again.
     unsettled: usize,
     /// The task sleeps until there are bytes for it.
     is_task_asleep: bool,
@@ -54,9 +55,9 @@ struct Queues {
 
 struct Shared {
     queues: Mutex<Queues>,
-    /// There are bytes for the task, or the engine has closed the connection.
+    /// Wakes the task when there are bytes for it, or the engine has closed the connection.
     arrived: Notify,
-    /// There is room for more bytes to the engine, or it has closed the connection.
+    /// Wakes the task when it may send more bytes, or the engine has closed the connection.
     room: Notify,
     waker: Arc<dyn Wake>,
 }
@@ -179,7 +180,7 @@ impl TaskEnd {
         }
     }
 
-    /// This many bytes of the engine are not needed again.
+    /// Notes that the task will not need this many of the engine's bytes again.
     pub(crate) fn settle(&self, bytes: usize) {
         let mut queues = self.0.lock();
         debug_assert!(bytes <= queues.unsettled, "these bytes were never sent");
@@ -192,7 +193,7 @@ impl TaskEnd {
         }
     }
 
-    /// Sends bytes to the engine. Waits while it has taken too few of the earlier ones.
+    /// Sends bytes to the engine. Waits while too many earlier bytes are unread.
     ///
     /// # Errors
     /// When the engine has closed the connection.
@@ -270,7 +271,7 @@ pub(crate) mod tests {
         assert_eq!(engine.unsent(), 0);
         let memory = received.bytes.as_ptr();
         task.reuse(received.bytes.into());
-        // The engine gets it with the exchange after the next one.
+        // The engine gets the reused buffer with the exchange after the next one.
         let mut buffers = Vec::new();
         for _ in 0..2 {
             engine.send(&output(b"three"), None);

@@ -30,11 +30,13 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
-/// Changes are collected for so long when there are many. A message costs as much time as some hundred changes.
+/// Under load, changes are collected for this long before they are sent, because one message costs as much time as
+/// some hundred changes.
 const LINGER: Duration = Duration::from_millis(4);
-/// How often the engine is told what the log has.
+/// How often the publisher tells the engine which changes the log has confirmed.
 const ACK_INTERVAL: Duration = Duration::from_millis(50);
-/// The engine counts a replica as lost that is silent for long.
+/// How often the publisher acknowledges even without progress, because the engine drops a replica that is silent for
+/// long.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time until the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
@@ -42,9 +44,10 @@ const RETRY: Duration = Duration::from_secs(1);
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 /// How long the log may take to say where it ends.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-/// Messages that wait for their confirmation.
+/// The maximum number of messages that wait for their confirmation.
 const IN_FLIGHT_MAX: usize = 64;
-/// A new snapshot is made when there are so many bytes of changes since the last one, and as many as that has.
+/// The minimum number of bytes of changes between two snapshots. The changes must also be at least as large as the
+/// last snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
 
 /// Publishes whenever this server is a primary.
@@ -76,7 +79,7 @@ struct Sent {
 /// The confirmation of a message: its sequence.
 type Confirmation = BoxFuture<'static, Result<u64>>;
 
-/// A snapshot that was made while changes go on.
+/// A snapshot that was stored while the publisher kept writing changes.
 #[derive(Debug)]
 struct Stored {
     position: Position,
@@ -97,7 +100,7 @@ struct Beginning {
     snapshot_bytes: u64,
 }
 
-/// The work of a primary until something goes wrong that needs a new beginning.
+/// Writes the changes of a primary to the log, until an error makes it start over.
 struct Publisher<'a> {
     control: &'a Arc<Control>,
     log: Log,
@@ -121,7 +124,7 @@ struct Publisher<'a> {
     /// Bytes of changes since the last snapshot.
     since_snapshot: u64,
     running_snapshot: Option<JoinHandle<Result<Stored>>>,
-    /// Removes old messages and snapshots while changes go on.
+    /// The tasks that remove old messages and snapshots in the background.
     removal: JoinSet<()>,
     /// The first offset and the sequence of each message since the running snapshot began.
     marks: VecDeque<(u64, u64)>,
@@ -149,7 +152,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         && let Some(why) = objection(control, &log, position).await?
     {
         control.report_problem(LinkStatus::REFUSED, why);
-        // If the server takes over the data of the log, this task ends. Else only an operator can help.
+        // This task ends if the server adopts the data of the log. Otherwise only an operator can help.
         sleep(REFUSED_RETRY).await;
         return Ok(());
     }
@@ -195,7 +198,8 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         .await
 }
 
-/// Announces the snapshot of `position`. The log continues with the changes after it, whatever it has before.
+/// Announces the snapshot of `position`. The log continues with the changes after that snapshot, regardless of its
+/// earlier content.
 async fn begin_with_snapshot(
     log: &Log,
     end: &End,
@@ -326,7 +330,7 @@ impl<'a> Publisher<'a> {
     }
 
     async fn send(&mut self, changes: &Changes, sequence: u64) -> Result<()> {
-        // Without an id, by which the log would find messages that come twice: followers find them by their offsets.
+        // No message id: NATS would use it to drop duplicates, but followers detect those by their offsets.
         let message = PublishMessage::build()
             .headers(changes.headers())
             .payload(changes.bytes.clone())
@@ -340,7 +344,7 @@ impl<'a> Publisher<'a> {
         Ok(())
     }
 
-    /// The log has the oldest unconfirmed message.
+    /// Notes that the log has stored the oldest unconfirmed message, as `sequence`.
     fn confirm(&mut self, sequence: u64) -> Result<()> {
         let sent = self.unconfirmed.pop_front();
         let sent = sent.context("the log confirms a message that was not sent")?;
@@ -372,7 +376,7 @@ impl<'a> Publisher<'a> {
         // The log may answer and refuse all messages, for example because it is full.
         let mut must_pause = std::mem::replace(&mut self.is_waiting, true);
         if must_pause && is_timeout(error) {
-            // The connected server may have lost its way to the leader, although it answers questions.
+            // The connected NATS server may be cut off from its leader, although it still answers requests.
             let _ignored = self.log.client.force_reconnect().await;
         }
         loop {
@@ -444,7 +448,7 @@ impl<'a> Publisher<'a> {
             return Ok(());
         }
         let is_large = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
-        // A removal would take the new snapshot for an old one.
+        // A running removal would mistake the new snapshot for an old one.
         if self.running_snapshot.is_some()
             || !self.removal.is_empty()
             || !(is_large || self.requests.wants_snapshot.load(Ordering::Relaxed))
@@ -474,7 +478,7 @@ impl<'a> Publisher<'a> {
                 self.recover(&error).await?;
             }
         }
-        // The message that begins last before the end of the snapshot. Followers skip what they have.
+        // Find the last message that begins before the snapshot's offset. Followers skip the changes that they have.
         let marks = self.marks.iter().rev();
         let mut marks = marks.filter(|(start, _)| *start <= stored.position.offset);
         let first_mark = self
@@ -516,7 +520,8 @@ fn is_timeout(error: &anyhow::Error) -> bool {
     error.is_some_and(|error| error.kind() == PublishErrorKind::TimedOut)
 }
 
-/// Removes what is older than the `former` snapshot. Followers may still be loading that.
+/// Removes messages and snapshots that are older than the `former` snapshot. That snapshot stays, because followers
+/// may still be loading it.
 async fn remove_before(log: &Log, former: &Announcement, last: &Announcement) -> Result<()> {
     log.forget(former.next_sequence).await?;
     log.remove_snapshots(&[&former.object, &last.object]).await

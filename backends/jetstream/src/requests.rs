@@ -1,4 +1,4 @@
-//! What servers ask the primary that writes to the log, outside of the log.
+//! Requests from other servers to the primary that writes to the log. They are not stored in the log.
 
 use crate::log::Log;
 use anyhow::Result;
@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// How long another primary has to say that it is there.
+/// How long to wait for another primary to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it is asked. The servers of NATS notice late that a machine has lost its power.
+/// How many times to ask for another primary. NATS servers are slow to notice that a machine has lost power.
 const QUESTIONS: usize = 10;
 
-/// Whether another primary writes to the log, and what it says about itself.
+/// Asks whether another primary writes to the log. If so, returns a text with its replication ID.
 pub(crate) async fn other_primary(log: &Log) -> Option<String> {
     for _ in 0..QUESTIONS {
         let question = log.client.request(log.publisher_subject(), "who".into());
@@ -33,12 +33,12 @@ pub(crate) async fn other_primary(log: &Log) -> Option<String> {
     None
 }
 
-/// Answers the questions of other servers: who writes to the log, and whether there can be a new snapshot.
+/// Answers the requests of other servers: which primary writes to the log, and whether it can make a new snapshot.
 #[derive(Debug)]
 pub(crate) struct Requests {
     task: JoinHandle<()>,
     id: Arc<Mutex<String>>,
-    /// A follower lacks changes that the log does not have.
+    /// Set when a follower needs a new snapshot, because the log no longer has the changes that it lacks.
     pub(crate) wants_snapshot: Arc<AtomicBool>,
 }
 

@@ -13,12 +13,13 @@ use dovetail_context::replication::{
 };
 use tokio::io::AsyncWriteExt as _;
 
-/// The server whose snapshots the followers can read.
+/// The server version that the publisher reports to the engine, so that the followers can read the snapshots.
 const READABLE_VERSION: &str = "9.0.0";
-/// Bytes of a snapshot between the engine and the object store.
+/// The size of the buffer for a snapshot on its way from the engine to the object store.
 const SNAPSHOT_BUFFER_BYTES: usize = 1 << 20;
 
-/// Why a server does not write to a log that has more than it. An operator decides which data count.
+/// The reason for not writing to a log that has changes which this server lacks. An operator must decide which data
+/// to keep.
 const OLDER: &str = "The log has changes that this server has lost, or has never had. REPLICAOF replication-log 0 takes \
     them over. REPLICAOF NO ONE writes the data of this server to the log instead";
 const OTHER: &str = "The log has the data of another server. Datasets of their own need a replication-log-name each. \
@@ -133,7 +134,7 @@ pub(crate) async fn objection(
         source: None,
         place: Some((position.id, position.offset)),
         ancestors,
-        // The log does not count its keys. With 0, the rule would take it for empty, and let any server write over it.
+        // The log does not count its keys. With 0 it would count as empty, and any server could overwrite it.
         keys: 1,
         keys_min_percent: 100,
         are_acknowledged: true,

@@ -110,7 +110,7 @@ impl Disk for SystemDisk {
             file::expect_sequential(fd.as_fd());
         }
         if how == Open::Create {
-            // For `is_being_written`. Some file systems have no locks: there the answer is always no.
+            // `is_being_written` checks this lock. On file systems without locks it always answers no.
             let _is_locked = file::try_lock(fd.as_fd());
         }
         self.last_id += 1;
@@ -121,7 +121,7 @@ impl Disk for SystemDisk {
     }
 
     fn close(&mut self, file: FileId) {
-        // If the file was removed, closing it frees its blocks, which can take long: let the thread do it.
+        // If the file was removed, closing it frees its blocks, which can take long: let a worker thread close it.
         if let Some(open) = self.files.remove(&file)
             && self.removal_worker.is_running()
         {

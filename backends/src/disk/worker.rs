@@ -62,7 +62,7 @@ pub(super) struct LoopWaker(Mutex<LoopWakerState>);
 #[derive(Default)]
 struct LoopWakerState {
     wake: Option<Arc<dyn Wake>>,
-    /// Something has ended before the loop could be woken.
+    /// A sync or a job has ended before the waker was set.
     is_late: bool,
 }
 

@@ -12,7 +12,7 @@ use dovetail_seam::eviction::{
 use std::collections::HashSet;
 use std::mem;
 
-/// Keys per table in [`ExactLru::seen`],
+/// Keys per table in [`ExactLru::seen`].
 const TABLE_KEYS: usize = 1024;
 /// and the largest number of tables.
 const TABLES_MAX: usize = 1 << 14;
@@ -29,7 +29,7 @@ pub(super) struct ExactLru {
     /// several entries, of which one is kept. There are many small tables, each for a range of locators, so
     /// that growing or freeing one never takes long.
     seen: Vec<HashSet<Locator>>,
-    /// Sum of the capacities of these tables.
+    /// The sum of the capacities of the tables in `seen`.
     seen_capacity: usize,
 }
 

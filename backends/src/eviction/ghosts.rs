@@ -15,7 +15,7 @@ const SETS_MIN: usize = 64;
 /// Fingerprints of recently evicted keys.
 #[derive(Debug, Default)]
 pub(super) struct Ghosts {
-    /// Fingerprint in the high half, time in the low half; 0 is a free place.
+    /// Each entry has the fingerprint in its high half and the time in its low half. 0 is a free entry.
     ways: Vec<[u32; WAYS]>,
     /// The current time: whole steps in the high half, the fraction of a step in the low half.
     time: u64,
@@ -71,7 +71,7 @@ impl Ghosts {
         u64::from(age) <= TICKS
     }
 
-    /// Adapts the size of a table that is in use to a new span.
+    /// Resizes the table for a new span, but only if the table is in use.
     pub(super) fn refit(&mut self, span: usize) {
         if !self.ways.is_empty() {
             self.fit(span);

@@ -17,7 +17,7 @@ mod wtinylfu;
 
 use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Touch};
 
-/// All policies. `allkeys-NAME` and `volatile-NAME` follow from a row.
+/// All policies. Each row provides both `allkeys-NAME` and `volatile-NAME`.
 pub static POLICIES: &[PolicyEntry] = &[
     row("random", Touch::Clock, |_| Box::new(sampled::Random)),
     PolicyEntry {

@@ -13,7 +13,7 @@ const HIT_BITS: u32 = 2;
 pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
 /// Hits that move a key from the small queue to the main queue.
 const HITS_TO_PROMOTE: u16 = 2;
-/// The small queue gets one part in this many of all bytes.
+/// The small queue's share of the bytes is the total divided by this.
 const SMALL_SHARE: u64 = 10;
 
 type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;

@@ -53,7 +53,7 @@ impl EvictionPolicy for Sieve {
                 continue;
             };
             if resident.mark & HITS == 0 {
-                // The hand evicted the newest key, so its next round starts with the oldest. Swap now:
+                // The hand evicted the newest key, so its next round starts with the oldest. Swap the queues now:
                 // otherwise a key that is created meanwhile would come first.
                 if self.before.len() == 0 {
                     mem::swap(&mut self.before, &mut self.passed);

@@ -18,7 +18,7 @@ pub(super) struct SizedQueue<const HIT_BITS: u32> {
 pub(super) struct Serial<const HIT_BITS: u32>(u16);
 
 impl<const HIT_BITS: u32> Serial<HIT_BITS> {
-    /// The next number, and a mark with this number and no hits.
+    /// Returns the next serial number, and a key mark with this number and no hits.
     pub(super) fn next(&mut self) -> (u32, u16) {
         self.0 = (self.0 + 1) & (u16::MAX >> HIT_BITS);
         (u32::from(self.0), self.0 << HIT_BITS)

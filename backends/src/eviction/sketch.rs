@@ -25,7 +25,8 @@ pub(super) struct Sketch {
     words: Vec<u64>,
     /// Index of the next word to halve.
     hand: usize,
-    /// Halving work that is due: words times the accesses of a round.
+    /// The halving work that is due. Each access adds the number of words; halving one word subtracts the accesses
+    /// of a round.
     lag: u64,
     rounds: u32,
 }

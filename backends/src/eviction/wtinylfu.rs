@@ -34,9 +34,10 @@ const SHARE_MAX: u64 = SHARE_WHOLE / 10 * 9;
 /// A miss that a larger main part would have avoided counts as much as this many misses of the window:
 /// more keys pass through the window, and they are requested again sooner.
 const MAIN_WEIGHT: u64 = 2;
-/// Remembered evictions of each part: the number of stored keys divided by this.
+/// Each part (window and main) remembers as many evicted keys as the number of stored keys divided by this.
 const GHOSTS_DIVISOR: usize = 5;
-/// The window may exceed its share by one part in this many before its keys move on without competing.
+/// The window may exceed its share by all bytes divided by this. Beyond that, its keys may move to the main part
+/// without competing.
 const WINDOW_SLACK_DIVISOR: u64 = 100;
 
 type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;
@@ -48,7 +49,7 @@ pub(super) struct WTinyLfu {
     probation: SizedQueue,
     protected: SizedQueue,
     sketch: Sketch,
-    /// Keys evicted from the window, and from the main part.
+    /// The keys recently evicted from the window. The next field has those of the main part.
     window_ghosts: Ghosts,
     main_ghosts: Ghosts,
     serial: Serial<HIT_BITS>,
@@ -100,14 +101,14 @@ impl WTinyLfu {
         QueueEntry::new(key, tag << SERIAL_BITS | low_bits(serial, SERIAL_BITS))
     }
 
-    /// The use count in an entry, halved as often as the sketch was since.
+    /// The use count in an entry, halved once for each halving of the sketch since the entry was made.
     fn counted(&self, entry: QueueEntry) -> u32 {
         let tag = entry.tag() >> SERIAL_BITS;
         let rounds = self.sketch.rounds().wrapping_sub(tag >> COUNT_BITS);
         low_bits(tag, COUNT_BITS) >> low_bits(rounds, ROUND_BITS).min(COUNT_BITS)
     }
 
-    /// Moves the hits from a key's mark into a new entry, and returns both.
+    /// Moves the hits from a key's mark into a new queue entry. Returns the new entry and the number of hits.
     fn collect_hits(
         &mut self,
         keys: &mut dyn Residents,
@@ -126,7 +127,7 @@ impl WTinyLfu {
         (self.entry(resident.key, entry.tag(), count), hits)
     }
 
-    /// Grows the part from which the new key `key` was evicted recently, if it was.
+    /// If the new key `key` was evicted recently, grows the part (window or main) that evicted it.
     fn adapt_window(&mut self, key: Locator) {
         let was_window = self.window_ghosts.take(key);
         let was_main = self.main_ghosts.take(key);
@@ -180,7 +181,8 @@ impl WTinyLfu {
         }
     }
 
-    /// The first key on probation, if it was not used. Otherwise protects it and returns nothing.
+    /// Returns the first key on probation if it was not used. Otherwise moves it to the protected queue and returns
+    /// `None`.
     fn main_victim(&mut self, keys: &mut dyn Residents) -> Option<(QueueEntry, Resident)> {
         let next = self.probation.front(keys);
         if next.is_some_and(|(_, resident)| sized_queue::hits::<HIT_BITS>(resident.mark) == 0) {

@@ -61,7 +61,7 @@ pub(super) struct JobSave {
 }
 
 impl JobSave {
-    /// Nothing is written yet, and the file does not exist.
+    /// Creates the writer. The file does not exist until the first write.
     pub(super) fn new(files: &Files, save: &Save, packer: Box<dyn Packer>) -> Self {
         let is_cancelled = Arc::new(AtomicBool::new(false));
         let writer = FileWriter {

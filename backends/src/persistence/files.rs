@@ -123,8 +123,8 @@ impl Files {
         Ok(())
     }
 
-    /// Writes and syncs a new file. Its name is durable only after the caller syncs the folder.
-    /// After a failure no part of the file stays.
+    /// Writes and syncs a new file. Its name is durable only after the caller syncs the folder. After a failure the
+    /// file is removed.
     pub(super) fn make(&self, path: &Path, bytes: &[u8]) -> DiskResult<()> {
         let made = self.with(path, Open::Create, |file| {
             self.write_whole(file, bytes)?;
@@ -174,10 +174,10 @@ impl Files {
         })
     }
 
-    /// Removes unfinished files of ended processes from `dir`. `writer` returns the process id in a
-    /// temporary file's name, or `None` for other files. Files of running processes stay, because two
-    /// servers may share a folder. Those that are still written stay as well: by a child, or by a server in another
-    /// container, where the same process id means another process.
+    /// Removes unfinished files of ended processes from `dir`. `writer` returns the process id in a temporary file's
+    /// name, or `None` for other files. Files of running processes stay, because two servers may share a folder. So
+    /// do files that are still being written, by a child or by a server in another container (where process ids
+    /// differ).
     pub(super) fn remove_leftovers(
         &self,
         dir: &Path,
@@ -196,8 +196,8 @@ impl Files {
         }
     }
 
-    /// The unfinished files of ended processes in `dir`, with the ids of these processes. Also those that had
-    /// the id of this process, `own`.
+    /// The unfinished files of ended processes in `dir`, each with its process id. Includes the files of an earlier
+    /// process that had the same id as this one, `own`.
     pub(super) fn unfinished(
         &self,
         dir: &Path,

@@ -20,15 +20,15 @@ const MANIFEST_BYTES_MAX: usize = 1 << 20;
 /// The text of a manifest without files.
 const EMPTY_MANIFEST: &[u8] = b"# This log has not begun.\n";
 
-/// A manifest that has replaced the one before.
+/// The result of replacing the manifest.
 #[derive(Debug)]
 #[must_use]
 pub(super) struct Committed {
-    /// After an error, a power loss may bring the old manifest back.
+    /// The result of syncing the new manifest's name. After an error, a power loss may bring the old manifest back.
     pub(super) synced: DiskResult<()>,
 }
 
-/// The increment that follows a new base. The base replaces all others.
+/// Which increment stays after a new base is installed. The base replaces all other increments.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum KeptIncrement {
     /// No increment follows, because `appendonly` is off.
@@ -85,7 +85,7 @@ impl Folder {
         self.path.join(name)
     }
 
-    /// The path of the increment that waits for a base.
+    /// The path of the temporary increment, which no manifest lists until a base is installed.
     pub(super) fn temporary_increment(&self) -> PathBuf {
         self.at(&names::incr_temporary(&self.prefix))
     }
@@ -203,8 +203,7 @@ impl Folder {
         Ok(Some(old))
     }
 
-    /// Creates the folder if needed, and makes all names durable: a killed process may have left names
-    /// that are not.
+    /// Creates the folder if needed, and makes all file names durable: a killed process may not have synced them.
     pub(super) fn make(&self) -> DiskResult<()> {
         self.files.make_folder(&self.path)?;
         self.files.sync_folder(&self.dir)?;
@@ -234,7 +233,7 @@ impl Folder {
         Ok(Committed { synced })
     }
 
-    /// Writes an empty manifest if there is none. Without it, the next start would take the files of an
+    /// Writes an empty manifest if there is none. Without it, the next start would mistake the files of an
     /// unfinished log for a log whose manifest was lost.
     pub(super) fn ensure_manifest(&mut self) -> PersistResult<()> {
         if self.has_manifest {
@@ -259,7 +258,7 @@ impl Folder {
         self.skip_used_names(listed, |seq| names::base(&self.prefix, seq, format))
     }
 
-    /// The files for writing a new base. They are beside this folder.
+    /// The file names for writing a new base. These files are in the parent folder.
     pub(super) fn base_save(&self, settings: &Settings) -> Save {
         let (dir, folder, log, pid) = (&self.dir, &self.name, &self.prefix, settings.pid);
         Save {
@@ -271,8 +270,8 @@ impl Folder {
         }
     }
 
-    /// Lists a finished base instead of the older files, and removes those unless `keeps_history`. After an error, the
-    /// base is removed and the older files stay listed.
+    /// Replaces the older files in the manifest by a finished base, and removes them unless `keeps_history`. After
+    /// an error, the base is removed and the older files stay listed.
     pub(super) fn install_base(
         &mut self,
         save: &Save,
@@ -391,7 +390,7 @@ impl Folder {
                     continue;
                 }
                 _ if listed.contains(&name.as_str()) => false,
-                // Without a log, all data files are leftovers of one that never started.
+                // Without a log, all data files are leftovers of a log that never started.
                 _ if !self.has_log() => is_data(part),
                 Some(Kind::Base(seq)) => seq == base + 1 || (seq < base && !keeps_history),
                 Some(Kind::Incr(seq)) if seq < incr => !keeps_history,

@@ -31,8 +31,7 @@ pub(super) fn find(files: &Files, settings: &Settings) -> PersistResult<Option<S
 
 /// Begins a snapshot: returns its file names and settings.
 pub(super) fn begin_save(files: &Files, settings: &Settings) -> Save {
-    // A snapshot that the child of a killed server still writes is older than this one, and must not
-    // replace it.
+    // The child of a killed server may still be writing an older snapshot, which must not replace this one.
     for path in snapshots_of_killed_servers(files, settings) {
         files.start_removal(&path);
     }
@@ -53,14 +52,14 @@ pub(super) fn remove_aborted(files: &Files, save: &Save) {
     }
 }
 
-/// The name of a snapshot that is being written. It contains that of the finished one: servers in different
-/// containers may share a folder, and have the same process id.
+/// The name of a snapshot while it is being written. It contains `dbfilename`, because servers in different
+/// containers may share a folder and have the same process id.
 fn temporary_name(settings: &Settings) -> String {
     let stem = unfinished_stem(&settings.snapshot);
     format!("temp-{stem}.{}.rdb", settings.pid)
 }
 
-/// Removes unfinished snapshots of ended processes: their own, and those they received from a primary.
+/// Removes the unfinished snapshots that ended processes were saving or receiving from a primary.
 pub(super) fn remove_leftovers(files: &Files, settings: &Settings) {
     let writer = |name: &str| own_writer(settings, name).or_else(|| old_writer(name));
     files.remove_leftovers(&settings.dir, settings.pid, writer);
@@ -75,8 +74,7 @@ fn own_writer(settings: &Settings, name: &str) -> Option<u32> {
     files::pid(words.rsplit('.').next()?)
 }
 
-/// The process id in a name that Redis gives to an unfinished snapshot. Such a name does not say to which file it
-/// belongs.
+/// The process id in the name of an unfinished snapshot of Redis. Such a name does not contain `dbfilename`.
 fn old_writer(name: &str) -> Option<u32> {
     let words = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
     let mut numbers = words.split('.').map(files::pid);
@@ -140,7 +138,7 @@ impl Persistence for Rdb {
         self.settings = settings.clone();
         if kept_history && !settings.keeps_history {
             let mut folder = self.folder();
-            // Without a readable manifest it is not known which files were replaced.
+            // Without a readable manifest, the replaced files are unknown.
             if folder.load().is_ok() {
                 folder.remove_replaced_files(false);
             }
@@ -179,7 +177,7 @@ impl Persistence for Rdb {
     }
 
     fn begin(&mut self, _: u64, start: LogStart, _: &[u8]) -> PersistResult<()> {
-        // Not while the server runs: a child of this process may be writing a snapshot.
+        // Do not remove leftovers while the server runs: a child of this process may be writing a snapshot.
         if start != LogStart::Live {
             remove_leftovers(&self.files, &self.settings);
         }

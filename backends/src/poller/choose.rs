@@ -17,7 +17,7 @@ pub struct Chosen {
 }
 
 impl fmt::Display for Chosen {
-    /// `epoll`, `io_uring (auto)`, or `epoll (auto: io_uring unavailable: ...)`.
+    /// Prints, for example, `epoll`, `io_uring (auto)`, or `epoll (auto: io_uring unavailable: ...)`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(self.entry.name)?;
         match self.unavailable.as_deref() {

@@ -75,7 +75,7 @@ pub struct Uring<C> {
     sent: Vec<FinishedSend>,
     /// The pool bytes that the last event lends to the engine.
     lease: Option<Lease>,
-    /// The kept bytes that the last event lends to the engine.
+    /// Input that a connection had buffered, while the last event lends it to the engine.
     kept: Vec<u8>,
     /// Number of the current batch: the requests between two waits. Starts at 1.
     batch: u64,
@@ -88,7 +88,7 @@ pub struct Uring<C> {
     /// Connections to check after this batch: they have ended, or have more to send.
     after_batch: Vec<ConnId>,
     is_waker_armed: bool,
-    /// The sockets move to another poller: start no new requests.
+    /// Set while the sockets move to another poller: no new requests start.
     is_releasing: bool,
     accept_paused_until: Option<Micros>,
     failure: Option<SystemError>,

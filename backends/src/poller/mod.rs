@@ -1,8 +1,8 @@
 //! The pollers: `io_uring`, `epoll`, `poll` and `select`, and the function that runs an event loop on one.
 //!
-//! Each row of [`POLLERS`] points to its own compiled copy of the event loop ([`run_event_loop`]), and to others
-//! with layers: encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). They run only if the configuration needs
-//! them. Everything else in the program is compiled once.
+//! Each row of [`POLLERS`] points to its own compiled copy of the event loop ([`run_event_loop`]), and to further
+//! copies with layers for encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). Those copies run only if the
+//! configuration needs them. Everything else in the program is compiled once.
 
 pub mod choose;
 pub mod epoll;

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 /// Size of the shared receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
-/// How many times one connection may fill the buffer in a turn before it is the turn of the next connection.
+/// How many times in one turn a connection may fill the receive buffer before the next connection is served.
 const FULL_RECEIVES_MAX: u32 = 4;
 /// The token of the waker.
 const WAKER_TOKEN: u64 = u64::MAX;
@@ -82,8 +82,8 @@ pub struct Readiness<S> {
     source: S,
     sockets: Sockets,
     is_waker_armed: bool,
-    /// The source reports the waker once for each wake, so the descriptor need not be read. A later wait may drop that report, so
-    /// the flag of the waker says whether there was a wake.
+    /// Whether the waker's descriptor is never read, because the source reports each wake once. A later wait may
+    /// drop that report, so the flag of the waker says whether there was a wake.
     is_waker_unread: bool,
     ready: Vec<Ready>,
     /// Index of the next entry of `ready` to process.
@@ -97,7 +97,7 @@ pub struct Readiness<S> {
     /// When the paused listeners accept clients again.
     accept_paused_until: Option<Micros>,
     receive_buffer: Box<[u8]>,
-    /// The kept bytes that the last event lends to the machine.
+    /// Input that a connection had buffered, while the last event lends it to the machine.
     kept: Vec<u8>,
     calls: CallCounts,
 }
@@ -106,7 +106,7 @@ pub struct Readiness<S> {
 enum Processed {
     Nothing,
     Bytes(ConnId, usize),
-    /// The value that the machine waits for is complete.
+    /// The large value that the machine waits for is complete.
     Value(ConnId, Vec<u8>),
 }
 
@@ -352,7 +352,7 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
-    /// Takes the next input that a connection has kept, and goes on behind it.
+    /// Takes the next part of the connection's buffered input, and resumes receiving.
     fn take_kept(&mut self, id: ConnId) -> Option<Kept> {
         let kept = self.sockets.table.get_mut(id)?.take_kept()?;
         self.resume_receiving(id);
@@ -392,7 +392,7 @@ impl<S: ReadySource> Readiness<S> {
         self.resume_receiving(id);
     }
 
-    /// Continues with what the connection has kept, with the end of its stream, or receives again.
+    /// Reports the connection's buffered input, or else the end of its stream, or else receives again.
     fn resume_receiving(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get(id) else {
             return;
@@ -452,7 +452,7 @@ fn send_output(conn: &mut Conn, calls: &mut CallCounts) -> Result<(), SystemErro
     Ok(())
 }
 
-/// Sends a reply when no other one waits. Bytes that the kernel does not take are queued.
+/// Sends a reply on a connection that has no queued replies. Bytes that the kernel does not take are queued.
 fn send_first(
     conn: &mut Conn,
     reply: &mut ReplyBuf,

@@ -1,9 +1,9 @@
-//! All sockets with their state: what pollers have in common, and hand over when the poller is switched.
+//! All sockets with their state. Every poller uses this, and hands it to the next poller at a switch.
 //!
-//! Shape: a table of connections, the listeners, events that are not delivered yet, socket options, and the
-//! waker. Each poller adds only what its kernel interface needs.
-//! Invariants: the slot of a connection becomes free only after its `Closed` event was delivered. The next
-//! connection in the slot has another generation. `unsent` is the number of unsent bytes in `output`.
+//! Shape: a table of connections, the listeners, events that are not delivered yet, socket options, and the waker.
+//! Each poller adds only what its kernel interface needs. Invariants: the slot of a connection becomes free only
+//! after its `Closed` event was delivered. The next connection in the slot has another generation. `unsent` is the
+//! number of unsent bytes in `output`.
 
 use super::tls::TlsState;
 use crate::sys::Fd;
@@ -40,11 +40,11 @@ pub struct Sockets {
     pub(super) pending: VecDeque<PendingEvent>,
     pub(super) options: SocketOptions,
     pub(super) waker: Arc<Waker>,
-    /// The encrypted connections, while the layer that encrypts does not have them.
+    /// The state of the encrypted connections. It is stored here while no TLS layer owns it.
     pub(super) tls: Option<Box<TlsState>>,
     /// Accepted clients go to another thread: this poller does not read from them.
     pub(super) gives_clients_away: bool,
-    /// Connections were lost on the way to the next poller, so the process must end.
+    /// Set if connections were lost during a switch of the poller. The process must end then.
     pub(super) failure: Option<SystemError>,
 }
 
@@ -77,7 +77,8 @@ impl Sockets {
         self
     }
 
-    /// Sets the options before the first poller starts. They also decide which layers it has.
+    /// Sets the options before the first poller starts. They also decide which layers (TLS, threads) the poller
+    /// gets.
     #[must_use]
     pub fn with_options(mut self, options: SocketOptions) -> Self {
         self.set_options(options);
@@ -130,7 +131,8 @@ impl Sockets {
         (id, socket_info)
     }
 
-    /// From now on, accepted clients go to other threads, or stay here; also those whose event waits.
+    /// Sets whether accepted clients go to other threads or stay here. Also applies to clients whose `Accepted`
+    /// event is still pending.
     pub(super) fn give_clients_away(&mut self, gives: bool) {
         self.gives_clients_away = gives;
         let reading = if gives { Reading::Off } else { Reading::On };
@@ -280,7 +282,7 @@ pub(super) enum PendingEvent {
         conn: ConnId,
         result: Result<(), SystemError>,
     },
-    /// The connection has kept input for the machine: see [`Conn::take_kept`].
+    /// The connection has buffered input for the machine: see [`Conn::take_kept`].
     Kept(ConnId),
 }
 
@@ -364,8 +366,8 @@ pub(super) struct Conn {
     /// Bytes that were received early, before a switch of the poller for example, and are not delivered.
     pub(super) undelivered: Vec<u8>,
     pub(super) fill: Option<Box<Fill>>,
-    /// How many of the next receives use a small buffer. The client has recently sent large values: bytes that arrive
-    /// before the engine provides the buffer for such a value must be copied there.
+    /// How many of the next receives use a small buffer, because the client has recently sent large values. Bytes of
+    /// such a value must be copied if they arrive before the engine provides its buffer.
     pub(super) small_receives: u8,
     /// The peer's stream ends after the undelivered bytes.
     pub(super) is_at_end: bool,
@@ -393,10 +395,10 @@ pub(super) struct RingRequests {
     pub(super) is_end_reported: bool,
 }
 
-/// Input that a connection has kept for the machine.
+/// Input that a connection has buffered and not yet delivered to the machine.
 #[derive(Debug)]
 pub(super) enum Kept {
-    /// The value that the machine waits for.
+    /// The complete large value that the machine waits for.
     Value(Vec<u8>),
     Bytes(Vec<u8>),
 }
@@ -415,13 +417,14 @@ impl Kept {
 }
 
 impl Conn {
-    /// Whether the machine gets something before the connection receives more.
+    /// Whether there is buffered input that the machine must get before the connection receives more.
     pub(super) fn has_kept(&self) -> bool {
         !self.undelivered.is_empty() || self.fill.as_ref().is_some_and(|fill| fill.missing() == 0)
     }
 
-    /// Takes the next part of the kept input, if the machine wants it now. A value comes before the bytes behind it. All
-    /// kept input goes this way, so that its order does not depend on the events that wait.
+    /// Takes the next part of the buffered input, if the machine wants it now. A large value comes before the bytes
+    /// that follow it. All buffered input is delivered through here, so that its order does not depend on the
+    /// pending events.
     pub(super) fn take_kept(&mut self) -> Option<Kept> {
         if self.phase != Phase::Open || self.reading == Reading::Off || !self.has_kept() {
             return None;
@@ -552,7 +555,7 @@ impl Output {
         Some((first, sent))
     }
 
-    /// Puts a reply back to the front, of which `sent` bytes were sent.
+    /// Puts a reply back at the front. `sent` of its bytes were sent already.
     pub(super) fn push_front(&mut self, reply: ReplyBuf, sent: usize) {
         assert_eq!(self.sent, 0, "only the first reply can be partly sent");
         if sent < reply.len() {

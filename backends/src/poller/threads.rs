@@ -45,14 +45,16 @@ mod sync {
     pub(super) use std::sync::{Mutex, MutexGuard};
 }
 
-/// The longest wait while threads serve the connections. Then the event loop looks whether they are still needed.
+/// The longest wait while I/O threads serve the connections. After it, the event loop checks whether they are still
+/// needed.
 const LONGEST_WAIT: Micros = Micros::from_millis(100);
 
-/// How long the event loop leaves its own sockets alone, if nothing has happened there and the threads bring it work.
+/// How long the event loop skips polling its own sockets, if they were idle and the I/O threads bring it work.
 const OWN_PAUSE: Micros = Micros(100);
 
-/// A poller over the sockets of the system, whose connections can move one at a time. While it does not read a connection, it
-/// also keeps the input that it has received before, and [`Poller::fill`] takes that first.
+/// A poller over the sockets of the system, whose connections can move to another thread one at a time. While
+/// reading of a connection is paused, the poller buffers input that has arrived already, and [`Poller::fill`] uses
+/// that input first.
 pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
     /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
@@ -64,31 +66,31 @@ pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
     }
 }
 
-/// A poller that lets threads with pollers of the kind `P` do its work.
+/// A poller that can hand its connections to I/O threads, each with a poller of type `P`.
 #[derive(Debug)]
 pub struct Threads<P> {
     /// The poller of the event loop's own thread.
     own: P,
-    /// While the threads bring work, `own` waits for events from this moment on.
+    /// When to poll `own` next, while the I/O threads bring work.
     own_due: Micros,
     expected: usize,
     options: SocketOptions,
     /// The threads that serve connections now.
     io_threads: Vec<IoThread>,
-    /// By slot: the thread that serves a connection, and the state of that connection.
+    /// For each connection slot: the thread that serves the connection, and the state of the connection.
     places: Vec<Place>,
     /// How the threads wake the event loop.
     event_loop: Arc<(Sleeper, Arc<Waker>)>,
-    /// Events that come before all others.
+    /// Events that are delivered before all others.
     pending: VecDeque<PendingEvent>,
-    /// The index of the thread whose notes are being delivered.
+    /// The index of the I/O thread whose reports are being delivered.
     at: usize,
-    /// The bytes that the last event lends to the machine, if `own` has received them while threads are at work.
+    /// Bytes that `own` has received while I/O threads run. The last event lends them to the machine.
     received: Vec<u8>,
     balance: Balance,
-    /// How long the event loop has been in `own`, while it served all connections itself.
+    /// The time that the event loop has spent inside the poller `own` while no I/O threads ran.
     waited: Micros,
-    /// The bytes that all connections have received since the start, including values that are still on their way.
+    /// The bytes that all connections have received since the start, including parts of incomplete large values.
     received_bytes: u64,
     /// The load of `own`. `loads` has those of all threads.
     own_load: ThreadLoad,
@@ -101,7 +103,7 @@ pub struct Threads<P> {
 /// The next event for the machine.
 enum Step {
     Event(Event<'static>),
-    /// The connection has received the next so many bytes of the batch.
+    /// The next bytes of the batch, this many, are input of the connection.
     Bytes(ConnId, usize),
     /// The event loop's own poller has received the bytes in `received`.
     OwnBytes(ConnId),
@@ -110,7 +112,7 @@ enum Step {
 }
 
 impl<P: SystemPoller> Threads<P> {
-    /// Lets the thread with the fewest connections serve this one.
+    /// Hands the connection to the I/O thread that has the fewest connections.
     fn give_away(&mut self, conn: Conn, session: Option<Box<Session>>) {
         let io_threads = self.io_threads.iter_mut().enumerate();
         let (io_thread, fewest) = io_threads
@@ -136,9 +138,9 @@ impl<P: SystemPoller> Threads<P> {
         fewest.orders.list.push(order);
     }
 
-    /// Whether the event loop itself may serve `own` connections. It shares the work on sockets with a single thread, which
-    /// would otherwise be full as soon as the event loop was alone, and keeps a third, because it also runs all commands.
-    /// Several threads do all the work on sockets.
+    /// Whether the event loop may serve `own` connections itself. With a single I/O thread it keeps a third of them:
+    /// that thread alone would be a bottleneck, but the event loop also runs all commands. With several I/O threads
+    /// it keeps none.
     fn may_keep(&self, own: usize) -> bool {
         matches!(self.io_threads.as_slice(), [only] if 2 * own <= only.connections)
     }
@@ -149,12 +151,12 @@ impl<P: SystemPoller> Threads<P> {
         self.own.connections().saturating_sub(given)
     }
 
-    /// Lets a thread, or the event loop itself, serve a client that `own` has just accepted.
+    /// Assigns a client that `own` has just accepted to an I/O thread, or keeps it on the event loop.
     fn place(&mut self, id: ConnId) {
         let table = &mut self.own.sockets().table;
         let conn = table.get(id);
         if conn.is_none_or(|conn| conn.reading == Reading::On) {
-            // This thread has made the handshake, and goes on.
+            // The event loop's thread has made the handshake, and keeps the connection.
         } else if self.may_keep(self.own_connections()) {
             self.own.pause(id, Reading::On);
         } else if let Some(mut conn) = self.own.sockets().table.lend(id) {
@@ -163,7 +165,7 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// Gives new clients away before their handshakes.
+    /// Assigns new TLS clients to threads before their handshakes begin.
     fn give_handshakes_away(&mut self) {
         while let Some(tls) = self.own.encryption()
             && let Some((id, session)) = tls.next_for_others()
@@ -183,7 +185,7 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// Ends a client that has not finished its handshake, because others need its place.
+    /// Disconnects a client that has not finished its handshake, to make room for new clients.
     fn make_room(&mut self) {
         let most = self.io_threads.iter_mut().max_by_key(|it| it.connections);
         if let Some(most) = most {
@@ -191,7 +193,7 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// Gives all connections of `sockets` away for which nothing is waiting that this thread must do first.
+    /// Hands the connections of `sockets` to I/O threads, except those with pending work for this thread.
     fn give_all_away(&mut self, sockets: &mut Sockets) {
         let events = sockets.pending.iter();
         let events = events.filter(|event| !matches!(event, PendingEvent::Kept(_)));
@@ -230,12 +232,13 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// How many threads may serve connections, without that of the event loop.
+    /// The maximum number of I/O threads, not counting the event loop's thread.
     fn io_threads_max(&self) -> usize {
         self.options.io_threads.max(2) as usize - 1
     }
 
-    /// Lets threads serve the connections. Returns false if they cannot be started: then nothing has changed.
+    /// Starts the I/O threads and hands them the connections. Returns false, and changes nothing, if they cannot be
+    /// started.
     fn engage(&mut self) -> Result<bool, SystemError> {
         let count = self.io_threads_max();
         let expected = self.own.connections().max(self.expected) / count + 1;
@@ -259,7 +262,7 @@ impl<P: SystemPoller> Threads<P> {
                 _ if conn.is_none_or(|id| served(&mut self.places, id).is_none()) => {
                     sockets.pending.push_back(event);
                 }
-                // The thread finds the kept input in the connection.
+                // The I/O thread finds the buffered input in the connection itself.
                 PendingEvent::Kept(_) => {}
                 _ => self.pending.push_back(event),
             }
@@ -288,7 +291,7 @@ impl<P: SystemPoller> Threads<P> {
         past.release()
     }
 
-    /// Takes the threads out, with the state of their connections, to end them.
+    /// Removes the I/O threads and the state of their connections from `self`, so that the caller can end them.
     fn take_threads(&mut self) -> Shutdown {
         for io_thread in &self.io_threads {
             self.past_calls = io_thread.calls.after(self.past_calls);
@@ -300,7 +303,7 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// Starts or ends the threads, if that is better now.
+    /// Starts or ends the I/O threads if the measured load calls for it.
     fn rebalance(&mut self, now: Micros) -> Result<(), SystemError> {
         let load = Load {
             received: self.received_bytes,
@@ -329,7 +332,7 @@ impl<P: SystemPoller> Threads<P> {
         Ok(())
     }
 
-    /// Notes what each thread does, for INFO.
+    /// Measures the load of each thread, for INFO.
     fn measure_threads(&mut self, now: Micros, busy: Micros) {
         self.own_load.connections = self.own_connections();
         self.own_load.busy_percent = self.own_meter.read(now, busy);

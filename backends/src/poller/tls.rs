@@ -87,7 +87,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         }
     }
 
-    /// Sends the messages of TLS itself, and closes what is to be closed.
+    /// Sends the protocol messages of TLS itself, and closes the connection if it is due to close.
     fn flush(&mut self, id: ConnId) {
         self.transmit(id);
         let Some(session) = self.state.sessions.get_mut(id) else {
@@ -96,7 +96,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         let records = self.records.tail();
         records.append(&mut std::mem::take(&mut session.codec.outgoing));
         if session.phase == Phase::Closing && session.output.unsent == 0 {
-            // A peer that has closed without an announcement waits for none.
+            // A peer that has closed without `close_notify` does not expect one.
             if !session.has_vanished {
                 session.codec.finish(records);
             }
@@ -111,7 +111,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         }
     }
 
-    /// The kernel has taken all encrypted bytes of a connection that it had refused before.
+    /// Continues sending after the kernel has taken all encrypted bytes that it had refused before.
     fn on_drained(&mut self, conn: ConnId) -> Step {
         match self.state.sessions.get(conn) {
             None => return Step::Event(Event::Drained { conn }),
@@ -124,7 +124,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         Step::Again
     }
 
-    /// The kernel has taken everything that a connection had to send.
+    /// Closes the connection or reports `Drained`, as needed, after the kernel has taken all its output.
     fn finish_output(&mut self, conn: ConnId) -> Step {
         let Some(session) = self.state.sessions.get_mut(conn) else {
             return Step::Again;
@@ -171,7 +171,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             Event::Closed { conn, result } => self.state.on_closed(conn, result),
             Event::Filled { conn, buffer } => Step::Event(Event::Filled { conn, buffer }),
             Event::AcceptFailed { listener, error } => {
-                // Perhaps there are no descriptors left.
+                // The cause may be that no descriptors are left.
                 self.state.make_room();
                 Step::Event(Event::AcceptFailed { listener, error })
             }
@@ -335,8 +335,8 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             return self.below.close(id, how);
         };
         session.drop_input();
-        // Clients take an end without an announcement for an attack, and many do not connect again. The announcement waits for
-        // nothing if all output is gone.
+        // Clients treat an end without `close_notify` as an attack, and many do not reconnect. If all output is
+        // sent, `close_notify` can go out without waiting.
         let is_free = session.output.unsent == 0 && self.below.unsent(id) == 0;
         if (how == Close::Graceful || is_free) && !session.is_in_handshake() {
             if session.phase == Phase::Open {
@@ -377,7 +377,7 @@ impl<P: SystemPoller> SystemPoller for Tls<P> {
     }
 }
 
-/// Stands for the host until the poller adopts the sockets, which know theirs.
+/// A placeholder for the TLS host, until the poller adopts the sockets, which bring the real one.
 struct TlsOff;
 
 impl TlsHost for TlsOff {

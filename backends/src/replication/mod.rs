@@ -10,7 +10,7 @@ pub static ACK_POLICIES: &[AckPolicyEntry] = &[
     ASYNCHRONOUS,
     AckPolicyEntry {
         name: "quorum",
-        // The primary's own copy is one of the majority.
+        // The primary's own copy counts towards the majority.
         open: |copies| Box::new(AckCount::new("quorum", copies / 2)),
     },
     AckPolicyEntry {

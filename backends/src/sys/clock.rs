@@ -42,7 +42,7 @@ pub fn monotonic() -> Micros {
     Micros(nanos(read(libc::CLOCK_MONOTONIC)) / 1_000)
 }
 
-/// How long this thread was ready to run so far, and had no processor core. 0 if the kernel does not say.
+/// The total time that this thread has waited for a processor core while ready to run. 0 if the kernel does not say.
 #[must_use]
 pub fn time_without_core() -> Micros {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
@@ -66,7 +66,7 @@ pub fn thread_time() -> Micros {
 pub struct ThreadClock(libc::clockid_t);
 
 impl ThreadClock {
-    /// That of `thread`. `None` if it has ended.
+    /// The clock of `thread`. `None` if the thread has ended.
     #[must_use]
     pub fn of<T>(thread: &JoinHandle<T>) -> Option<Self> {
         let mut clock = 0;

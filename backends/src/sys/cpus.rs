@@ -73,8 +73,8 @@ impl CpuSet {
 /// The processors of background threads, of saves and of rewrites. Not set if every part may use all.
 static OTHERS: OnceLock<[CpuSet; 3]> = OnceLock::new();
 
-/// Assigns processors to the parts of this process. Those without a set keep what the calling thread has now. The calling
-/// thread becomes the first of [`Part::Server`].
+/// Assigns processors to the parts of this process. A part without a set keeps the processors of the calling thread.
+/// The calling thread becomes the first thread of [`Part::Server`].
 ///
 /// # Errors
 /// When a part may use none of its processors. Then nothing has changed.
@@ -98,10 +98,10 @@ pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
         .map_err(|error| (Part::Server, error))
 }
 
-/// The calling thread, which has just started, belongs to this part from now on.
+/// Restricts the calling thread, which has just started, to the processors of `part`.
 pub fn enter(part: Part) {
     if part == Part::Background {
-        // The thread that has started this one may be patient. Clients can wait for work in the background.
+        // Undo an inherited `set_patient`, because clients may be waiting for the background work.
         process::set_patient(false);
     }
     let Some([background, save, rewrite]) = OTHERS.get() else {
@@ -113,7 +113,7 @@ pub fn enter(part: Part) {
         Part::Save => save,
         Part::Rewrite => rewrite,
     };
-    // `assign` has tried it. If the system has taken the processors away since, the thread uses others.
+    // `assign` has checked this set. If the system has taken the processors away since, the thread uses others.
     let _ignored = set.enter();
 }
 

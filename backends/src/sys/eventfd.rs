@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Wakes an event loop. Several wakes before [`Waker::take`] count as one.
 ///
-/// The flag `woken` saves the system call of every wake but the first. A nudge ends the wait too, but is no wake: with
-/// it, the threads that move bytes tell each other that there is work.
+/// The flag `woken` saves the system call of every wake but the first. A nudge also ends the wait, but does not
+/// count as a wake: the event loop and the I/O threads use it to tell each other that there is work.
 #[derive(Debug)]
 pub struct Waker {
     fd: Fd,
@@ -45,8 +45,8 @@ impl Waker {
         self.woken.load(Ordering::SeqCst)
     }
 
-    /// Makes the waker ready for the next wake. Afterwards the caller sees everything that other threads
-    /// did before their wakes. Returns whether there was a wake, and not only nudges.
+    /// Makes the waker ready for the next wake. Afterwards the caller sees everything that other threads did before
+    /// their wakes. Returns whether there was a wake; nudges do not count.
     pub fn take(&self) -> bool {
         self.is_woken() && self.woken.swap(false, Ordering::SeqCst)
     }
@@ -69,7 +69,7 @@ impl Waker {
     /// Waits for a wake or a nudge, and makes the waker ready for the next one. A signal ends the wait too.
     pub fn sleep(&self) {
         let mut watched = [poll::Entry::new(self.fd.as_raw_fd(), Interest::READ)];
-        // Only a signal can be the reason for an error.
+        // Only a signal can make this fail.
         let _ = poll::wait(&mut watched, None);
         self.reset();
     }

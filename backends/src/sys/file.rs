@@ -25,7 +25,7 @@ pub enum Purpose {
     CreateNew,
     /// Syncing a folder.
     Folder,
-    /// Nothing but keeping the file's blocks allocated after its name was removed.
+    /// No reading or writing: only keeps the file's blocks allocated after its name was removed.
     Keep,
 }
 

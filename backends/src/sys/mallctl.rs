@@ -8,7 +8,7 @@ use dovetail_seam::poller::SystemError;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr::null_mut;
 
-/// The names of texts. For any other name the allocator returns a number, which is no address of a text.
+/// The names whose value is a string. The value of any other name is a number, and must not be read as a pointer.
 const TEXTS: &[&str] = &[
     "config.malloc_conf",
     "opt.dss",
@@ -19,9 +19,9 @@ const TEXTS: &[&str] = &[
     "opt.zero_realloc",
     "version",
 ];
-/// The ends of the names of numbers that may be set. Others are addresses.
+/// The suffixes of the names of numbers that may be set. Other settings hold addresses.
 const SETTINGS: &[&str] = &["_decay_ms", ".retain_grow_limit"];
-/// The ends of the names of actions. Others free memory that is in use.
+/// The suffixes of the names of allowed actions. Other actions free memory that is in use.
 const ACTIONS: &[&str] = &["thread.tcache.flush", "thread.idle", ".purge", ".decay"];
 
 /// Asks the allocator. Numbers that are not as wide as an address are refused, as Redis does.

@@ -146,9 +146,10 @@ pub fn set_timer_slack(nanos: u32) {
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, libc::c_ulong::from(nanos)) };
 }
 
-/// Lets this thread wait, when it wakes up, until a processor is free or another thread has used up its turn, instead of
-/// interrupting that at once. If processors are few, threads that work for each other then find more work each time. Changes
-/// nothing if the operator has chosen a scheduling policy, or if a filter would kill the process.
+/// Sets whether this thread is patient: when it wakes up, it waits for a free processor or the end of another
+/// thread's time slice, instead of preempting that thread. With few processors, cooperating threads then find more
+/// work each time. Changes nothing if the operator has chosen a scheduling policy, or if a system call filter would
+/// kill the process.
 pub fn set_patient(is_patient: bool) {
     if may_change_priority() {
         change_patience(is_patient);
@@ -156,7 +157,7 @@ pub fn set_patient(is_patient: bool) {
 }
 
 fn change_patience(is_patient: bool) {
-    /// Whether a thread of this process has become patient. Otherwise, the operator has chosen that policy.
+    /// Whether this process has made a thread patient. If not, a patient scheduling policy is the operator's choice.
     static HAS_CHANGED: AtomicBool = AtomicBool::new(false);
     let (now, wanted) = match is_patient {
         true => (libc::SCHED_OTHER, libc::SCHED_BATCH),
@@ -320,7 +321,7 @@ pub fn pipe(mode: PipeMode) -> Result<(Fd, Fd), SystemError> {
     Ok((read, write))
 }
 
-/// Lets reads from this end of a [`PipeMode::NonBlocking`] pipe wait. Writes to the other end still do not.
+/// Makes reads from this end of a [`PipeMode::NonBlocking`] pipe block. Writes to the other end stay non-blocking.
 ///
 /// # Errors
 /// See fcntl(2).
@@ -388,15 +389,15 @@ pub fn reap(pid: u32) -> Result<Option<Exit>, SystemError> {
     Ok(Some(exit_of(status)))
 }
 
-/// Collects the children that have ended and that this program has not started. The first process of a container inherits
-/// all whose parents have ended, such as health checks, and each of them keeps its process id until it is collected.
+/// Reaps the ended children that this program has not started. The first process of a container inherits all
+/// orphans, such as health checks, and each keeps its process id until it is reaped.
 pub fn reap_others(is_own: &dyn Fn(u32) -> bool) {
     while let Some(pid) = ended_child().filter(|pid| !is_own(*pid))
         && reap(pid).is_ok()
     {}
 }
 
-/// A child that has ended. It is not collected.
+/// The process id of a child that has ended. Does not reap it.
 fn ended_child() -> Option<u32> {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };

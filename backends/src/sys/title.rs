@@ -1,24 +1,24 @@
-//! The title of the process, which programs such as `ps` show: it is in the memory in which the kernel has put the command
-//! line.
+//! The title of the process, which programs such as `ps` show. It overwrites the memory in which the kernel has put
+//! the command line.
 //!
-//! Shape: the environment follows the command line there. [`ProcessTitle::take`] copies it elsewhere, so that both places
-//! are free for the title.
+//! Shape: the environment follows the command line there. [`ProcessTitle::take`] copies the environment elsewhere,
+//! so that both areas are free for the title.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::ptr::NonNull;
 use std::time::Duration;
 
-/// The numbers of the fields in `/proc/self/stat` that have the ends of the command line and of the environment. The first
-/// field after the name of the program, which may contain spaces, is number 3.
+/// The numbers of the fields in `/proc/self/stat` that give the bounds of the command line and of the environment.
+/// The first field after the name of the program, which may contain spaces, is number 3.
 const FIRST_FIELD: usize = 3;
 const ARGUMENTS_BEGIN: usize = 48;
 /// The name of the allocator's thread.
 const ALLOCATOR: &str = "jemalloc_bg_thd";
-/// How many milliseconds that thread may take until it has its name.
+/// How many milliseconds the allocator's thread may take to set its name.
 const UNNAMED_MAX_MS: u32 = 2000;
 
-/// The place of the title. There is one for each process.
+/// The memory that holds the title. Each process has only one.
 #[derive(Debug)]
 pub struct ProcessTitle {
     at: NonNull<u8>,
@@ -26,9 +26,9 @@ pub struct ProcessTitle {
 }
 
 impl ProcessTitle {
-    /// Takes the place of the command line and of the environment. Later, [`std::env::args`] returns parts of the title.
-    /// `None` if this process has other threads already, if the name of a variable cannot be copied, or if `/proc` does not say
-    /// where the place is.
+    /// Takes over the memory of the command line and of the environment. Later, [`std::env::args`] returns parts of
+    /// the title. `None` if this process has other threads already, if the name of a variable cannot be copied, or
+    /// if `/proc` does not say where that memory is.
     #[must_use]
     pub fn take() -> Option<Self> {
         let (at, len) = place()?;
@@ -57,8 +57,8 @@ impl ProcessTitle {
     }
 }
 
-/// Whether this process has no other thread, except for that of the allocator: it reads the environment only when the
-/// process starts.
+/// Whether this process has no other thread. The allocator's thread does not count, because the allocator reads the
+/// environment only when the process starts.
 fn is_alone() -> Option<bool> {
     let own = std::fs::read_to_string("/proc/self/comm").ok()?;
     for _ in 0..UNNAMED_MAX_MS {
@@ -66,7 +66,7 @@ fn is_alone() -> Option<bool> {
         let mut others = others.iter().filter(|name| name.trim_end() != ALLOCATOR);
         match others.next() {
             None => return Some(true),
-            // A thread has the name of this one until it gives itself another.
+            // A new thread inherits the name of this thread until it sets its own.
             Some(name) if *name == own => std::thread::sleep(Duration::from_millis(1)),
             Some(_) => return Some(false),
         }
@@ -85,7 +85,7 @@ fn names_of_others() -> Option<Vec<String>> {
     Some(names.collect())
 }
 
-/// Where the command line and the environment are, if one follows the other.
+/// The address and length of the command line and the environment together, if they are adjacent.
 fn place() -> Option<(NonNull<u8>, usize)> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let (_, fields) = stat.rsplit_once(')')?;

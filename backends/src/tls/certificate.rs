@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 pub(super) struct CertificateFacts {
     /// The serial number in hexadecimal digits.
     serial: String,
-    /// From when on it is valid, in seconds since 1970.
+    /// The start of the certificate's validity, in seconds since 1970.
     pub(super) valid_from: u64,
     /// Until when the certificate is valid.
     pub(super) valid_until: u64,
@@ -103,7 +103,7 @@ impl<'a> Fields<'a> {
                 if let [kind, name] = elements(attribute.value())?[..]
                     && kind.value() == COMMON_NAME
                 {
-                    // Texts in two or four bytes for each character could look like another name.
+                    // A name with two or four bytes per character could be mistaken for another name.
                     return Ok(is_text_of_bytes(name.tag()).then(|| name.value()));
                 }
             }

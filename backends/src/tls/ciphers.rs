@@ -47,9 +47,9 @@ static TLS13_SUITES: &[(&str, SupportedCipherSuite)] = &[
     ),
 ];
 
-/// Names of OpenSSL for sets that contain all ciphers above.
+/// OpenSSL's names for sets that contain all supported ciphers.
 const ALL: &[&str] = &["DEFAULT", "HIGH", "ALL", "ECDHE", "EECDH", "kECDHE", "AEAD"];
-/// Names of OpenSSL for sets that contain none of them, so that excluding these sets changes nothing.
+/// OpenSSL's names for sets that contain no supported cipher, so that excluding these sets changes nothing.
 const ABSENT: &[&str] = &[
     "MEDIUM", "LOW", "EXP", "EXPORT", "aNULL", "eNULL", "NULL", "ADH", "AECDH", "DH", "DHE", "EDH",
     "kDHE", "kEDH", "kRSA", "RSA", "PSK", "kPSK", "SRP", "DSS", "aDSS", "DES", "3DES", "RC2",
@@ -138,7 +138,7 @@ fn choose(
         } else if ALL.iter().any(is) {
             target.extend(known.iter().map(|(_, suite)| *suite));
         } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(is) {
-            // It changes nothing: `@` sorts the list, and the excluded ciphers do not exist here.
+            // Ignore this word: `@` only sorts the list, and the excluded ciphers do not exist here.
         } else {
             let names: Vec<_> = known.iter().map(|(known, _)| *known).collect();
             return Err(format!(

@@ -35,24 +35,25 @@ pub(crate) struct Progress {
 /// Encrypts and decrypts one connection.
 pub(crate) struct Codec {
     side: Box<Side>,
-    /// For a client that can exchange keys by P-384 only.
+    /// The fallback configuration for a client that can exchange keys by P-384 only.
     with_p384: Option<Arc<ServerConfig>>,
     /// The beginning of an incomplete record.
     incoming: Vec<u8>,
     /// Bytes for the peer that belong to TLS itself: the handshake, tickets and alerts.
     pub(crate) outgoing: Vec<u8>,
     is_at_end: bool,
-    /// The peer has broken the rules: only the alert is left to send.
+    /// The peer has violated the protocol: only the alert is left to send.
     has_failed: bool,
 }
 
-/// The rules for clients that connect.
+/// The TLS configurations for incoming connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerRules {
-    /// Without P-384. rustls prefers that to X25519 and P-256, whatever the order of the groups. It takes five times as long,
-    /// and clients that have begun with another group, as OpenSSL does, would need one more round trip.
+    /// The configuration without P-384. rustls would prefer P-384 to X25519 and P-256, whatever the order of the
+    /// groups. But P-384 takes five times as long, and costs one more round trip for clients that begin with another
+    /// group, as OpenSSL does.
     pub(crate) usual: Arc<ServerConfig>,
-    /// For clients that know no other group.
+    /// The configuration for clients that support only P-384.
     pub(crate) with_p384: Arc<ServerConfig>,
 }
 
@@ -150,7 +151,7 @@ impl Codec {
         done
     }
 
-    /// Keeps what is left of `incoming`, without memory that an idle connection does not need.
+    /// Keeps the bytes of `incoming` after the first `used`, and frees memory that an idle connection does not need.
     fn keep_rest(&mut self, mut incoming: Vec<u8>, used: usize) {
         if used < incoming.len() {
             incoming.drain(..used);
@@ -215,7 +216,7 @@ impl Codec {
                 }
                 Err(error) => {
                     if let Some(server) = self.try_with_p384(&error) {
-                        // It reads the first message of the client again.
+                        // The new server state reads the client's first message again.
                         (*self.side, used) = (Side::Server(server), began);
                         continue;
                     }
@@ -228,7 +229,7 @@ impl Codec {
         (input.len(), Err(Error::HandshakeNotComplete))
     }
 
-    /// Another attempt for a client that has no group in common with the usual rules.
+    /// Starts the handshake over with P-384, if `error` says that the client supports none of the usual groups.
     fn try_with_p384(&mut self, error: &Error) -> Option<UnbufferedServerConnection> {
         let config = self.with_p384.take()?;
         match error {

@@ -1,7 +1,7 @@
 //! Certificates, keys and rules for new connections, made from the directives `tls-*`.
 //!
-//! Invariant: they are complete and consistent. A connection keeps those that it has begun with, so replacing them
-//! disturbs no client.
+//! Invariant: a set of credentials is complete and consistent. A connection keeps the set that it began with, so
+//! replacing the set disturbs no client.
 
 use super::certificate::{CertificateFacts, user_names};
 use super::codec::{Codec, ServerRules};
@@ -31,7 +31,7 @@ pub struct Credentials {
     for_nodes: Option<ServerRules>,
     /// For connections to other servers; `None` if no authority is trusted.
     client: Option<Arc<ClientConfig>>,
-    /// Where the certificates of clients name their user.
+    /// The field of a client's certificate that names its user.
     client_user: TlsClientUser,
     certificates: TlsCertificates,
     files: Files,
@@ -168,8 +168,8 @@ fn for_info(identity: &Identity) -> Option<Certificate> {
     Some(facts.for_info())
 }
 
-/// The rules for a connection to the server that has the same settings. That server must present their certificate,
-/// and nothing else is trusted.
+/// The rules for a connection to the server that runs with these same settings. It must present the certificate in
+/// `tls`; nothing else is trusted.
 ///
 /// # Errors
 /// With the text for the operator.
@@ -270,7 +270,7 @@ fn read_trust(
     if !folder.is_empty() {
         let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
         let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
-        // Such a folder may also have keys and revocation lists.
+        // The folder may also contain keys and revocation lists.
         certificates.extend(
             all.iter()
                 .filter_map(|pem| read_certificates(pem).ok())

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// The metadata that change when a file is replaced or written: device and inode, size, and the time of the last change.
 type Version = (u64, u64, u64, i64, i64);
 
-/// All files that were read, each with its version before that.
+/// All files that were read, each with the version that it had just before the read.
 #[derive(Debug, Default)]
 pub(super) struct Files(Vec<(PathBuf, Option<Version>)>);
 
@@ -48,7 +48,7 @@ impl Files {
         fs::read(path)
     }
 
-    /// Notes the version of a file before it is read, so that a change during that is noticed later.
+    /// Notes the version of a file before it is read, so that a change during the read is noticed later.
     fn remember(&mut self, path: &Path) {
         // The working directory may change.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());

@@ -36,7 +36,7 @@ const HANDSHAKE_MAX: Micros = Micros::from_secs(10);
 /// The maximum number of connections with an incomplete handshake. They do not count as clients, but need descriptors.
 const HANDSHAKES_MAX: usize = 1000;
 
-/// What encrypted connections need from the process.
+/// The services that encrypted connections need from the process.
 pub trait TlsHost: Send + Sync {
     /// The certificates and rules for new connections; `None` if TLS is off.
     fn credentials(&self) -> Option<Arc<Credentials>>;
@@ -45,7 +45,7 @@ pub trait TlsHost: Send + Sync {
     /// A connection has ended because of an error of TLS. The machine never learns of a client whose handshake
     /// failed.
     fn on_failed(&self, _peer: &Peer, _error: SystemError) {}
-    /// How many handshakes may be incomplete. Beyond that, the oldest connection ends.
+    /// How many handshakes may be incomplete. Beyond that, the connection with the oldest handshake is closed.
     fn handshakes_max(&self) -> usize {
         HANDSHAKES_MAX
     }

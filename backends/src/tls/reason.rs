@@ -10,7 +10,7 @@ pub(crate) const NOT_TLS: SystemError = SystemError::described(
 /// The peer has not finished the handshake in time.
 pub(crate) const TOO_SLOW: SystemError =
     SystemError::described("the peer did not finish the TLS handshake in time");
-/// The server has too many connections, and this one was not finished.
+/// The server has too many connections, and has closed this one during its handshake.
 pub(crate) const NO_ROOM: SystemError = SystemError::described(
     "the peer had not finished the TLS handshake when another client needed its place",
 );

@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub(super) struct Trust {
     /// As issuers of others.
     pub(super) roots: Arc<RootCertStore>,
-    /// The trusted certificates, to compare a peer's own one with.
+    /// The trusted certificates, for direct comparison with a peer's certificate.
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
     /// The supported signature algorithms.
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -99,7 +99,7 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) trust: Trust,
-    /// Knows the certificates that the trusted authorities have issued.
+    /// Verifies certificates that the trusted authorities have issued.
     pub(super) issued: Arc<dyn ClientCertVerifier>,
 }
 

@@ -20,13 +20,13 @@ impl AckPolicy for FirstReplica {
         true
     }
 
-    /// The offset never falls for one connection.
+    /// Notes that `replica` has acknowledged `offset`. The offsets of one connection never decrease.
     fn on_ack(&mut self, replica: ConnId, offset: u64) {
         self.on_replica_gone(replica);
         self.0.push((replica, offset));
     }
 
-    /// The replica may come back as a new connection.
+    /// Forgets a replica that has disconnected. It may come back as a new connection.
     fn on_replica_gone(&mut self, replica: ConnId) {
         self.0.retain(|(known, _)| *known != replica);
     }

@@ -19,7 +19,7 @@ struct ToFile {
     writer: Option<JoinHandle<io::Result<()>>>,
 }
 
-/// Starts the thread. A link that brings changes or acknowledgements wakes the server with the waker.
+/// Starts the thread. Only a link that receives changes or acknowledgements needs the waker, to wake the server.
 pub(crate) fn open(_waker: Arc<Waker>) -> io::Result<Box<dyn ReplicationLink>> {
     let mut file = File::create("changes.resp")?;
     let (changes, waiting) = channel::<Vec<u8>>();

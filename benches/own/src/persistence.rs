@@ -9,7 +9,7 @@ use dovetail_bench::seam::persistence::{
 use std::path::PathBuf;
 use std::task::Poll;
 
-/// The name in `compare`, before `-no`, `-everysec` or `-always`.
+/// The name of this persistence in `compare`, where `-no`, `-everysec` or `-always` follows it.
 pub(crate) const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
@@ -103,7 +103,7 @@ impl Persistence for OneFile {
         })
     }
 
-    /// Needed because a crash can leave an incomplete record at the end of a file.
+    /// Truncates the file to `len` bytes. A crash can leave an incomplete record at its end.
     fn truncate_file(&mut self, _part: &StoredFile, len: u64) -> PersistResult<()> {
         let file = self.file()?;
         self.disk.borrow_mut().truncate(file, len)?;

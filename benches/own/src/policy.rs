@@ -2,11 +2,12 @@
 
 use dovetail_bench::seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents, Victim};
 
-/// Evicts the key that was unused for longer, of two random ones.
+/// Picks two random keys, and evicts the one that has been unused for longer.
 pub(crate) struct TwoChoices;
 
 impl EvictionPolicy for TwoChoices {
-    /// Chooses a key, with about `steps` operations at most. Of several databases, the highest rank is evicted.
+    /// Chooses a key to evict, in about `steps` operations at most. Among the picks of all databases, the key with
+    /// the highest rank is evicted.
     fn pick(&mut self, keys: &mut dyn Residents, _steps: &mut u32) -> Pick {
         let two = [keys.sample(), keys.sample()];
         let oldest = two.into_iter().flatten().min_by_key(|key| key.clock);

@@ -1,6 +1,6 @@
-//! Measures what the user has asked, round after round, and writes a page with all results.
+//! Runs the measurements that the user has asked for, round after round, and writes a page with all results.
 //!
-//! All sections follow each other in every round, so that a disturbance of the machine does not decide a table.
+//! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
 pub(crate) mod plan;
 
@@ -21,10 +21,11 @@ use crate::server::systems::{Kind, System};
 use crate::server::variants;
 use crate::words::{Load, parse_words, shell_line, texts_of, values_of};
 
-/// The minutes for the plan `report` and for a plan in a file, unless the user gives a time or rounds.
+/// The time limit in minutes for the plan `report` and for a plan from a file, unless the user gives a time or a
+/// number of rounds.
 const PLAN_MINUTES: f64 = 10.0;
 
-/// A question, and what is known about its rounds.
+/// A question (a subject with its parameters), and the state of its rounds.
 #[derive(Debug)]
 struct Job {
     question: Question,
@@ -32,7 +33,7 @@ struct Job {
     pinning: Pinning,
     /// The loads and systems that have failed.
     failed: Vec<(Load, String)>,
-    /// Whether a round has failed as a whole or had no results. Then there is no further one.
+    /// Whether a round has failed as a whole or had no results. The job then runs no more rounds.
     has_ended: bool,
 }
 
@@ -136,7 +137,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     let mut jobs = jobs.collect::<Result<Vec<_>>>()?;
     print_text(&overview::about(&record.machine).join("\n"));
     let is_single = jobs.len() == 1;
-    // The most that a round has taken, divided by the expected time.
+    // The highest ratio so far of the actual time of a round to its expected time.
     let mut slowness = 1.0_f64;
     for number in 0.. {
         let mut has_run = false;
@@ -168,7 +169,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             }
             has_run = true;
             print_text(&format!("== {} ({rest})", section.title));
-            // Without an expected time, only the first round tells whether all loads fit.
+            // If no time is expected, the first round gets a deadline: only that round shows whether all loads fit.
             let deadline = end.filter(|_| number == 0 && expected.is_none());
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
             slowness = slowness

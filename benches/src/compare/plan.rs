@@ -1,6 +1,7 @@
-//! Turns the words of the user into questions: subjects with all their words.
+//! Turns the user's words (parameters such as `clients=16`) into questions. A question is a subject with all its
+//! words.
 //!
-//! A plan is a list of subjects with words. The words of the user replace those of the plan.
+//! A plan is a list of subjects with words. The user's words override those of the plan.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::words::{Role, Word, Words, parse_words, values_of};
 /// The plan with the most important results of all subjects. It runs if the user gives no words.
 pub(crate) const REPORT: &str = "report";
 
-/// The other plans: a name, and the command of each section.
+/// The plans besides `report`. Each has a name, and a command for each of its sections.
 #[rustfmt::skip]
 pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
@@ -25,7 +26,8 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
 ];
 
-/// Without the name of a subject or plan, the first row whose words are all given selects the subject.
+/// Selects the subject if the user names no subject or plan: the first row whose words the user has all given
+/// applies.
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
@@ -42,7 +44,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["link"], "requests workload=set"),
 ];
 
-/// A section of a plan. Without a name, a title or a text it has those of its subject.
+/// A section of a plan. A missing name, title or text is taken from its subject.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Entry {
@@ -67,7 +69,7 @@ pub(crate) struct Question {
     pub(crate) subject: &'static Subject,
     /// The words that the plan or the user have given.
     pub(crate) given: Words,
-    /// The same with the usual values of all other words.
+    /// The given words, plus the default values of all other words.
     pub(crate) words: Words,
 }
 
@@ -94,7 +96,7 @@ pub(crate) fn in_file(path: &Path) -> Result<Vec<Entry>> {
     serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
 }
 
-/// The section that words select by themselves.
+/// The section to measure if the user gives only words, and no subject or plan.
 pub(crate) fn selected_by(words: &Words) -> Entry {
     let has = |word: &&str| !values_of(words, word).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
@@ -188,7 +190,7 @@ impl Question {
             .collect()
     }
 
-    /// The given words whose values are systems.
+    /// The given words whose values name the systems to compare.
     pub(crate) fn rival_words(&self) -> Words {
         let is_rival =
             |word: &str| own_word(self.subject, word).is_none_or(|own| own.role == Role::List);
@@ -207,7 +209,7 @@ pub(crate) fn subject(name: &str) -> Result<&'static Subject> {
     })
 }
 
-/// Keeps only the sections with these names; without names all.
+/// Keeps only the sections with these names. Keeps all sections if `names` is empty.
 pub(crate) fn keep_named(questions: &mut Vec<Question>, names: &[String]) -> Result<()> {
     let known: Vec<String> = questions.iter().map(Question::section_name).collect();
     for name in names {
@@ -229,7 +231,7 @@ fn understands(subject: &Subject, word: &str) -> bool {
     own_word(subject, word).is_some() || (subject.has_servers && variants::is_known(word))
 }
 
-/// The message for a word that does not fit, with the words that do.
+/// The error message for a word that the subject does not know. It lists the valid words.
 fn unknown_word(subject: &Subject, word: &str) -> String {
     let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
     let mut text = format!(

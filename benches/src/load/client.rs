@@ -33,7 +33,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// The elements of an array; none for another reply.
+    /// The elements of an array reply; empty for any other reply.
     pub(crate) fn elements(&self) -> &[Self] {
         match self {
             Self::Many(elements) => elements,

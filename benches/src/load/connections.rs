@@ -13,12 +13,12 @@ use super::replies::{ReplyCounts, Scanner};
 
 /// A load fails if the server sends nothing for this long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The usual length of a wait: it ends now and then, so that a silent server is noticed.
+/// The usual timeout of a wait for events. The wait must end now and then, so that a silent server is noticed.
 pub(super) const LONG_WAIT: Micros = Micros::from_secs(1);
 /// Connections that are opened at the same time. The number must stay below the listen queue of every server.
 const MAX_CONNECTING: usize = 100;
 
-/// What has happened to the connection with an index.
+/// An event on one connection. The first field is the index of the connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Arrival {
     /// This many replies are complete; the number may be 0.
@@ -83,7 +83,7 @@ impl Connections {
         self.all[index].2.tail()
     }
 
-    /// Sends the buffer of a connection. A poller takes it once between two waits.
+    /// Sends the output buffer of a connection. The poller accepts only one send per connection between two waits.
     #[inline]
     pub(super) fn send_output(&mut self, index: usize) {
         let (conn, _, output) = &mut self.all[index];
@@ -119,7 +119,7 @@ impl Connections {
     }
 }
 
-/// Fails if the last sign of the server is too long ago.
+/// Fails if the server has sent nothing for too long since `last`.
 pub(super) fn ensure_answers(last: Instant) -> Result<()> {
     let seconds = REPLY_TIMEOUT.as_secs();
     ensure!(

@@ -67,7 +67,7 @@ impl Outcome {
 pub(crate) struct Generator {
     connections: Connections,
     requests: Requests,
-    /// For each connection the replies that are missing, and when its batch was sent.
+    /// For each connection: the number of outstanding replies, and when its batch was sent.
     pending: Vec<(u64, Instant)>,
     /// Whether the first connection publishes and all others receive its messages.
     has_subscribers: bool,
@@ -146,7 +146,7 @@ impl Generator {
         Ok(outcome)
     }
 
-    /// Returns the number of requests in the batch.
+    /// Sends the next batch on a connection. Returns the number of requests in the batch.
     fn send_batch(&mut self, index: usize) -> u64 {
         let requests = self.requests.write_batch(self.connections.output_of(index));
         self.pending[index] = (requests, Instant::now());

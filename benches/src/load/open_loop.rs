@@ -40,7 +40,8 @@ impl OpenLoop {
         }
     }
 
-    /// Connects and starts to send. After the worker was asked to stop, it waits for the outstanding replies.
+    /// Connects and starts a worker that sends the requests. When it is asked to stop, it waits for the outstanding
+    /// replies.
     pub(crate) fn send_to(
         self,
         addr: SocketAddr,

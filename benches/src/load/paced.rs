@@ -22,7 +22,7 @@ use crate::measure::process::ThreadClock;
 /// The longest sleep, so that a client soon notices that it must stop.
 const NAP: Duration = Duration::from_millis(100);
 
-/// What one or several clients have measured.
+/// The waiting times that one or several clients have measured.
 #[derive(Clone, Debug)]
 pub(crate) struct Waits {
     /// How long each request waited for its reply.
@@ -65,9 +65,9 @@ pub(crate) struct Pace {
 /// What happens to requests that become due while another one waits for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
-    /// They wait, too, and are sent one after the other: what many users see.
+    /// The requests wait, too, and are sent one after the other. This is what many independent users would see.
     Queued,
-    /// They are not sent, so that each wait is the time that the server needed for this request.
+    /// The requests are not sent. So each wait is only the time that the server needed for one request.
     Skipped,
 }
 
@@ -117,7 +117,7 @@ impl Pace {
     }
 }
 
-/// The times of a client that never has a delay of its own. All are counted from the start.
+/// The timeline of an ideal client, which adds no delay of its own. All times are counted from the start.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     interval: Duration,
@@ -141,8 +141,8 @@ impl Schedule {
         self.due = (self.due + self.interval).max(now);
     }
 
-    /// The server needed `took` for the request that was due. Returns how long the request waited
-    /// since then, and goes on to the next one.
+    /// Advances to the next request, after the server has answered the current one in `took`. Returns the time from
+    /// when the request was due until its reply.
     fn answered(&mut self, took: Duration) -> Duration {
         self.free = self.due.max(self.free) + took;
         let wait = self.free - self.due;

@@ -39,7 +39,7 @@ const GROUPS: &[Group] = &[
 pub(crate) struct Recording {
     /// In their order.
     pub(crate) requests: Vec<Request>,
-    /// Keys that must exist before: `key:` with the numbers below this one.
+    /// How many keys must exist before the load starts. Their names are `key:` and a number below this count.
     pub(crate) keys: u32,
 }
 
@@ -84,7 +84,7 @@ fn trace(path: &str) -> Result<Recording, String> {
 fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
     let (mut requests, mut left_out) = (Vec::new(), Vec::new());
     for (line, number) in bytes.split(|&byte| byte == b'\n').zip(1..) {
-        // Clients of redis-cli see an OK before the first request.
+        // The output of redis-cli has an OK before the first request.
         if line.trim_ascii().is_empty() || line.trim_ascii() == b"OK" {
             continue;
         }

@@ -120,8 +120,8 @@ fn words(text: &str) -> Result<Vec<String>> {
     Ok(words)
 }
 
-/// Replaces the placeholders of a word by zeros, and `__data__` by `data`. Returns the bytes and the
-/// places of the numbers.
+/// Replaces the placeholders of a word by zeros, and `__data__` by `data`. Returns the bytes and the offsets of the
+/// numbers.
 fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets)> {
     let mut arg = Vec::new();
     let mut digits = PlaceholderOffsets::new();

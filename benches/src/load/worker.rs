@@ -26,7 +26,7 @@ impl<T: Send + 'static> Worker<T> {
         Self { stop, thread }
     }
 
-    /// Whether the work has ended, which it does before it is asked to only after an error.
+    /// Whether the work has ended. Before the thread is asked to stop, that means an error.
     pub(crate) fn is_finished(&self) -> bool {
         self.thread.is_finished()
     }

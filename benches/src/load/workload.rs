@@ -156,12 +156,12 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("set-evicting", "SET full:__rand:100000000__ __data__", FULL),
 ];
 
-/// The mixes that have a name. Each request of a mix counts.
+/// The named mixes of commands. Each command of a mix counts as one request.
 #[rustfmt::skip]
 const MIXES: &[(&str, &str, MixOrder)] = &[
     ("mixed80:20", "get:80+set:20", MixOrder::Shuffled),
     ("pubsub", "publish", MixOrder::AsGiven),
-    // The group goes back to entries that it has read, so that there are always enough.
+    // XGROUP SETID rewinds the consumer group, so that it always has entries to read.
     ("xreadgroup10", "xgroup-setid+xreadgroup10", MixOrder::AsGiven),
     ("lock", "lock-take+lock-release", MixOrder::AsGiven),
 ];
@@ -246,7 +246,7 @@ impl Workload {
 }
 
 impl Times {
-    /// The number for a load with so many keys.
+    /// How many times the command is sent before a load with `keys` keys.
     pub(crate) fn with_keys(self, keys: u32) -> u32 {
         match self {
             Self::Keys => keys,

@@ -24,7 +24,7 @@ const WAIT_MS: &str = "1000";
 pub(crate) enum Acknowledged {
     /// When the server replies to it.
     ByReply,
-    /// When the WAIT after it reports at least one replica.
+    /// When the WAIT after the write reports at least one replica.
     ByWait,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Written {
     pub(crate) elapsed: Duration,
     /// Writes that the server answered with an error, or that no replica confirmed in time.
     pub(crate) refused: u64,
-    /// The error message of the first of these writes.
+    /// The error message of the first refused write.
     pub(crate) first_refusal: Option<String>,
     /// Connections that the server closed.
     pub(crate) closed_connections: usize,

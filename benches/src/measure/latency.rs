@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
-/// The longest latency that is recorded exactly; longer ones count as this one.
+/// The longest latency that can be recorded. Longer latencies are recorded as this value.
 const LONGEST: Duration = Duration::from_secs(120);
 
 /// Significant decimal digits of a recorded latency.

@@ -23,7 +23,7 @@ const TICK_S: f64 = 0.01;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process(pub(crate) u32);
 
-/// What a process has used, in seconds unless stated otherwise.
+/// The resources that a process has used. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
     /// CPU time of the threads that exist now. The value is exact.
@@ -60,7 +60,7 @@ impl Process {
         ))
     }
 
-    /// What the process has used since its start.
+    /// The resources that the process has used since its start.
     pub(crate) fn usage(self) -> Result<Usage> {
         let [user, system, children_user, children_system] =
             times_in(&self.fields_of("stat")?.0).context("stat has no times")?;
@@ -80,7 +80,7 @@ impl Process {
         Ok(usage)
     }
 
-    /// The result of `work`, and what the process has used meanwhile.
+    /// Runs `work`. Returns its result, and the resources that the process has used meanwhile.
     pub(crate) fn usage_during<T>(self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         let before = self.usage()?;
         let result = work()?;
@@ -121,9 +121,9 @@ impl Process {
         Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
     }
 
-    /// The resident set, plus the pages that only a child has: those that were copied after a fork, and those that the
-    /// child has allocated. To find these the kernel walks all pages of the child. The kernel never walks those of the
-    /// process itself, whose clients would have to wait.
+    /// The resident set, plus the private pages of each child: those copied after the fork, and those that the child
+    /// has allocated. The kernel must walk all pages of a child to count them. This function avoids such a walk for
+    /// the process itself, because its clients would have to wait.
     pub(crate) fn bytes_with_children(self) -> Result<u64> {
         // A child may end before it is read.
         let children = self
@@ -138,8 +138,8 @@ impl Process {
         Ok(1024 * (pages.integer("Private_Clean")? + pages.integer("Private_Dirty")?))
     }
 
-    /// Every thread has a list of the children that it has started. To look for them among all processes would take
-    /// milliseconds of the core on which the clients measure how long they wait.
+    /// The ids of the children, from the list that each thread has in `/proc`. A search among all processes would
+    /// take milliseconds on the core where the clients measure their latency.
     fn children(self) -> Result<Vec<u32>> {
         let mut found = Vec::new();
         for thread in self.threads()?.into_keys() {

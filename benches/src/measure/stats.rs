@@ -38,10 +38,10 @@ impl Stats {
     }
 }
 
-/// Fewer rounds of two systems cannot show that a difference is no noise.
+/// The minimum number of rounds that can show a real difference between two systems.
 pub(crate) const MIN_ROUNDS: usize = 4;
 
-/// The probability below which a difference counts as no noise.
+/// A difference counts as real, and not as noise, if its p-value is below this.
 const SIGNIFICANT: f64 = 0.05;
 
 /// The most rounds that are compared.
@@ -70,13 +70,15 @@ pub(crate) fn is_noise(one: &[f64], other: &[f64]) -> bool {
     2.0 * extreme / all > SIGNIFICANT
 }
 
-/// For each number of pairs in which the first is above: in how many orders of `n` and `m` values it occurs.
+/// The distribution of the Mann-Whitney statistic. Element `k` is the number of orderings of `n` and `m` values in
+/// which the value of the first system is the larger one in exactly `k` pairs.
 fn orders(n: usize, m: usize) -> Vec<f64> {
-    // `rows[m]` belongs to the present `n` and to `m` values of the other system.
+    // `rows[m]` is the distribution for the current `n` and for `m` values of the second system.
     let mut rows = vec![vec![1.0]; m + 1];
     for n in 1..=n {
         for m in 1..=m {
-            // The largest value is one of the first system, which is above all `m` others, or one of the second.
+            // The largest value belongs either to the first system, where it exceeds all `m` others, or to the
+            // second.
             let mut row = vec![0.0; n * m + 1];
             for (count, orders) in rows[m].iter().enumerate() {
                 row[count + m] += orders;

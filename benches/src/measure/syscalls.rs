@@ -42,8 +42,9 @@ pub(crate) enum SyscallCounter {
 }
 
 impl SyscallCounter {
-    /// The result of `work`, and how often the process and its new children made any of `calls` meanwhile. Without names
-    /// all calls count. The counter writes its report into the directory `scratch`.
+    /// Runs `work`. Returns its result, and how many of the system calls `calls` the process and its new children
+    /// made meanwhile. If `calls` is empty, all calls count. The counter writes its report into the directory
+    /// `scratch`.
     pub(crate) fn calls_during<T>(
         self,
         process: Process,

@@ -39,7 +39,7 @@ pub(crate) struct Section {
     pub(crate) command: String,
     /// The name of the subject.
     pub(crate) subject: String,
-    /// The words whose values are systems.
+    /// The words (parameters) whose values name the systems to compare.
     pub(crate) rivals: Words,
     /// The options that choose programs, cores and the disk.
     pub(crate) options: Vec<String>,
@@ -64,7 +64,7 @@ impl Record {
             .with_context(|| format!("{} is not the record of a comparison", path.display()))
     }
 
-    /// Adds a server, which must be the same program as before.
+    /// Adds the version of a server. Fails if a different program was recorded under the same name.
     pub(crate) fn add_system(&mut self, system: SystemVersion) -> Result<()> {
         let known = self.systems.iter().find(|known| known.name == system.name);
         let Some(known) = known else {
@@ -84,8 +84,8 @@ impl Record {
         Ok(())
     }
 
-    /// Adds the results of another run to the tables. Fails if the runs differ in machine, build, data or load, and says
-    /// in what.
+    /// Adds the results of another run to the tables. Fails, and names the difference, if the runs differ in
+    /// machine, build, data or load.
     pub(crate) fn join_run(&mut self, other: Self) -> Result<()> {
         self.machine.ensure_same(&other.machine)?;
         for system in other.systems {
@@ -105,7 +105,7 @@ impl Record {
 }
 
 impl Section {
-    /// Adds results. Those of a system under a load that is known become further rounds of its row.
+    /// Adds results. If a row for the same system and load exists, they become further rounds of that row.
     pub(crate) fn add_results(&mut self, rows: Vec<Row>, traces: Vec<Facts>, remarks: Vec<String>) {
         for row in rows {
             match self

@@ -1,4 +1,4 @@
-//! What a subject returns: a row with the figures of one system under one load.
+//! The result of a subject: a row with the figures of one system under one load.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub(crate) struct Row {
     pub(crate) kind: Kind,
     /// What was measured.
     pub(crate) figures: Vec<Figure>,
-    /// Results that are no numbers, and warnings.
+    /// Warnings, and results that are not numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<String>,
     /// Results that are lines in a chart.
@@ -37,8 +37,8 @@ pub(crate) struct Figure {
     pub(crate) values: Vec<f64>,
 }
 
-/// How a figure is shown. The first two have a chart and a table that compare the systems. The others are a column in the
-/// table of details, with one number for all rounds.
+/// How a figure is shown. `LessIsBetter` and `MoreIsBetter` get a chart and a table that compare the systems. The
+/// other variants get a column in the table of details, with one number for all rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Shown {
@@ -110,12 +110,12 @@ impl Row {
         }
     }
 
-    /// Adds a value that is compared, and of which less is better.
+    /// Adds a value by which the systems are compared; lower is better.
     pub(crate) fn less(&mut self, what: &str, value: impl Into<Option<f64>>) {
         self.put(Shown::LessIsBetter, what, value);
     }
 
-    /// Adds a value that is compared, and of which more is better.
+    /// Adds a value by which the systems are compared; higher is better.
     pub(crate) fn more(&mut self, what: &str, value: impl Into<Option<f64>>) {
         self.put(Shown::MoreIsBetter, what, value);
     }
@@ -188,7 +188,8 @@ impl Row {
     }
 }
 
-/// A row of Dovetail, or of a peer if the name begins with `redis`, with values of which less is better.
+/// Makes a row with values where lower is better. The system is a peer if its name begins with `redis`, else
+/// Dovetail.
 #[cfg(test)]
 pub(crate) fn row(load: &str, system: &str, what: &str, values: &[f64]) -> Row {
     let kind = if system.starts_with("redis") {

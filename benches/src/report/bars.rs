@@ -121,7 +121,7 @@ impl Group {
         for (bar, index) in self.bars.iter().zip(0..) {
             let top = TITLE + BAR * index;
             let share = percent(bar.value);
-            // The number stands behind the range.
+            // The number is drawn to the right of the range.
             let (low, high) = bar.range.unwrap_or((bar.value, bar.value));
             let range = bar.range.map_or_else(String::new, |_| {
                 format!(
@@ -151,7 +151,7 @@ impl Group {
 /// A complete SVG file with a title, a line about the values, and all groups below each other.
 pub(crate) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
     const WIDTH: usize = 400;
-    /// The width of the bars: two files beside each other need a space between them.
+    /// The width of the plot. It leaves a gap between two pictures that are shown side by side.
     const PLOT: usize = 380;
     const HEAD: usize = 52;
     let height = HEAD

@@ -1,5 +1,5 @@
-//! What is shown of a section, as blocks with a title, a picture and a table. The terminal, the page and the exported files
-//! all show these blocks.
+//! Splits the results of a section into blocks, each with a title, a picture and a table. The terminal, the page and
+//! the exported files all show these blocks.
 
 use super::bars::{self, Group};
 use super::chart::Chart;
@@ -16,7 +16,7 @@ use crate::words::Load;
 pub(super) struct Block {
     /// What it shows.
     pub(super) title: String,
-    /// The same for the page, with hints for the reader.
+    /// The title as the HTML page shows it, with hints for the reader.
     pub(super) caption: String,
     /// Groups of bars.
     pub(super) bars: Vec<Group>,
@@ -24,7 +24,7 @@ pub(super) struct Block {
     pub(super) charts: Vec<Chart>,
     /// The table for readers.
     pub(super) table: Option<Table>,
-    /// The table for programs, if it is another one.
+    /// The table for programs to read, if it differs from `table`.
     pub(super) exact: Option<Table>,
 }
 
@@ -38,7 +38,7 @@ impl Block {
         }
     }
 
-    /// Curves if the loads differ in a number, and otherwise bars.
+    /// Adds a picture to the block: curves if the loads differ in a number, and otherwise bars.
     fn with_picture(mut self, comparison: &Comparison) -> Self {
         match curves::of_comparison(comparison) {
             Some(charts) => self.charts = charts,
@@ -48,8 +48,8 @@ impl Block {
     }
 }
 
-/// The rows of a section with only those words that tell their loads apart, and with short names of the systems; and the
-/// words that are the same in all rows.
+/// Shortens the rows of a section for display: the loads keep only the words in which they differ, and the systems
+/// get short names. Also returns the words that all rows share.
 pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
     let mut rows = section.rows.clone();
     let first = rows.first().map(|row| row.load.clone()).unwrap_or_default();
@@ -58,7 +58,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
             .all(|row| row.load.given(word) == first.given(word))
     });
     if common == first && !common.0.is_empty() {
-        // The first word names the only load.
+        // There is only one load. Its rows keep the first word, so that the load has a name.
         common.0.remove(0);
     }
     let prefix = common_prefix(&rows);
@@ -69,7 +69,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
     (rows, common)
 }
 
-/// The length of what the names of all systems begin with, up to the end of a word; 0 if a peer takes part.
+/// The length of the prefix of whole words that the names of all systems share; 0 if a peer takes part.
 fn common_prefix(rows: &[Row]) -> usize {
     let names = distinct(rows.iter().map(|row| &row.system));
     if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {

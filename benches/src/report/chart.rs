@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use super::page::escape;
 
-/// The width of a chart that has a page for itself, and of one that may stand beside another.
+/// The width of a full-width chart, and of a chart that may be shown beside another.
 pub(crate) const WIDE: f64 = 900.0;
 pub(crate) const HALF: f64 = 400.0;
 /// Margins around the plot. The legend adds to the top one.
@@ -40,7 +40,7 @@ pub(crate) struct Axis {
     pub(crate) scale: Scale,
     /// The first and last value. Charts that are compared must have the same range.
     pub(crate) range: (f64, f64),
-    /// The values that are written at the axis; round numbers if there are none.
+    /// The values that get a label on the axis. If this is empty, round numbers get labels.
     pub(crate) marked: Vec<f64>,
     /// Formats the value at a tick.
     pub(crate) label: fn(f64) -> String,

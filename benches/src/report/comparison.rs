@@ -131,8 +131,8 @@ impl Comparison {
         self.times_better(own, peer)
     }
 
-    /// The best system and its lead, or all systems that differ from the best only within the noise. Empty if there are
-    /// too few rounds, or there is nothing to compare.
+    /// Names the best system and its lead, or all systems that differ from the best only by noise. Empty if there
+    /// are too few rounds, or there is nothing to compare.
     fn verdict(&self, line: &Line) -> String {
         let rivals = self.ranking(line);
         if rivals.len() < 2 || rivals.iter().any(|score| score.values.len() < MIN_ROUNDS) {
@@ -182,7 +182,7 @@ impl Line {
     }
 }
 
-/// The median, and half of the range of all rounds in percent of it.
+/// Formats the median, plus or minus half the range of all rounds as a percentage of the median.
 fn median_text(score: &Score) -> String {
     let median = number(score.stats.median);
     if score.values.len() < 2 {

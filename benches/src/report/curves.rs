@@ -99,7 +99,7 @@ fn with_ranges(name: &str, colour: usize, mut points: Vec<(f64, Stats)>) -> Seri
     }
 }
 
-/// From zero to the largest measurement, so that a small difference does not look large.
+/// An axis from zero to the largest measurement, so that a small difference does not look large.
 fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
     let most = values.fold(0.0, f64::max);
     Axis {
@@ -160,7 +160,8 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
         .collect()
 }
 
-/// The medians and ranges if all rounds have their points at the same places. Otherwise the round whose end is the median.
+/// The points of a curve: medians and ranges if all rounds have the same x values. Otherwise the points of the round
+/// whose last x value is the median.
 fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
     let mut rounds: Vec<&Vec<(f64, f64)>> = curve.rounds.iter().collect();
     let end = |points: &[(f64, f64)]| points.last().map_or(0.0, |point| point.0);

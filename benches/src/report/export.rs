@@ -32,7 +32,7 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     Ok(())
 }
 
-/// The title, the ending of the name, and the text of a file.
+/// The title, the file extension, and the text of a file.
 type File = (String, &'static str, String);
 
 fn files(section: &Section) -> Vec<File> {
@@ -98,7 +98,7 @@ fn latex(table: &Table, comments: &[&str]) -> String {
         '\\' => "\\textbackslash{}".to_owned(),
         '~' | '^' => format!("\\{letter}{{}}"),
         '<' | '>' | '|' => format!("${letter}$"),
-        // After the end of a row, these would be its arguments.
+        // LaTeX would read these characters as arguments of the line break that ends the previous row.
         '[' | '*' => format!("{{{letter}}}"),
         '\u{b1}' => "$\\pm$".to_owned(),
         other => other.to_string(),

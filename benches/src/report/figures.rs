@@ -26,7 +26,7 @@ use crate::record::Record;
 const DOCUMENTS: [&str; 3] = ["README.md", "docs/figures.md", "docs/operations/cluster.md"];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
-/// The name of the place for all tables of the last run.
+/// The name of the marker in a document where all tables of the last run are inserted.
 const RUN: &str = "run";
 
 /// The file with earlier measurements.
@@ -56,12 +56,12 @@ struct Selection {
     name: String,
     title: String,
     about: String,
-    /// Whether it is drawn as a chart, in addition.
+    /// Whether the selection is also drawn as a chart.
     #[serde(default)]
     is_chart: bool,
     /// The names of the servers. The first is Dovetail, and the others are compared with it.
     systems: Vec<String>,
-    /// Whether all are Dovetail, in clusters of different sizes for example. Then none is compared.
+    /// Whether all systems are Dovetail, for example clusters of different sizes. They are then not compared.
     #[serde(default)]
     is_own: bool,
     rows: Vec<Pick>,
@@ -72,7 +72,7 @@ struct Selection {
 #[serde(deny_unknown_fields)]
 struct Pick {
     title: String,
-    /// The table, its row, and the columns of the servers.
+    /// The name of the table to read from; `row` and `columns` select the values of the servers in it.
     figure: String,
     row: String,
     columns: Vec<String>,
@@ -144,7 +144,7 @@ fn read<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T> {
 }
 
 impl Recorded {
-    /// Replaces the text at all marked places.
+    /// Replaces the text between each pair of markers in `document` by the table that the marker names.
     fn fill(&self, document: &str) -> Result<String> {
         let mut out = String::with_capacity(document.len());
         let mut rest = document;

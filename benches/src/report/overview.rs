@@ -58,7 +58,7 @@ fn versions(record: &Record) -> String {
     format!("Servers: {}.", systems.collect::<Vec<_>>().join(", "))
 }
 
-/// What the reader must know about the tables of a section.
+/// The remarks that a reader needs to understand the tables of a section.
 fn remarks(section: &Section) -> Vec<String> {
     let common = shortened(section).1;
     let mut lines =
@@ -168,7 +168,7 @@ fn add_section(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
     remarks(section).iter().for_each(|line| page.text(line));
-    // Comparisons that have only one small chart stand beside each other.
+    // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();
     for group in blocks(section).chunk_by(|one, other| is_small(one) == is_small(other)) {
         page.begin(if is_small(&group[0]) {

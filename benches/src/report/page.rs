@@ -54,7 +54,7 @@ white-space:pre-wrap;overflow-wrap:anywhere}
 .c4{stroke:var(--c4)}.c5{stroke:var(--c5)}.c6{stroke:var(--c6)}.c7{stroke:var(--c7)}
 ";
 
-/// How many parts stand beside each other, if the page is wide enough.
+/// How many parts are shown side by side, if the page is wide enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Columns {
     /// One.
@@ -183,7 +183,8 @@ impl Page {
     }
 }
 
-/// A chart as an SVG file with the light colours of the page. It has no variables, which few programs but browsers know.
+/// A chart as an SVG file with the light colours of the page. It uses no CSS variables, because few programs other
+/// than browsers support them.
 pub(super) fn chart_file(chart: &Chart) -> String {
     let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
     let lines = STYLE

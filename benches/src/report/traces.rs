@@ -1,4 +1,4 @@
-//! What is said about all traces together: their facts, and how each policy compares with FIFO and Belady.
+//! Summaries over all traces: their facts, and how each policy compares with FIFO and Belady.
 
 use super::comparison::{Comparison, comparisons};
 use super::{Table, optional};
@@ -38,8 +38,8 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
     table
 }
 
-/// The misses against FIFO with a line for each size of the cache. Its values are not those of rounds, but one median for
-/// each trace. `None` unless several traces were measured.
+/// Compares the misses of each policy with those of FIFO, with a line for each cache size. A sample is the median of
+/// one trace, not the value of one round. `None` unless several traces were measured.
 pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
     let what = format!("{AGAINST_FIFO}, over all traces");
     let mut merged = crate::record::Section::default();

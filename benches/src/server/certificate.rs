@@ -34,7 +34,7 @@ pub(crate) enum Handshake {
 /// The group in which client and server exchange keys. It decides most of the cost of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyExchange {
-    /// What OpenSSL 3.0 uses unless it is configured otherwise.
+    /// The default of OpenSSL 3.0.
     X25519,
     /// What many organisations require.
     P384,

@@ -165,7 +165,8 @@ impl Server {
         Ok(self.child.0.kill()?)
     }
 
-    /// Runs `work`. If the server has exited meanwhile, the error says that instead of what the clients have noticed.
+    /// Runs `work`. If the server has exited meanwhile, the error reports the exit instead of the failure that the
+    /// clients saw.
     pub(crate) fn watched<T>(&mut self, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
         let result = work(self);
         self.ensure_alive()?;

@@ -43,8 +43,8 @@ pub(crate) struct Pinning {
 }
 
 impl Pinning {
-    /// Adds the cores that the user did not give, for a value of the word `cores`: `apart` has the servers on core 0 and
-    /// the generator on core 1 if there are two, `shared` has both on one core, and `free` adds none.
+    /// Chooses the cores that the user did not give, according to the word `cores`. `apart` puts the servers on core
+    /// 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` chooses none.
     pub(crate) fn completed(self, cores: &str) -> Result<Self> {
         if !is_installed("taskset") {
             let is_asked = self != Self::default() || cores == "shared";
@@ -92,7 +92,8 @@ impl Pinning {
     }
 }
 
-/// The words before a server's command that pin the server to a core, and let the kernel kill it when this program dies.
+/// The prefix for a server's command line. It pins the server to a core, and lets the kernel kill the server when
+/// this program dies.
 pub(super) fn server_prefix(core: Option<usize>) -> Vec<String> {
     let mut prefix = Vec::new();
     if is_installed("setpriv") {

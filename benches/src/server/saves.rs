@@ -12,7 +12,7 @@ use crate::load::worker::wait_until;
 /// How long a snapshot or a rewrite may take.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Makes requests for INFO rarer than other checks, because they cost the server CPU time during a measurement.
+/// An extra pause between two INFO requests, because they cost the server CPU time during a measurement.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The number of successful snapshots and rewrites in `INFO persistence`, if the server counts them.
@@ -20,8 +20,7 @@ pub(crate) fn saves_in(info: &Fields) -> Option<u64> {
     Some(info.integer("rdb_saves").ok()? + info.integer("aof_rewrites").ok()?)
 }
 
-/// A snapshot or rewrite that was started. Holds the number of successful ones that the server reports when this one has
-/// ended.
+/// A snapshot or rewrite that was started. Holds the count of successful saves that the server will report after it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingSave(Option<u64>);
 

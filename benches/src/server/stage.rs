@@ -1,4 +1,4 @@
-//! Where the servers of a round run: their cores and directories, and which programs they were.
+//! The environment of the servers in a round: their cores and directories. Also records which programs ran.
 
 use std::cell::RefCell;
 use std::fs;

@@ -14,7 +14,7 @@ use crate::own;
 pub(crate) enum Kind {
     /// Dovetail with the named poller, or the named part of Dovetail.
     Dovetail(String),
-    /// A bound that does not compete: the null responder with the named poller, or a reference policy.
+    /// A reference that is shown but not ranked: the null responder with the named poller, or a reference policy.
     Null(String),
     /// Another server, such as Redis or Valkey.
     Peer,
@@ -33,7 +33,7 @@ pub(crate) struct System {
     options: Vec<String>,
     /// The address of a server that the user has started.
     pub(crate) running_at: Option<String>,
-    /// Its value of the word that the subject itself compares, such as `ack`.
+    /// The system's value for the word that the subject compares, such as `ack`.
     pub(crate) variant: String,
 }
 
@@ -55,7 +55,7 @@ impl System {
         }
     }
 
-    /// The system with further options. Of an option that is given twice, the last value counts.
+    /// The system with further options. If an option is given twice, the last value counts.
     pub(crate) fn with_options(
         &self,
         options: impl IntoIterator<Item = impl Into<String>>,
@@ -113,8 +113,8 @@ impl Programs {
         };
         let mut systems = Vec::new();
         if own::added().needs_server() {
-            // This program has parts that the other one does not have, so it runs all of them: two programs
-            // that were built differently cannot be compared.
+            // This program has added parts that `dovetail-server` lacks, so it runs the built-in parts too: two
+            // programs that were built differently cannot be compared.
             ensure!(
                 self.server.is_none(),
                 "this program has parts of its own, so it is the server: use --peer instead of --server"

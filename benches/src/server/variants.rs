@@ -18,7 +18,7 @@ pub(crate) const WORDS: [&str; 6] = [
     "threads",
 ];
 
-/// Whether the values of a word are systems.
+/// Whether `word` chooses the systems to compare.
 pub(crate) fn is_known(word: &str) -> bool {
     WORDS.contains(&word) || find(word.as_bytes()).is_some()
 }
@@ -55,7 +55,8 @@ pub(crate) fn log_options(kind: &str) -> Vec<&str> {
     .concat()
 }
 
-/// Each system with all combinations of the values of `words` that it has, as far as the word `server` selects it.
+/// Makes a variant of each system for every combination of the values in `words` that the system supports. The word
+/// `server` limits which systems are used.
 pub(crate) fn combine(
     mut systems: Vec<System>,
     words: &[(String, Vec<String>)],
@@ -101,14 +102,14 @@ pub(crate) fn combine(
 /// One value of a word.
 #[derive(Clone, Debug)]
 struct Value {
-    /// How it appears in the name of the system.
+    /// The text for this value in the name of the system.
     name: String,
     effect: Effect,
 }
 
 #[derive(Clone, Debug)]
 enum Effect {
-    /// The name is the poller of Dovetail and of the null responder.
+    /// The name of the value selects the poller of Dovetail and of the null responder.
     Poller,
     /// Options for Dovetail.
     Own(Vec<String>),

@@ -128,7 +128,7 @@ fn read_file(file: &[u8], row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// The result of `work`, and the CPU time that it used, in nanoseconds.
+/// Runs `work`. Returns its result, and the CPU time that it used, in nanoseconds.
 fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
     let begin = thread_cpu_ns();
     let result = work()?;

@@ -1,4 +1,4 @@
-//! The words and the loads that several subjects have.
+//! The words (parameters) and the loads that several subjects share.
 
 use std::net::SocketAddr;
 
@@ -129,8 +129,8 @@ pub(super) fn warm_generator(
     Ok(generator)
 }
 
-/// Adds the details of a closed loop in which the server has used `usage`. Returns its CPU time per request in
-/// microseconds.
+/// Adds the details of a closed-loop run to the row. `usage` is what the server used during the run. Returns the
+/// server's CPU time per request in microseconds.
 pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) -> f64 {
     let (requests, seconds) = (outcome.requests as f64, outcome.elapsed.as_secs_f64());
     let (cpu_us, generator_s) = (
@@ -166,7 +166,7 @@ pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
     }
 }
 
-/// How much a number of bytes has grown for each of `count` things, if both numbers are known.
+/// The growth in bytes divided by `count`; `None` unless both readings are known.
 pub(super) fn growth_of_each(
     before: impl Into<Option<u64>>,
     after: impl Into<Option<u64>>,
@@ -191,7 +191,7 @@ pub(super) fn value_with(
         .value_of(what)
 }
 
-/// The values of those rows under the same load that `is_wanted` selects.
+/// The figure `what` of each row that has the same load as `row` and that `is_wanted` accepts.
 pub(super) fn values_beside<'a>(
     row: &'a Row,
     all: &'a [Row],

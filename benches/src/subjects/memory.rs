@@ -67,8 +67,8 @@ const STABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Changes of the resident set up to this size count as no change, in bytes.
 const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
 
-/// Keys that are written and deleted before the measurement. Large values get fewer, because memory
-/// that the allocator keeps from them would be missing in the measured growth.
+/// How many keys are written and deleted before the measurement. Fewer are used for large values: the allocator
+/// keeps their memory, which would hide part of the measured growth.
 const WARM_KEYS: u32 = 1_000;
 
 /// A name, a command, the number of elements, and the arguments of element n. A string has one element, whose n is the

@@ -98,7 +98,7 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The commands between two requests for `evicted_keys` while a server is filled.
 const FILL_COMMANDS: u32 = 3_000;
-/// The time from one commanded snapshot or rewrite to the next.
+/// The interval at which the benchmark requests a snapshot or a rewrite.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
 /// The commanded saves, in turn.
@@ -175,7 +175,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let without_core = clock.times()?.since(times).wait_ns as f64 / 1e9 / seconds;
     let events = latency_events(&client.call(&["LATENCY", "LATEST"])?)?;
     let cpu = process.usage()?.since(before).cpu;
-    // The CPU time of a child counts when the child has ended.
+    // Stop new saves and wait for the running one: a child's CPU time is counted only after it exits.
     client.configure("save", "")?;
     client.configure("auto-aof-rewrite-percentage", "0")?;
     let saves = saves_in(&await_idle(&mut client)?)
@@ -270,7 +270,7 @@ fn run_load(
             }
         }
     }
-    // All stop at the same time: waiting for one of them may take long.
+    // Ask all workers to stop before waiting for any, because the wait for one may take long.
     mix.ask_to_stop();
     classes.iter().flatten().for_each(Worker::ask_to_stop);
     let [reads, writes] = classes.map(Waits::of);

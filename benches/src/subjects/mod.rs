@@ -1,4 +1,5 @@
-//! What can be measured. Each subject has its words, and a function that returns rows.
+//! The subjects, which are the kinds of benchmark. Each has its words (parameters), and a function that returns
+//! rows.
 
 mod cache;
 mod codec;

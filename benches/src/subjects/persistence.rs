@@ -117,8 +117,8 @@ fn writes(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// A save point is enabled, or a rewrite started, at the beginning of the measurement. The snapshot or rewrite ends before
-/// the next server is measured.
+/// Measures writes under one setting of persistence. A save point is enabled, or a rewrite started, at the
+/// beginning. The snapshot or rewrite ends before the next server is measured.
 fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (mut client, process, setting) = (
         server.client()?,
@@ -196,7 +196,7 @@ fn count_calls(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// A server writes its files and is started again from them.
+/// Measures a restart: a server writes its files, and is started again from them.
 fn restart(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let (kind, keys, save) = match trial.load.text_of("source") {
         "rdb" => ("none", trial.load.whole_of("keys"), Some("BGSAVE")),

@@ -140,7 +140,8 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
     Ok(())
 }
 
-/// The CPU time against that of the null responder with the same poller; for a peer, against the cheapest.
+/// The CPU time relative to the null responder with the same poller. For a peer, relative to the cheapest null
+/// responder.
 fn against_null(row: &Row, all: &[Row]) -> Option<f64> {
     let is_its_null = |other: &Row| match (&other.kind, &row.kind) {
         (Kind::Null(poller), Kind::Dovetail(own)) => poller == own,

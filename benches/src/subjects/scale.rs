@@ -59,10 +59,10 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-/// A thread that uses more than this share of a core is full.
+/// A thread that uses more than this share of a core is saturated.
 const FULL: f64 = 0.9;
 
-/// If threads are ready for more than this share of the time without getting a core, the machine is full.
+/// The machine is saturated if a thread waits for a core for more than this share of the time.
 const CROWDED: f64 = 0.15;
 
 /// The result with one number of clients.
@@ -78,7 +78,8 @@ struct Step {
 }
 
 impl Step {
-    /// Requests per second if each of so many threads had a core to itself, and the clients other machines.
+    /// The computed requests per second if each of `threads` threads had its own core, and the clients ran on other
+    /// machines.
     pub(crate) fn capacity(&self, threads: u32) -> f64 {
         let each_other = self.others_us / f64::from(threads.max(2) - 1);
         1e6 / self.executor_us.max(each_other).max(f64::MIN_POSITIVE)
@@ -102,7 +103,7 @@ fn round(round: &mut Round) -> Result<()> {
     })
 }
 
-/// The best number of clients whose replies came in time.
+/// Tries the numbers of clients, and returns the best result among those whose replies came in time.
 fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
     let mut options = vec!["--io-threads", trial.load.text_of("threads")];
     if matches!(trial.system.kind, Kind::Dovetail(_)) && trial.load.whole_of("threads") > 1 {
@@ -133,7 +134,7 @@ fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) ->
     for (id, times) in &mut threads {
         *times = times.since(before.get(id).copied().unwrap_or_default());
     }
-    // The first thread of a process has its id.
+    // The first thread of a process has the id of the process.
     let executor = threads.remove(&process.0).unwrap_or_default();
     let others: Vec<ThreadTimes> = threads.into_values().collect();
     let per_request = |ns: u64| ns as f64 / 1e3 / outcome.requests as f64;
@@ -152,7 +153,7 @@ fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) ->
     })
 }
 
-/// Which part was full for the whole time.
+/// Names the bottleneck: the part that was saturated during the measurement.
 fn limit(
     executor: ThreadTimes,
     others: &[ThreadTimes],
@@ -208,9 +209,9 @@ fn put_step(trial: Trial<'_>, row: &mut Row, step: Step, all_threads: &[u32]) {
     row.draw_curve(&plot, false, vec![(f64::from(threads), step.rate / 1e3)]);
 }
 
-/// The numbers of threads whose throughput is computed from the costs with `threads`: those before the next measured
-/// number. One thread alone tells nothing about the costs of several, and two tell nothing about more: only beside a
-/// single thread, the executor of Dovetail serves clients itself.
+/// The thread counts whose throughput is computed from the costs measured with `threads`: all before the next
+/// measured count. One thread says nothing about the costs of several. Two say nothing about more, because
+/// Dovetail's executor serves clients itself only if there is at most one other thread.
 fn stands_for(threads: u32, measured: &[u32], up_to: u32) -> impl Iterator<Item = u32> {
     (threads..=up_to)
         .take_while(move |&more| more == threads || (threads > 2 && !measured.contains(&more)))

@@ -159,7 +159,7 @@ fn busy(
     let written = commands(client)? - earlier;
     let extra = peak.finish()?.saturating_sub(base) as f64;
     writer.finish()?.ensure_accepted()?;
-    // The exact CPU time would lack that of threads which have ended.
+    // Use user and system time, because the exact CPU time omits threads that have ended.
     let own_cpu = |observed: &Observed| observed.usage.user + observed.usage.system;
     let usual_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
     row.less(
@@ -193,7 +193,7 @@ fn busy(
     Ok(())
 }
 
-/// What a server has done for some time.
+/// The resource use and the latencies of a server during one period.
 struct Observed {
     wall_s: f64,
     usage: Usage,
@@ -212,7 +212,7 @@ fn observe<T>(
         first: Duration::ZERO,
         overdue: Overdue::Skipped,
     };
-    // The measured client writes other keys than the steady one.
+    // The measured client writes other keys than the client that sends the steady load.
     let client = pace.send_to(
         server.addr,
         sets(

@@ -51,7 +51,8 @@ enum Test {
     Handshakes(Handshake, KeyExchange),
 }
 
-/// The memory comes first, while the servers have nothing free from earlier connections. Each SET comes before its GET.
+/// The tests in their order. The memory test comes first, before the servers have free memory left from earlier
+/// connections. Each SET comes before its GET.
 #[rustfmt::skip]
 const TESTS: [(&str, Test); 11] = [
     ("idle", Test::Idle),

@@ -1,4 +1,4 @@
-//! What a reader must know about a trace to judge results with it.
+//! The facts about a trace that a reader needs to judge its results.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub(crate) struct Facts {
     pub(crate) keys: usize,
     /// The number of keys that have only one request.
     pub(crate) keys_once: usize,
-    /// The requests for the tenth of the keys that have the most.
+    /// The number of requests for the most requested tenth of the keys.
     pub(crate) hot_requests: usize,
     /// The size of all objects in bytes; `None` if they have no sizes.
     pub(crate) bytes: Option<u64>,

@@ -87,7 +87,8 @@ pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
             length == RECORD,
             "ends within record {index}: a record of oracleGeneral has {RECORD} bytes"
         );
-        // The format has no header, so only this shows that a file has another one. Negative and largest mean "never".
+        // The format has no header, so only an implausible value here reveals a file in another format. A negative
+        // value and `i64::MAX` mean "never requested again".
         let next = field(&record, 16).cast_signed();
         ensure!(
             next == i64::MAX || next.unsigned_abs() < 1 << 48,

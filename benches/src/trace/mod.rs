@@ -106,9 +106,10 @@ const MIN_OBJECTS: u64 = 40;
 pub(crate) struct TraceSelection {
     /// A directory with further trace files.
     pub(crate) folder: Option<PathBuf>,
-    /// The names of the traces, or paths of files. Empty for all of the directory, or without one for all others.
+    /// The names of the traces, or paths of files. If empty, all traces in `folder` are used, or without a folder
+    /// all built-in and generated ones.
     pub(crate) names: Vec<String>,
-    /// The columns of CSV files, if their first lines do not tell.
+    /// The columns to read from CSV files, for files whose first line does not name them.
     pub(crate) columns: Option<Columns>,
     /// The size of generated traces.
     pub(crate) synthetic: Synthetic,
@@ -195,7 +196,7 @@ impl Format {
         match file.rsplit_once('.')? {
             (name, "dvt") => Some((name.to_owned(), Self::Own)),
             (name, "csv") => Some((name.to_owned(), Self::Csv)),
-            // Published names may go on, as in `cluster52.oracleGeneral.sample10.zst`.
+            // Published file names may have further suffixes, as in `cluster52.oracleGeneral.sample10.zst`.
             _ => {
                 let (name, rest) = file.split_once(".oracleGeneral")?;
                 Some((format!("{name}{rest}"), Self::OracleGeneral))

@@ -10,7 +10,7 @@ pub struct CommandFacts<'a> {
     /// The original name of the command, such as `get` or `config|get`. Rules use it even if `rename-command` has
     /// changed it.
     pub name: &'a str,
-    /// The position of the command's container in the table, if it is a subcommand.
+    /// For a subcommand: the index of its parent command, such as `config`, in the command table.
     pub container: Option<u16>,
     /// The categories of the command.
     pub categories: Categories,

@@ -19,12 +19,13 @@ pub(super) struct CommandRules {
     first_arguments: Vec<(u16, Box<[u8]>)>,
     /// Whether the rules begin with all commands or with none.
     begins_with_all: bool,
-    /// The rules that make up the difference. A later rule for the same command replaces an earlier one.
+    /// The rules that apply after the initial `+@all` or `-@all`. A later rule for the same command replaces an
+    /// earlier one.
     rules: Vec<Rule>,
 }
 
 impl CommandRules {
-    /// No command, except for those that need no login.
+    /// Allows no command, except those that need no login.
     pub(super) fn none(catalog: &Catalog) -> Self {
         Self {
             allowed: catalog.without_login.clone(),
@@ -90,7 +91,7 @@ impl CommandRules {
         self.first_arguments.retain(|(other, _)| *other != command);
     }
 
-    /// Keeps the rule, and removes the earlier ones that have no effect any more.
+    /// Records a rule, and removes the earlier rules that it overrides.
     fn note(&mut self, allows: bool, name: Vec<u8>, includes_subcommands: bool) {
         self.rules.retain(|earlier| {
             let rest = earlier.name.strip_prefix(name.as_slice());

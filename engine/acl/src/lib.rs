@@ -84,8 +84,8 @@ impl Acl {
         self.load(&text, &path.to_text(), security)
     }
 
-    /// Replaces all users by those of an ACL file. Without a line for the default user, `requirepass` decides whether
-    /// that needs a password.
+    /// Replaces all users by those of an ACL file. If the file has no line for the default user, `requirepass`
+    /// decides whether that user needs a password.
     ///
     /// # Errors
     /// When a line is wrong, with all wrong lines and the reasons. The users stay as they were.
@@ -105,8 +105,8 @@ impl Acl {
         file::write(self.users())
     }
 
-    /// The `user` lines that a configuration file needs, without that word. A default user who is as open as
-    /// `requirepass` says needs none.
+    /// The `user` lines for a configuration file, without the word `user`. The default user needs no line if
+    /// `requirepass` alone describes it.
     #[must_use]
     pub fn config_lines(&self, security: &Security) -> Vec<Vec<u8>> {
         let default = User::open(&self.catalog, security.requirepass.expose());
@@ -145,7 +145,7 @@ impl Acl {
     /// disabled.
     #[must_use]
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&Rc<User>> {
-        // Compute the digest in any case: the time must not show which names exist.
+        // Always compute the digest, so that the timing does not reveal which user names exist.
         let given = user::hash(password);
         self.find(name).filter(|user| user.accepts(&given))
     }
@@ -175,7 +175,7 @@ impl Acl {
         self.users.remove(name).is_some()
     }
 
-    /// Makes `password` the only one of the default user. If it is empty, none is needed.
+    /// Makes `password` the only password of the default user. If it is empty, that user needs no password.
     pub fn set_default_password(&mut self, password: &[u8]) {
         let mut user = User::clone(self.default_user());
         user.set_only_password(password);
@@ -200,7 +200,7 @@ fn explain(words: &[&[u8]], why: &UserError) -> String {
     )
 }
 
-/// A user from a line: the name and the rules.
+/// Parses a user from the words of a line: the name, then the rules.
 fn parse_user(
     words: &[&[u8]],
     catalog: &Catalog,

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 /// Equal events within this time are counted together.
 const GROUPED_FOR: Micros = Micros::from_secs(60);
 
-/// The kind of thing that the rules have denied to a user. If several selectors refuse a request for different reasons,
-/// the server reports the greatest one.
+/// The kind of thing that the rules have denied to a user. If several selectors refuse a request for different
+/// reasons, the server reports the variant that comes last here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeniedFor {
     /// A database.

@@ -13,7 +13,7 @@ enum Shape {
     Glob,
 }
 
-/// The first eight bytes of a name, or fewer and zeros. One comparison of them excludes most patterns.
+/// The first eight bytes of a name, padded with zeros. Comparing them rules out most patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Beginning(u64);
 
@@ -32,7 +32,7 @@ impl Beginning {
 /// A glob pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
-    /// The beginning of every name that matches, as far as `known_bits` says.
+    /// The first bytes of every matching name. Only the bits in `known_bits` count.
     beginning: Beginning,
     /// The bits of `beginning` that stand for characters before the first special one.
     known_bits: u64,
@@ -67,7 +67,7 @@ impl Pattern {
         &self.text
     }
 
-    /// Whether `name` matches. The caller knows its beginning, because it usually asks several patterns.
+    /// Whether `name` matches. The caller computes `beginning` once, because it usually checks several patterns.
     #[inline]
     pub(super) fn matches(&self, name: &[u8], beginning: Beginning) -> bool {
         (beginning.0 ^ self.beginning.0) & self.known_bits == 0 && self.matches_whole(name)

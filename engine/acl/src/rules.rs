@@ -1,4 +1,4 @@
-//! Why a rule is refused, and how rules are put together from the words of a request or a line.
+//! The errors of ACL rules, and the joining of a request's or line's words into rules.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,7 +18,7 @@ pub enum RuleError {
     AfterAllChannels,
     /// The user does not have the password that the rule removes.
     NoSuchPassword,
-    /// A password hash that is not the SHA-256 of anything.
+    /// A password hash that is not 64 lower-case hexadecimal digits.
     BadHash,
     /// No database can have this number.
     DatabaseOutOfRange,
@@ -56,14 +56,14 @@ impl fmt::Display for RuleError {
 pub enum UserError {
     /// The name is empty, or has a character that would separate it from the rules.
     Name,
-    /// A selector that begins with this word has no end.
+    /// A selector that begins with this word has no closing parenthesis.
     Unmatched(Box<[u8]>),
     /// A rule is wrong.
     Rule(Box<[u8]>, RuleError),
 }
 
 impl UserError {
-    /// The reason for the log and for files, which must not show passwords.
+    /// The reason without any password, for the server's log and for errors about files.
     #[must_use]
     pub fn without_secrets(&self) -> String {
         let shown = |rule: &[u8]| match rule {

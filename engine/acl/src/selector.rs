@@ -1,4 +1,4 @@
-//! A selector: rules for commands, keys, channels and databases that hold together.
+//! A selector: one set of rules for commands, keys, channels and databases.
 //!
 //! A request is allowed if one selector of the user allows all of it.
 
@@ -177,7 +177,7 @@ impl Selector {
         self.commands.allow(command, argument)
     }
 
-    /// Whether `key` may be used like this.
+    /// Whether the selector allows `access` to `key`.
     #[must_use]
     #[inline]
     pub fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {

@@ -42,8 +42,8 @@ impl User {
         }
     }
 
-    /// The default user of a server without rules: it may do everything. An empty `password` means that none is
-    /// needed.
+    /// Creates the default user of a server without rules, who may do everything. An empty `password` means that
+    /// none is needed.
     pub(super) fn open(catalog: &Catalog, password: &[u8]) -> Self {
         let mut user = Self {
             name: DEFAULT_USER.into(),
@@ -133,7 +133,7 @@ impl User {
         selectors.any(|selector| selector.allows_command(command, None))
     }
 
-    /// Whether the password with this digest is right. The time does not depend on how much of it is.
+    /// Whether `given` is the digest of one of the user's passwords. The comparison takes constant time.
     pub(super) fn accepts(&self, given: &Hash) -> bool {
         let is_same = |known: &Hash| {
             let bytes = known.iter().zip(given);
@@ -177,7 +177,7 @@ impl User {
             [b'(', inner @ .., b')'] => {
                 let mut selector = Selector::new(catalog, channels);
                 for rule in inner.split(|byte| is_space_or_nul(*byte)) {
-                    // In a file, the selector would end here.
+                    // In a file, this `)` would be read as the end of the selector.
                     if rule.ends_with(b")") {
                         return Err(RuleError::Syntax);
                     }
@@ -237,7 +237,7 @@ impl User {
         self.passwords.iter().map(digits)
     }
 
-    /// The name and all rules, which make the same user again.
+    /// The name and all rules as one line, from which the same user can be parsed again.
     #[must_use]
     pub fn line(&self) -> Vec<u8> {
         let mut line = self.name.to_vec();

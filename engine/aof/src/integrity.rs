@@ -10,7 +10,7 @@
 use crc64fast::Digest;
 use std::fmt;
 
-/// The beginning of these lines. Other servers ignore them, because every line with `#` is an annotation.
+/// The prefix of seal lines. Other servers ignore them, because every line that begins with `#` is an annotation.
 pub(super) const SEAL_PREFIX: &[u8] = b"#DT:";
 const CRC: &[u8] = b"crc=";
 const OPEN: &[u8] = b"open crc=";
@@ -40,8 +40,8 @@ impl Sealer {
         Self::default()
     }
 
-    /// For a file with bytes after its last seal. `previous` is the checksum of that seal, or zero if there
-    /// is none.
+    /// A sealer for a file that has bytes after its last seal. `previous` is the checksum of that seal, or zero if
+    /// there is none.
     #[must_use]
     pub fn resumed(previous: u64) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl Sealer {
         }
     }
 
-    /// For a file that ends with a seal. `previous` is its checksum.
+    /// A sealer for a file that ends with a seal. `previous` is the checksum of that seal.
     #[must_use]
     pub fn following(previous: u64) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl Sealer {
         (self.previous, !self.must_open)
     }
 
-    /// Call it when bytes are written to the file without a seal.
+    /// Notes that bytes are written to the file without a seal.
     pub fn skip(&mut self) {
         self.must_open = true;
     }
@@ -114,7 +114,8 @@ pub(super) enum Line {
 }
 
 impl Line {
-    /// Reads a line that begins with [`SEAL_PREFIX`], without its end. `None` if no writer writes it so.
+    /// Parses a line that begins with [`SEAL_PREFIX`], given without its line end. `None` if it is not in the exact
+    /// form that this server writes.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let text = line.strip_prefix(SEAL_PREFIX)?;
         if let Some(rest) = text.strip_prefix(OPEN) {
@@ -191,7 +192,7 @@ impl fmt::Debug for SealChecker {
 }
 
 impl SealChecker {
-    /// For bytes that begin at offset `at`.
+    /// A checker for the bytes of a file from offset `at` on.
     pub(super) fn new(at: u64) -> Self {
         Self {
             digest: begin(0),

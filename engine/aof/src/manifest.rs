@@ -221,8 +221,9 @@ impl Manifest {
         self.next(&self.incrs, is_incr, |seq| names::incr(prefix, seq))
     }
 
-    /// An entry whose number is above all of `present` and of the same kind in the history. The server is
-    /// about to delete the files of the history, and would also delete a new file of the same name.
+    /// A new entry whose sequence number is above those in `present`, and above those of the same kind in the
+    /// history. Otherwise the server, which is about to delete the history files, could delete a new file of the
+    /// same name.
     fn next(
         &self,
         present: &[ManifestEntry],

@@ -12,7 +12,7 @@ pub enum BaseFormat {
 }
 
 impl BaseFormat {
-    /// The format of a base file that begins with `bytes`. The file name may be wrong about it.
+    /// The format of a base file that begins with `bytes`. The name of the file may suggest another format.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
@@ -72,15 +72,14 @@ pub fn incr_temporary(prefix: &str) -> String {
     format!("temp-{prefix}.incr")
 }
 
-/// The name of the file that the child of the process `pid` writes during a rewrite. It is in the directory
-/// `dir`. Servers in different containers may share that, and have the same process id: the names of the log
-/// tell their files apart.
+/// The name of the file that the child of process `pid` writes in `dir` during a rewrite. It contains `folder` and
+/// `prefix`, because servers in different containers may share `dir` and have the same process id.
 #[must_use]
 pub fn rewrite_temporary(folder: &str, prefix: &str, pid: u32) -> String {
     format!("{REWRITE}{}{pid}.aof", rewrite_stem(folder, prefix))
 }
 
-/// The name of that file when the rewrite is complete.
+/// The name that the temporary file of a rewrite gets when the rewrite is complete.
 #[must_use]
 pub fn rewrite_done(folder: &str, prefix: &str, pid: u32) -> String {
     format!("{REWRITE}bg-{}{pid}.aof", rewrite_stem(folder, prefix))
@@ -88,7 +87,8 @@ pub fn rewrite_done(folder: &str, prefix: &str, pid: u32) -> String {
 
 /// How all names of rewrites begin.
 const REWRITE: &str = "temp-rewriteaof-";
-/// Names of rewrites contain at most this many bytes of each of the log's two names: file systems allow 255 bytes.
+/// The file names of a rewrite contain at most this many bytes each of `folder` and `prefix`, because file systems
+/// allow 255 bytes.
 const REWRITE_STEM_BYTES_MAX: usize = 100;
 
 fn rewrite_stem(folder: &str, prefix: &str) -> String {
@@ -99,8 +99,8 @@ fn rewrite_stem(folder: &str, prefix: &str) -> String {
     format!("{}.{}.", beginning(folder), beginning(prefix))
 }
 
-/// The process id in `name`, if that is a file of a rewrite of this log. Also in the names of Redis, which do not say
-/// to which log they belong.
+/// The process id in `name`, if it is the name of a rewrite file of this log. Also accepts the names that Redis
+/// uses, which do not identify their log.
 #[must_use]
 pub fn rewriting_process(folder: &str, prefix: &str, name: &str) -> Option<u32> {
     let rest = name.strip_prefix(REWRITE)?.strip_suffix(".aof")?;

@@ -98,7 +98,7 @@ pub enum LogError {
     Format {
         /// Offset of the first invalid byte.
         at: u64,
-        /// Offset of the record that contains it.
+        /// The offset of the record that contains the invalid byte.
         record: u64,
         /// The reason.
         reason: FormatError,
@@ -136,20 +136,20 @@ impl std::error::Error for LogError {}
 /// How a log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// With a complete record, outside of any transaction.
+    /// The file ends with a complete record, outside of any transaction.
     Complete,
     /// With an incomplete record.
     Record {
         /// The length of the valid part, to which the file can be truncated.
         cut: u64,
     },
-    /// With a complete record, but inside a transaction without its EXEC.
+    /// The file ends with a complete record, but inside a transaction without its EXEC.
     Transaction {
         /// The length of the part before MULTI, to which the file can be truncated.
         cut: u64,
     },
-    /// With zero bytes in place of the last writes. Some file systems leave them after a power loss. Redis
-    /// refuses such a file.
+    /// The file ends with zero bytes instead of the last writes. Some file systems leave them after a power loss.
+    /// Redis refuses such a file.
     Zeros {
         /// The length of the valid part, to which the file can be truncated.
         cut: u64,
@@ -175,9 +175,9 @@ enum Stage {
     Record,
     /// This number of words.
     Words(u64),
-    /// A word of this length, then this number of words.
+    /// The reader expects a word of this length, and then this number of words.
     Word(usize, u64),
-    /// Only zero bytes up to the end of the file. Any other byte is this error.
+    /// The reader expects only zero bytes up to the end of the file. Any other byte causes this error.
     Zeros(LogError),
     Failed(LogError),
 }
@@ -266,8 +266,8 @@ impl Reader {
         self
     }
 
-    /// Accepts longer words than the limit if a file of `bytes` contains them whole. They were recorded when
-    /// `proto-max-bulk-len` was larger. A longer one that reaches beyond the end has a damaged length.
+    /// Accepts words above the limit if they fit into a file of `bytes`: they were recorded when
+    /// `proto-max-bulk-len` was larger. If such a word reaches beyond the end of the file, its length is damaged.
     #[must_use]
     pub fn with_file_len(mut self, bytes: u64) -> Self {
         self.file_len = bytes;

@@ -19,12 +19,13 @@ where
 
 /// The script that runs an [`optional`] command. `pcall` ignores the error of a server that does not know it.
 pub(super) const OPTIONAL: &[u8] = b"redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2))";
-/// A script can pass on fewer than 8000 words, so an [`optional`] command may name this many elements.
+/// The maximum number of elements in one [`optional`] command, because a script can pass on fewer than 8000 words.
 pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
 
-/// Writes a command that only newer servers know, such as the one for the expiry time of a hash field: others skip it.
-/// An unknown command of its own would end the start of a server from the log, and a transaction that has one is ignored
-/// as a whole. [`Reader`](super::Reader) returns the command itself. `words` are the name, the key and the arguments.
+/// Writes a command that only newer servers know, such as the expiry of a hash field, inside a script so that older
+/// servers skip it. As a plain command it would stop them from loading the log, or make them ignore its whole
+/// transaction. [`Reader`](super::Reader) returns the unwrapped command. `words` are the name, the key and the
+/// arguments.
 pub fn optional(out: &mut Vec<u8>, words: &[&[u8]]) {
     debug_assert!(words.len() > 2, "an optional command is about a key");
     debug_assert!(

@@ -1,4 +1,4 @@
-//! A type with a named constant for each bit.
+//! A macro for sets of flags, with a named constant for each bit.
 
 /// Defines a set of flags: the type, a constant and a name for each bit, and the usual operations.
 #[macro_export]

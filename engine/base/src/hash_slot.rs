@@ -1,7 +1,7 @@
 //! Hash slots: the parts into which a cluster divides all keys.
 //!
-//! The slot of a key is its CRC-16 (XMODEM) modulo the number of slots. Of a key with braces, such as `{user1}.name`,
-//! only the part between the first braces counts. So keys that belong together can be stored together.
+//! The slot of a key is its CRC-16 (XMODEM) modulo the number of slots. If a key has braces, such as `{user1}.name`,
+//! only the part between the first braces is hashed. So keys that belong together can be stored together.
 
 use dovetail_memory::crc16_without;
 use memchr::memchr;
@@ -28,7 +28,7 @@ fn slot_of_part(key: &[u8]) -> u16 {
     crc.unwrap_or_else(|| part.iter().copied().fold(0, crc_with)) % SLOTS
 }
 
-/// The checksum `crc` with one more byte.
+/// Updates the checksum `crc` with one more byte.
 const fn crc_with(crc: u16, byte: u8) -> u16 {
     // The terms of the polynomial are 12, 7 and 5 bits apart.
     let top = (crc >> 8) ^ byte as u16;
@@ -36,7 +36,7 @@ const fn crc_with(crc: u16, byte: u8) -> u16 {
     (crc << 8) ^ (top << 12) ^ (top << 5) ^ top
 }
 
-/// A short text in a slot, to be put between braces.
+/// A short hash tag that maps to `slot`, for use between braces in a key.
 ///
 /// # Panics
 /// When there is no such slot.

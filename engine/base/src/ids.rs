@@ -60,7 +60,7 @@ impl ConnId {
 pub enum ListenerPurpose {
     /// Clients, and servers that connect like clients: replicas and sentinels.
     Clients,
-    /// Connections of the same kinds, over TLS.
+    /// Clients, replicas and sentinels, over TLS.
     TlsClients,
     /// Programs that watch the server over HTTP, such as Prometheus, and browsers.
     Monitoring,

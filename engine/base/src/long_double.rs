@@ -34,7 +34,7 @@ pub struct LongDouble {
     exponent: i32,
 }
 
-/// An exact absolute value before rounding: `bits` times two to the `exponent`, or a little more.
+/// An absolute value before rounding: `bits` times two to the `exponent`, or a little more if `has_rest` is set.
 #[derive(Clone, Copy, Debug)]
 struct Exact {
     bits: u128,
@@ -112,8 +112,8 @@ impl LongDouble {
         } else {
             (other, self)
         };
-        // Shift both mantissas up as far as possible with room for a carry. Of the bits that the smaller
-        // number then loses at its end, it matters only whether any of them is set.
+        // Shift both mantissas up as far as possible, leaving room for a carry. The smaller number may then lose low
+        // bits; it matters only whether any of them is set.
         let room = 62;
         let (mut a, mut b) = (
             u128::from(high.mantissa) << room,

@@ -1,13 +1,12 @@
-//! Finds the known word that a mistyped one was most likely meant to be.
+//! Suggests the known word that is closest to a mistyped one.
 
 /// Longer words get no suggestion: comparing them would take too long.
 const LEN_MAX: usize = 64;
-/// Shorter words have too many neighbours.
+/// Shorter words get no suggestion: too many known words are similar to them.
 const LEN_MIN: usize = 3;
 
-/// The word of `known` that is nearest to `word`, ignoring case. A typing error is a missing, additional or wrong
-/// character, or two that are exchanged. A word of up to seven characters may have one of them, longer words up to
-/// three.
+/// The word in `known` that is nearest to `word`, ignoring case. A typing error is a missing, additional or wrong
+/// character, or two swapped ones. A word of up to seven characters may have one error, longer words up to three.
 pub fn nearest<'k>(word: &[u8], known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     if !(LEN_MIN..=LEN_MAX).contains(&word.len()) {
         return None;
@@ -23,7 +22,7 @@ pub fn nearest<'k>(word: &[u8], known: impl Iterator<Item = &'k str>) -> Option<
 
 /// The fewest typing errors that turn `meant` into `typed`.
 fn typing_errors(typed: &[u8], meant: &[u8]) -> usize {
-    // Each row has the errors between a beginning of `typed` and all beginnings of `meant`.
+    // Each row has the number of errors between one prefix of `typed` and every prefix of `meant`.
     let mut before_last: Vec<usize> = Vec::new();
     let mut last: Vec<usize> = (0..=meant.len()).collect();
     for (row, byte) in typed.iter().enumerate() {

@@ -12,11 +12,11 @@ use crate::slots::SLOTS;
 use crate::world::World;
 use dovetail_base::Micros;
 
-/// After its start, a primary refuses clients for so long: it may have been replaced.
+/// How long a primary refuses clients after it starts, because a replica may have replaced it.
 const START_PAUSE: Micros = Micros::from_secs(2);
 /// The bounds of the time for which a primary refuses clients after it was cut off from the majority.
 const REJOIN_PAUSE: [Micros; 2] = [Micros::from_millis(500), Micros::from_secs(5)];
-/// The clocks of two nodes may differ by so much before the times in gossip are ignored.
+/// The largest difference between the clocks of two nodes. Beyond it, the times in gossip are ignored.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
 /// Decides whether this node serves clients.
@@ -97,7 +97,7 @@ pub(crate) fn suspect(world: &mut World, key: NodeKey) {
     }
 }
 
-/// A suspected node has failed if a majority of the primaries with slots agrees.
+/// Marks a suspected node as failed and tells all nodes, if a majority of the primaries with slots agrees.
 fn fail_if_agreed(world: &mut World, key: NodeKey) {
     let (now, majority) = (world.time(), world.table.majority());
     let valid_for = world.settings.report_lifetime();
@@ -128,7 +128,7 @@ fn set_failed(world: &mut World, key: NodeKey) {
     }
 }
 
-/// Another node has found out that one has failed.
+/// Handles a FAIL message from `sender`: marks the node `id` as failed.
 pub(crate) fn on_fail(world: &mut World, sender: NodeKey, id: NodeId) {
     let key = world.table.find_member(id);
     let Some(key) = key.filter(|key| *key != ME && *key != sender) else {
@@ -151,7 +151,7 @@ pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
         world.is_changed = true;
         return world.log_node(BusEvent::Reachable, key, "answers again");
     }
-    // A primary with slots waits: a replica may be about to take them over.
+    // A primary with slots stays marked as failed for a while: a replica may be about to take its slots over.
     let may_return = node.slots.is_empty() || now.minus(node.failed_at) > patience;
     if node.has_failed() && may_return {
         node.set(NodeFlags::FAILED, false);
@@ -160,7 +160,7 @@ pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
     }
 }
 
-/// Counts what a node thinks of another one. Only primaries with slots have a say.
+/// Notes whether `sender` can reach the node `key`. Only reports from primaries with slots count as failure reports.
 pub(crate) fn on_report(
     world: &mut World,
     sender: NodeKey,
@@ -175,7 +175,7 @@ pub(crate) fn on_report(
     let down = NodeFlags::FAILED.union(NodeFlags::SUSPECTED);
     if entry.flags.intersects(down) {
         if node.has_failed() && !entry.flags.intersects(NodeFlags::FAILED) {
-            // The sender has missed the message about it. A replica needs that to stand for election.
+            // The sender has missed the FAIL message. A replica needs that message to start an election.
             world.send_to(sender, &Body::Fail(entry.node), MessageFlags::default());
             return;
         }
@@ -186,7 +186,7 @@ pub(crate) fn on_report(
         return;
     }
     node.reports.remove(&sender);
-    // Another node has got a newer answer: this node can ask later.
+    // The sender has got a newer PONG from the node, so this node can send its own PING later.
     let answered_ms = u64::from(entry.pong_received_secs) * 1_000;
     let is_plausible = answered_ms <= unix_ms + CLOCK_TOLERANCE_MS;
     if is_plausible && node.ping_sent_at.is_none() && node.reports.is_empty() && !node.is_down() {

@@ -42,7 +42,8 @@ impl NodeView {
         }
     }
 
-    /// The address that a client shall use: an IP address, or a host name. `None`: the one that it uses already.
+    /// The address that a client shall use: an IP address or a host name. `None`: the client keeps the address that
+    /// it uses.
     #[must_use]
     pub fn client_host(&self, client: ClientSide) -> Option<String> {
         match client.preferred {

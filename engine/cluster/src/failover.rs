@@ -1,7 +1,8 @@
 //! A replica replaces its primary: because the primary has failed, or because an operator asks for it.
 //!
-//! Shape: the replica waits so that the one with the most data stands first. Then it asks all primaries with slots for
-//! their votes, in a new epoch. A majority makes it the primary, with that epoch for its slots.
+//! Shape: each replica waits, so that the replica with the most data starts its election first. It asks all
+//! primaries with slots for their votes, in a new epoch. A majority makes it the primary, with that epoch for its
+//! slots.
 //! Not here: the change of the role itself (`ownership`).
 
 use crate::flags::{MessageFlags, NodeFlags};
@@ -14,7 +15,7 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::BTreeSet;
 
-/// The longest base delay before a replica stands, which Redis always uses.
+/// The longest base delay before a replica starts an election. Redis always uses this value.
 const DELAY_MAX: Micros = Micros::from_millis(500);
 /// The shortest time between two elections if Redis nodes vote.
 const ELECTION_MIN: Micros = Micros::from_secs(4);
@@ -54,7 +55,7 @@ enum ManualFailover {
 pub(crate) struct Failover {
     election: Option<Election>,
     manual_failover: Option<ManualFailover>,
-    /// This primary ends soon. Until then it waits for the answer of the replica that it has asked to take over.
+    /// Until when this primary waits for the answer of the replica that it has asked to take over.
     offered_until: Option<Micros>,
 }
 
@@ -65,7 +66,7 @@ impl Failover {
         election.epoch.is_none().then_some(election.stands_at)
     }
 
-    /// Whether this replica stands for election, or is about to.
+    /// Whether this replica runs an election, or is about to start one.
     pub(crate) fn is_electing(&self) -> bool {
         self.election.is_some()
     }
@@ -81,7 +82,8 @@ impl Failover {
         self.election = None;
     }
 
-    /// Schedules an election, asks for votes when that is due, or ends the election if this node may not stand.
+    /// Schedules an election, asks for votes when that is due, or ends the election if this node may not be a
+    /// candidate.
     pub(crate) fn advance_election(&mut self, world: &mut World) {
         let is_manual = matches!(self.manual_failover, Some(ManualFailover::Ready { .. }));
         if !may_stand(world, is_manual) {
@@ -126,7 +128,8 @@ impl Failover {
         }
     }
 
-    /// Waits longer if another replica has more data, and no longer if all others have said that they have not.
+    /// Delays the election if another replica has more data. Starts it at once if all other replicas have reported,
+    /// and none has more.
     fn update_rank(&mut self, world: &mut World, is_manual: bool) {
         let (now, rank, unit) = (world.time(), rank(world), delay_unit(world));
         let has_told = |node: &Node| node.is_down() || node.has(NodeFlags::PRIMARY_FAILED);
@@ -148,7 +151,8 @@ impl Failover {
         let epoch = world.current_epoch;
         // This node votes for itself. After a win, a config epoch equal to this vote shows that the node was elected.
         world.last_vote_epoch = epoch;
-        // After a restart this node must not stand in the same epoch again, so the request waits for the file.
+        // After a restart this node must not ask for votes in the same epoch again, so the request waits for
+        // `nodes.conf`.
         world.is_unsaved = true;
         if let Some(election) = &mut self.election {
             election.epoch = Some(epoch);
@@ -159,7 +163,8 @@ impl Failover {
         world.broadcast(&Body::VoteRequest, flags);
     }
 
-    /// A primary has voted for this node. Returns whether this node has won the election: then it must take over.
+    /// Counts the vote of a primary for this node. Returns whether this node has won the election: then it must take
+    /// over.
     pub(crate) fn on_vote(
         &mut self,
         world: &mut World,
@@ -202,7 +207,7 @@ impl Failover {
         world.must_pause_writes = matches!(stage, Some(ManualFailover::Serving { .. }));
     }
 
-    /// Gives up a manual failover that takes too long, and notices that this replica has all writes of its primary.
+    /// Aborts a manual failover that takes too long, and checks whether this replica has all writes of its primary.
     pub(crate) fn advance_manual(&mut self, world: &mut World) {
         self.end_late_manual_failover(world);
         if let Some(ManualFailover::Waiting { until, offset }) = self.manual_failover
@@ -258,7 +263,8 @@ impl Failover {
             .table
             .others()
             .filter(|(_, node)| node.primary == Some(me.id) && !node.has(NodeFlags::NO_FAILOVER));
-        // One that has just come back may still count as failed, and have no other connection than its own.
+        // A replica that has just come back may still count as failed. The only connection may be the one that the
+        // replica has opened.
         let replicas = replicas.filter_map(|(key, node)| {
             let own = node.link.map(LinkId::Outbound);
             let accepted = node.inbound.map(LinkId::Inbound);
@@ -283,7 +289,8 @@ impl Failover {
         self.offered_until.is_some_and(|until| world.time() < until) || world.must_pause_writes
     }
 
-    /// A replica of this primary wants to take over, or the primary of this replica ends and asks it to.
+    /// Begins a manual failover. The sender is a replica that wants to take over from this node, or this node's
+    /// primary that asks it to take over.
     pub(crate) fn on_manual_failover_request(&mut self, world: &mut World, sender: NodeKey) {
         if world.table.primary_of(ME) == Some(sender) && !world.settings.never_fails_over {
             world.log_node(BusEvent::Failover, sender, "asks this replica to take over");
@@ -306,7 +313,7 @@ impl Failover {
         world.log_node(BusEvent::Failover, sender, line);
     }
 
-    /// Tells the replica that takes over how much data it needs.
+    /// Tells the replica that takes over which offset it must reach.
     pub(crate) fn ping_manual_candidate(&mut self, world: &mut World) {
         if let Some(ManualFailover::Serving { replica, .. }) = self.manual_failover
             && world.replication.has_paused_writes
@@ -315,7 +322,8 @@ impl Failover {
         }
     }
 
-    /// The primary of this node may have told how much data there is in the end.
+    /// Notes the offset that this replica must reach in a manual failover, if the header shows that its primary has
+    /// paused writes.
     pub(crate) fn on_paused_primary(
         &mut self,
         world: &mut World,
@@ -362,7 +370,7 @@ fn siblings(world: &World) -> impl Iterator<Item = &Node> {
     siblings.map(|(_, node)| node)
 }
 
-/// How many working replicas have more data. The name decides between equal ones.
+/// How many working replicas have more data than this one. The node name breaks ties.
 fn rank(world: &World) -> u64 {
     let me = world.table.me();
     let is_ahead = |node: &&Node| {
@@ -373,8 +381,8 @@ fn rank(world: &World) -> u64 {
     siblings(world).filter(is_ahead).count() as u64
 }
 
-/// The delay unit. It is short if all other replicas use the short one, too; else one that waits longer could lose
-/// against this node although it has more data.
+/// The unit of the delay before an election. It is short only if all other replicas use the short unit, too.
+/// Otherwise a replica with more data could wait longer, and lose against this node.
 fn delay_unit(world: &World) -> Micros {
     let are_quick = siblings(world).all(|node| node.has(NodeFlags::LIGHT_PUBLISH));
     match are_quick {
@@ -383,8 +391,8 @@ fn delay_unit(world: &World) -> Micros {
     }
 }
 
-/// How long this node waits for votes before it stands again. The primaries of Redis vote for a replica of the same
-/// primary once in two node timeouts; others vote in each epoch, so a split vote costs little time.
+/// How long this node waits for votes before it starts a new election. Redis primaries vote for a replica of the
+/// same primary once in two node timeouts. Other primaries vote in each epoch, so a split vote costs little time.
 fn election_duration(world: &World) -> Micros {
     let timeout = world.settings.node_timeout.0;
     let mut voters = world
@@ -411,7 +419,7 @@ fn tell_siblings(world: &mut World) {
     }
 }
 
-/// A replica asks for the vote of this node.
+/// Handles a replica's request for a vote: votes for the replica, or logs why not.
 pub(crate) fn on_vote_request(world: &mut World, sender: NodeKey, header: &Header<'_>) {
     if world.table.me().slots.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! Messages that wait until `nodes.conf` has everything that they tell.
+//! Messages that are held back until `nodes.conf` contains the state that they announce.
 
 use crate::links::LinkId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// Decides what a message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageKind {
-    /// The message tells nothing of this node. It waits only for the greeting on its connection.
+    /// The message says nothing about this node. It waits only for the first message (the greeting) on its
+    /// connection.
     Neutral,
     /// The message waits for the file, unless the file cannot be written.
     AboutThisNode,
@@ -14,7 +15,7 @@ pub(crate) enum MessageKind {
     Vote,
 }
 
-/// How far the writing of the file has come.
+/// The progress of writing `nodes.conf`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileProgress {
     /// The version that will have all changes until now.
@@ -40,7 +41,7 @@ struct HeldMessage {
 #[derive(Debug, Default)]
 pub(crate) struct HeldMessages {
     messages: VecDeque<HeldMessage>,
-    /// The bytes of these messages for each connection.
+    /// The number of waiting bytes for each connection.
     bytes: BTreeMap<LinkId, usize>,
     /// The connections on which the greeting waits.
     greetings: BTreeSet<LinkId>,
@@ -72,7 +73,7 @@ impl HeldMessages {
         }
     }
 
-    /// The next message on this connection says who this node is. No other message overtakes it.
+    /// Marks the next message on `link` as the greeting, which says who this node is. No other message overtakes it.
     pub(crate) fn expect_greeting(&mut self, link: LinkId) {
         self.greetings.insert(link);
     }

@@ -34,7 +34,7 @@ pub enum BusEvent {
 }
 
 impl BusEvent {
-    /// The event of its lines in the log of a server.
+    /// The event under which the server's log shows lines of this kind.
     #[must_use]
     pub const fn log_event(self) -> LogEvent {
         match self {
@@ -64,14 +64,14 @@ pub trait ClusterHost: fmt::Debug {
     /// # Errors
     /// Contains the text for the log; the old file is unchanged.
     fn save(&mut self, text: &str) -> Result<(), HostError>;
-    /// Begins to save `text` on another thread, which wakes the event loop at the end. The save before has ended. A restart
-    /// reads the new text from then on, but `nodes.conf` may be replaced a moment later. Returns the result if that was done
-    /// at once.
+    /// Begins to save `text` on another thread, which wakes the event loop at the end. The previous save must have
+    /// ended. Once the save ends, a restart reads the new text, though `nodes.conf` may be replaced a moment later.
+    /// Returns the result if the save ends at once.
     fn start_save(&mut self, text: &str) -> Option<Result<(), HostError>> {
         Some(self.save(text))
     }
-    /// The result of [`Self::start_save`], once, when that has ended. Also an error, at any time, if `nodes.conf` could not be
-    /// replaced afterwards.
+    /// Returns the result of [`Self::start_save`] once, when the save has ended. Can also return an error later, if
+    /// `nodes.conf` could not be replaced.
     fn finished_save(&mut self) -> Option<Result<(), HostError>> {
         None
     }

@@ -1,11 +1,13 @@
 //! The journal beside `nodes.conf`: it has each new version before that file is replaced.
 //!
-//! To replace a file, the disk syncs the new one and the folder. To write into a file that has its blocks already takes a
-//! small part of that time. So a node writes a version into the journal, goes on, and replaces `nodes.conf` meanwhile.
-//! Shape: the journal has two places, which are used in turn. A write that is cut short leaves the record before.
-//! Invariant: a record counts only if `nodes.conf` has a version that the record names. Else an operator or another server has
-//! written that file since, and the file counts. The last record has no text, when `nodes.conf` has everything: so a backup
-//! of that file can be restored.
+//! Replacing a file needs a sync of the new file and of the folder. Overwriting a file that has its blocks already
+//! is much faster. So a node writes a version into the journal, goes on, and replaces `nodes.conf` meanwhile.
+//!
+//! Shape: the journal has two positions for records, used alternately. An interrupted write leaves the previous
+//! record intact.
+//! Invariant: a record is valid only if `nodes.conf` has a version that the record names. Otherwise an operator or
+//! another server has written `nodes.conf` since, and that file wins. Once `nodes.conf` is up to date, the last
+//! record has no text, so that a backup of `nodes.conf` can be restored.
 
 use dovetail_base::crc64::checksum;
 use std::sync::Arc;
@@ -49,7 +51,7 @@ impl Version {
         self.id
     }
 
-    /// The place in the journal to which the record belongs: 0 or 1.
+    /// The position of the record in the journal: 0 or 1.
     #[must_use]
     pub const fn place(&self) -> u64 {
         self.id.number % 2
@@ -71,7 +73,7 @@ impl Version {
         format!("{:016x} {rest}", checksum(rest.as_bytes())).into_bytes()
     }
 
-    /// Reads a place of the journal. `None` if it has no whole record.
+    /// Reads the record at one position of the journal. `None` if there is no whole record.
     fn read(place: &[u8]) -> Option<Self> {
         let end = place.iter().position(|byte| *byte == b'\n')?;
         let line = std::str::from_utf8(&place[..end]).ok()?;
@@ -89,7 +91,7 @@ impl Version {
     }
 }
 
-/// How far the versions of a running node have come.
+/// Tracks which versions are in the journal and which are in `nodes.conf`.
 #[derive(Debug)]
 pub struct Journal {
     /// The number of the last record.
@@ -105,8 +107,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Reads both places of the journal. Returns the text that counts instead of `file`, the contents of `nodes.conf`, if there
-    /// is one.
+    /// Reads both records of the journal. `file` is the contents of `nodes.conf`. Also returns the journal's text,
+    /// if that replaces `file`.
     #[must_use]
     pub fn read(places: [&[u8]; 2], file: &[u8]) -> (Self, Option<String>) {
         let records = places.into_iter().filter_map(Version::read);
@@ -145,17 +147,17 @@ impl Journal {
         Arc::new(Version::new(self.number, former, text))
     }
 
-    /// The journal has this version: `nodes.conf` may be replaced by it.
+    /// Notes that the journal has this version, so that it may now be written to `nodes.conf`.
     pub fn on_recorded(&mut self, version: Arc<Version>) {
         self.waiting = Some(version);
     }
 
-    /// `nodes.conf` has the latest version, and the journal has its closing record.
+    /// Notes that `nodes.conf` has the latest version, and that the journal has its closing record.
     pub const fn on_closed(&mut self) {
         self.is_open = false;
     }
 
-    /// The version that must replace `nodes.conf` now. `None` while another one does so.
+    /// The version to write to `nodes.conf` now. `None` while another version is being written.
     pub fn next_replacement(&mut self) -> Option<Arc<Version>> {
         if self.replacing.is_none() {
             self.replacing = self.waiting.take();
@@ -164,14 +166,15 @@ impl Journal {
         None
     }
 
-    /// The replacement has ended. If it has failed, the version waits again, unless a later one does.
+    /// Notes that the attempt to replace `nodes.conf` has ended. If it has failed, the version waits again, unless a
+    /// later one waits.
     pub fn on_replacement_ended(&mut self) {
         let failed = self.replacing.take();
         let failed = failed.filter(|version| version.id > self.present);
         self.waiting = self.waiting.take().or(failed);
     }
 
-    /// `nodes.conf` contains this version, or a later one.
+    /// Notes that `nodes.conf` contains this version, or a later one.
     pub fn on_present(&mut self, id: VersionId) {
         self.present = self.present.max(id);
         self.waiting.take_if(|version| version.id <= id);
@@ -183,7 +186,8 @@ impl Journal {
         self.replacing.is_some() || self.waiting.is_some()
     }
 
-    /// The record which says that `nodes.conf` has everything, if the journal lacks it. No other version is being written.
+    /// The record which says that `nodes.conf` is up to date, if the journal lacks it. Call it only while no other
+    /// version is being written.
     pub fn closing_record(&mut self) -> Option<Arc<Version>> {
         (self.is_open && !self.is_ahead()).then(|| {
             let closing = self.next("");

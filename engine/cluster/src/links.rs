@@ -13,11 +13,11 @@ use dovetail_seam::poller::{Close, SocketInfo};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// How many connections whose node has not told its name are open at most, besides one for each node that is known. Nodes
-/// greet at once, so only few are in this state at a time.
+/// The maximum number of connections from nodes that have not told their name, plus one for each known node. Nodes
+/// greet at once, so only few connections are in this state at a time.
 const STRANGERS_MAX: usize = 100;
 
-/// The first of the tickets for connections of the bus. Those of the engine around it are below.
+/// The first ticket for connections of the bus. The engine uses the lower tickets for its own connections.
 pub(crate) const FIRST_TICKET: ConnectTicket = ConnectTicket(1 << 63);
 
 /// Names a connection.
@@ -37,7 +37,7 @@ struct Outbound {
 
 #[derive(Debug)]
 struct Inbound {
-    /// The member that has opened it, once it has told its name.
+    /// The member that has opened the connection, once it has told its name.
     node: Option<NodeKey>,
     reader: FrameReader,
     output: ReplyBuf,
@@ -84,7 +84,7 @@ impl Links {
         self.uses_tls
     }
 
-    /// Whether new connections use TLS. The present ones stay as they are.
+    /// Sets whether new connections use TLS. Open connections are not affected.
     pub(crate) fn use_tls(&mut self, uses_tls: bool) {
         self.uses_tls = uses_tls;
     }
@@ -102,10 +102,11 @@ impl Links {
         self.outbound.open(link, target, &mut self.actions)
     }
 
-    /// Another node has connected. `nodes` are known.
+    /// Adds a connection that another node has opened. `nodes` is the number of known nodes.
     pub(crate) fn accept(&mut self, conn: ConnId, socket: &SocketInfo, now: Micros, nodes: usize) {
         if self.strangers >= STRANGERS_MAX + nodes {
-            // A node greets at once. So it is known before its connection is the one that has been silent for longest.
+            // Close the unidentified connection that has been silent for longest. A real node greets at once, so it
+            // is not affected.
             let strangers = self.inbound.iter().filter(|(_, link)| link.node.is_none());
             let silent = strangers.min_by_key(|(conn, link)| (link.received_at, **conn));
             if let Some(silent) = silent.map(|(conn, _)| *conn) {
@@ -186,7 +187,7 @@ impl Links {
         }
     }
 
-    /// A member has told its name on a connection that this node has accepted.
+    /// Notes which member has opened the accepted connection `conn`.
     pub(crate) fn identify(&mut self, conn: ConnId, node: NodeKey) {
         if let Some(link) = self.inbound.get_mut(&conn)
             && link.node.replace(node).is_none()
@@ -206,7 +207,7 @@ impl Links {
         }
     }
 
-    /// Takes the unprocessed bytes of a connection on which others have arrived now.
+    /// Takes the reader with the unprocessed bytes of a connection, because new bytes have arrived.
     pub(crate) fn take_reader(&mut self, link: LinkId, now: Micros) -> Option<FrameReader> {
         let reader = match link {
             LinkId::Outbound(ticket) => &mut self.outbound.get_mut(ticket)?.reader,
@@ -273,7 +274,7 @@ impl Links {
         silent.map(|(conn, _)| *conn).collect()
     }
 
-    /// The event loop has begun to connect, or could not.
+    /// Notes that the event loop has begun to connect, or could not.
     pub(crate) fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,
@@ -288,13 +289,14 @@ impl Links {
         Some(link.node)
     }
 
-    /// A connection that this node has opened is ready.
+    /// Notes that a connection opened by this node is ready. Returns the connection and its node.
     pub(crate) fn on_open(&mut self, conn: ConnId) -> Option<(LinkId, NodeKey)> {
         let (ticket, link) = self.outbound.on_open(conn)?;
         Some((LinkId::Outbound(ticket), link.node))
     }
 
-    /// A connection has ended. Returns its node, if it is known, and whether this node had opened it.
+    /// Removes a connection that has ended. Returns its node, if that is known, and whether this node had opened the
+    /// connection.
     pub(crate) fn on_closed(&mut self, conn: ConnId) -> Option<(NodeKey, bool)> {
         if let Some((_, link)) = self.outbound.on_closed(conn) {
             return Some((link.node, true));
@@ -302,7 +304,7 @@ impl Links {
         Some((self.remove_inbound(conn)?.node?, false))
     }
 
-    /// The poller reports how many bytes are not sent yet.
+    /// Notes how many bytes the poller has not sent yet.
     pub(crate) fn on_unsent(&mut self, conn: ConnId, unsent: usize) {
         match self.inbound.get_mut(&conn) {
             Some(link) => link.unsent = unsent,

@@ -14,21 +14,21 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
-/// How many nodes can be in a handshake at the same time. Gossip names the others again.
+/// How many nodes can be in a handshake at the same time. Further nodes are skipped; later gossip names them again.
 const HANDSHAKES_MAX: usize = 2_000;
 
 /// The nodes that are no members, although other nodes may name them.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    /// Nodes that were removed, and until when they must stay away.
+    /// Nodes that were removed, and until when they are banned.
     forgotten: BTreeMap<NodeId, Micros>,
-    /// Nodes that members have named but that have not answered, and when this node gave up on them.
+    /// Nodes that gossip has named but that have not answered, and when this node stopped trying.
     unreached: BTreeMap<NodeId, Micros>,
 }
 
 impl Members {
-    /// Begins to greet a node. Without an `expected` name, an operator wants it in the cluster, whoever it is: the
-    /// greeting is a MEET.
+    /// Begins a handshake with a node. No `expected` name means that an operator wants to add the node at this
+    /// address: then the greeting is a MEET.
     pub(crate) fn start_handshake(
         &mut self,
         world: &mut World,
@@ -62,14 +62,15 @@ impl Members {
         world.remove_node(key);
     }
 
-    /// An operator has told the sender to join this cluster.
+    /// Handles a MEET, which an operator has caused: lifts a ban on the sender, and begins a handshake with it.
     pub(crate) fn on_meet(&mut self, world: &mut World, link: LinkId, header: &Header<'_>) {
         self.forgotten.remove(&header.sender);
         let address = address_of(world, link, header);
         self.start_handshake(world, address, Some(header.sender));
     }
 
-    /// A message has arrived on a connection that this node has opened.
+    /// Handles a heartbeat on a connection that this node has opened: finishes the handshake, or checks that the
+    /// expected node has answered.
     pub(crate) fn on_answer(
         &mut self,
         world: &mut World,
@@ -134,7 +135,7 @@ impl Members {
         world.log_node(BusEvent::Members, key, "has joined the cluster");
     }
 
-    /// A member has sent a heartbeat on its own connection, which shows its address.
+    /// Updates a member's address from a heartbeat on a connection that the member has opened.
     pub(crate) fn on_address(
         &mut self,
         world: &mut World,
@@ -146,7 +147,8 @@ impl Members {
         move_node(world, sender, address);
     }
 
-    /// A member has told of a node. This one may not know it, and then there is no `key`, or may not reach it.
+    /// Uses the address in a gossip entry: begins a handshake with an unknown node (no `key`), or updates the
+    /// address of an unreachable one.
     pub(crate) fn on_told_address(
         &mut self,
         world: &mut World,
@@ -183,7 +185,7 @@ impl Members {
         }
     }
 
-    /// An operator has removed a node from the cluster.
+    /// Removes and bans a node, because another node reports that an operator has removed it.
     pub(crate) fn on_removal(&mut self, world: &mut World, id: NodeId, secs: u64) {
         let me = world.table.me();
         if id != me.id && Some(id) != me.primary && world.table.find_member(id).is_some() {
@@ -200,8 +202,9 @@ impl Members {
         }
     }
 
-    /// Whether a node that is no member here is one elsewhere. The tools send FORGET to each node, and an error would stop
-    /// them. But the news of the removal may have been faster, or the node had failed before this one joined.
+    /// Whether this node has heard of the non-member `id`, so that CLUSTER FORGET need not fail. Tools send FORGET
+    /// to each node, and stop at an error. The removal may have arrived by gossip first, or the node had failed
+    /// before this one joined.
     pub(crate) fn has_heard_of(&self, world: &World, id: NodeId) -> bool {
         let mut others = world.table.others();
         self.forgotten.contains_key(&id)
@@ -228,7 +231,7 @@ fn address_of(world: &World, link: LinkId, header: &Header<'_>) -> NodeAddress {
     }
 }
 
-/// Takes over the address of a node, and connects to it anew if it differs.
+/// Sets the address of a node, and reconnects if the address has changed.
 fn move_node(world: &mut World, key: NodeKey, address: NodeAddress) {
     let Some(node) = world.table.get_mut(key) else {
         return;

@@ -9,14 +9,15 @@ use dovetail_seam::machine::ConnectTicket;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Names a node in this process. Unlike its name, it stays the same while the node joins.
+/// Identifies a node within this process. Unlike the node's name, the key stays the same during the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct NodeKey(pub(crate) u32);
 
 /// This node.
 pub(crate) const ME: NodeKey = NodeKey(0);
 
-/// How a node wants to be named to clients, and further facts that only extensions tell.
+/// The names and addresses that a node announces for clients, and further facts from the extensions of its
+/// heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
     /// The host name.

@@ -311,7 +311,8 @@ impl ClusterRecord {
         text
     }
 
-    /// The text without what changes all the time, and what no restart needs: whether and when nodes have answered.
+    /// The text without the fields that change all the time and that a restart does not need: whether and when nodes
+    /// have answered.
     pub(crate) fn lasting_text(&self) -> String {
         let mut lasting = self.clone();
         for node in &mut lasting.nodes {
@@ -375,7 +376,7 @@ impl ClusterRecord {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
-                // Newer versions may have further ones.
+                // Newer versions may have further variables.
                 [_, _] => {}
                 _ => return Err(format!("'{}' has no value", pair[0])),
             }

@@ -16,11 +16,12 @@ const TICK: Micros = Micros::from_millis(100);
 const TICKS_PER_RANDOM_PING: u64 = 10;
 /// How many random nodes are compared: the one with the oldest PONG gets a PING.
 const RANDOM_CANDIDATES: usize = 5;
-/// For each this many nodes, the work for all connections is spread over one more tick.
+/// The work for all connections is spread over one more tick for each group of this many nodes.
 const NODES_PER_PART: usize = 200;
 /// How long after its last answer a node gets the next PING, in a small cluster.
 const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
-/// In a large cluster the pause grows by so much with each node, so that a node sends no more than 40 PINGs a second.
+/// In a large cluster, each node adds this many microseconds to the pause, so that a node sends at most 40 PINGs a
+/// second.
 const PING_PAUSE_PER_NODE: u64 = 25_000;
 /// The shortest time that a node has to tell its name.
 const HANDSHAKE_MIN: Micros = Micros::from_secs(1);
@@ -78,7 +79,8 @@ fn tick_parts(world: &World) -> u64 {
         .min(parts_max.max(1))
 }
 
-/// The time from the last answer of a node to the next PING. A failure is noticed so much later than the node timeout.
+/// The time from the last answer of a node to the next PING. Noticing a failure takes this time plus the node
+/// timeout.
 fn ping_pause(world: &World) -> Micros {
     let nodes = u64::try_from(world.table.len()).unwrap_or(u64::MAX);
     let suitable = Micros(nodes.saturating_mul(PING_PAUSE_PER_NODE)).max(PING_PAUSE_MIN);
@@ -105,7 +107,7 @@ fn maintain_link(world: &mut World, members: &mut Members, key: NodeKey) {
     };
     let link = LinkId::Outbound(ticket);
     let silence = node.silence(now);
-    // After a partition, an attempt may never end although the other node is heard.
+    // After a partition, an attempt to connect may hang although messages from the other node arrive.
     let is_useless = silence > half || !world.links.is_open(link);
     if is_useless && now.minus(node.link_since) > half {
         world.close_link(link);
@@ -175,7 +177,7 @@ fn random_node(world: &mut World) -> Option<NodeKey> {
     node.is_member().then_some(key)
 }
 
-/// Closes accepted connections whose node has disappeared without a word.
+/// Closes accepted connections that have been silent for too long.
 fn close_silent_links(world: &mut World) {
     let timeout = world.settings.node_timeout.max(HANDSHAKE_MIN);
     let limit = Micros(timeout.0.saturating_mul(4));
@@ -198,7 +200,7 @@ impl Node {
         self.ping_sent_at.is_none() && now.minus(answered_at) > pause
     }
 
-    /// How long the node has owed an answer, and not been heard of.
+    /// How long a PING to the node has been unanswered, with no other message from the node.
     fn silence(&self, now: Micros) -> Micros {
         let heard_at = self.heard_at;
         let since = self.ping_sent_at.map(|sent| sent.max(heard_at));

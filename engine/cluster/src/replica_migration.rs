@@ -1,4 +1,4 @@
-//! Replicas move to primaries that have none, so that the next failure finds a replica, too.
+//! Replicas move to primaries that have no replica, so that these primaries can be replaced if they fail.
 
 use crate::flags::NodeFlags;
 use crate::node::{Node, NodeKey};
@@ -13,7 +13,7 @@ const ORPHANED_FOR: Micros = Micros::from_secs(5);
 /// The primaries without a working replica.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaMigration {
-    /// Since when each of these primaries has had none.
+    /// Since when each of these primaries has had no working replica.
     orphaned_since: BTreeMap<NodeKey, Micros>,
 }
 
@@ -34,7 +34,7 @@ impl ReplicaMigration {
         if !world.settings.allows_migration || !world.is_ok || own.len() <= barrier {
             return None;
         }
-        // One replica moves at a time: of the largest shards, the one with the smallest name.
+        // One replica moves at a time: among the replicas of the largest shards, the one with the smallest name.
         let largest = replicas.values().map(Vec::len).max().unwrap_or(0);
         let candidates = replicas.values().filter(|shard| shard.len() == largest);
         if candidates.flatten().min() != Some(&me.id) {

@@ -1,10 +1,10 @@
 //! Writes `nodes.conf`, and holds back what depends on it.
 //!
-//! Shape: another thread writes the file, and this node goes on meanwhile. What changes until that has ended is in the next
-//! version. Each message waits for the version that has everything before it, and so does the view for the server. Replies
-//! to clients do the same: the server compares `ClusterBus::next_version` and `ClusterBus::saved_version`.
-//! Invariant: no message and no view depends on something that a restart would forget, except for what other nodes say
-//! about themselves, and repeat.
+//! Shape: another thread writes the file, and this node goes on meanwhile. Changes during a write go into the next
+//! version. Each message, and each view for the server, waits for the version that contains all earlier changes.
+//! Replies to clients wait, too: the server compares `ClusterBus::next_version` and `ClusterBus::saved_version`.
+//! Invariant: no message and no view depends on something that a restart would forget. The exception is what other
+//! nodes announce about themselves, because they repeat it.
 
 use crate::describe;
 use crate::failover::Failover;
@@ -19,8 +19,8 @@ use std::rc::Rc;
 
 /// The time between two attempts after the file could not be written.
 const RETRY_PAUSE: Micros = Micros::from_secs(1);
-/// How long the file may lack what other nodes say about themselves. In a new cluster, each node hears that from all others, and
-/// would write the file as many times. After a crash, they say it again.
+/// How long `nodes.conf` may lack what other nodes announce about themselves. Without this delay, a node of a new
+/// cluster would write the file once for each other node. After a crash, the other nodes announce it again.
 pub(crate) const ANNOUNCED_SAVE_PAUSE: Micros = Micros::from_secs(1);
 
 /// A version of the file that is being written.
@@ -111,7 +111,7 @@ impl Saves {
         self.error.as_ref().filter(|_| self.is_finished)
     }
 
-    /// Another node has announced new facts about itself. The file gets them after a pause.
+    /// Schedules a save after a pause, because another node has announced new facts about itself.
     pub(crate) fn save_soon(&mut self, world: &World) {
         let due = world.time().plus(ANNOUNCED_SAVE_PAUSE);
         self.save_announced_at.get_or_insert(due);
@@ -126,7 +126,7 @@ impl Saves {
     ) -> bool {
         let running = self.running.take();
         if running.is_some() {
-            // The file will have that version, whatever it has now.
+            // The running save changes the file, so the text of the last finished save is no longer valid.
             self.lasting.clear();
         }
         if let Some((text, mut save)) = self.take_version(world, ownership) {
@@ -137,7 +137,7 @@ impl Saves {
         !world.is_unsaved
     }
 
-    /// Like [`Self::save`], even if the file should have everything already.
+    /// Like [`Self::save`], but writes the file even if it seems up to date.
     pub(crate) fn save_again(
         &mut self,
         world: &mut World,
@@ -171,7 +171,8 @@ impl Saves {
         let record = describe::make_record(world, ownership);
         let lasting = record.lasting_text();
         if lasting == self.lasting {
-            // Several reasons to save can mean the same change, as when others confirm it. Each write costs two syncs.
+            // The text is unchanged, as when other nodes only confirm a change. Skip the write, which costs two
+            // syncs.
             return None;
         }
         self.begun += 1;
@@ -195,8 +196,8 @@ impl Saves {
         }
     }
 
-    /// Ends the turn: begins to write the file if it lacks something, and lets go what does not wait for it. `has_news`: the
-    /// view may have changed.
+    /// Ends the turn: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
+    /// not wait for it. `has_news`: the view may have changed.
     pub(crate) fn end_turn(
         &mut self,
         world: &mut World,
@@ -210,7 +211,7 @@ impl Saves {
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(world, ownership)));
         }
-        // Before the next version takes the view along.
+        // Do this first: the next save takes the pending view with it.
         self.show_newest_view(world, has_news);
         let may_try =
             self.error.is_none() || world.time() >= self.retry_at || world.held.has_votes();
@@ -266,7 +267,7 @@ impl Saves {
         if world.held.drop_votes() {
             failover.cancel_election();
         }
-        // No node has heard of a later vote: this one may still give it.
+        // No later vote was sent, so this node may still vote in those epochs.
         world.last_vote_epoch = self.saved_vote_epoch;
     }
 
@@ -274,7 +275,7 @@ impl Saves {
         if self.is_finished {
             return;
         }
-        // A change may have turned out to be none. Then there is no further version.
+        // A noted change may have left the text as it was. Then no further version is written.
         let is_complete = !world.is_unsaved && self.running.is_none();
         let file = FileProgress {
             needed: self.begun + u64::from(world.is_unsaved),
@@ -296,15 +297,16 @@ impl Saves {
         self.pending_view.as_ref().or(running).unwrap_or(&self.view)
     }
 
-    /// Gives the server this view, if it is another one.
+    /// Gives the server this view, if it differs from the one that the server has.
     pub(crate) fn show_view(&mut self, view: Rc<ClusterView>) {
         if self.view != view {
             self.view = view;
         }
     }
 
-    /// Shows the present view to the server, if it depends on nothing that the file lacks. A server that shall do less than
-    /// before need not wait: after a restart, the other nodes would tell it again.
+    /// Shows the present view to the server, if it depends on nothing that `nodes.conf` lacks. A view that only
+    /// takes slots or the primary role from this node need not wait: after a restart, the other nodes would report
+    /// that again.
     fn show_newest_view(&mut self, world: &mut World, is_new: bool) {
         let Some(view) = self.pending_view.take() else {
             return;

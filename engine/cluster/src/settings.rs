@@ -22,17 +22,17 @@ pub struct Settings {
     pub validity_factor: u32,
     /// `cluster-allow-replica-migration`: this node may change its primary by itself.
     pub allows_migration: bool,
-    /// `cluster-migration-barrier`: so many replicas stay with a primary.
+    /// `cluster-migration-barrier`: the minimum number of replicas that stay with a primary.
     pub migration_barrier: u32,
     /// `cluster-manual-failover-timeout`: a primary holds back writes no longer than this.
     pub manual_failover_timeout: Micros,
-    /// `cluster-blacklist-ttl`: a node that was removed stays away for so long.
+    /// `cluster-blacklist-ttl`: how long a removed node is banned.
     pub forgotten_for: Micros,
     /// `cluster-link-sendbuf-limit`: a connection with more unsent bytes is closed; 0 is no limit.
     pub unsent_bytes_max: usize,
     /// `cluster-announce-ip`.
     pub announced_ip: Option<IpAddr>,
-    /// `cluster-announce-hostname` and its relatives.
+    /// `cluster-announce-hostname` and related directives.
     pub announced: Announced,
     /// `cluster-config-save-behavior`: whether the node ends when it cannot write `nodes.conf`. Otherwise it goes on, but
     /// does not vote.
@@ -65,7 +65,7 @@ impl Settings {
         Micros(self.node_timeout.0.saturating_mul(count))
     }
 
-    /// How long the report counts that a node does not answer.
+    /// How long a report that a node does not answer stays valid.
     pub(crate) fn report_lifetime(&self) -> Micros {
         self.node_timeouts(2)
     }
@@ -107,7 +107,7 @@ impl Settings {
 }
 
 impl NodeAddress {
-    /// The ports that a node with these directives has for the others. They find out its IP address.
+    /// The ports that a node with these directives announces. The other nodes find out its IP address themselves.
     #[must_use]
     pub fn from_config(config: &Config) -> Self {
         let cluster = &config.cluster;

@@ -89,14 +89,14 @@ impl SlotSet {
         Self::from_bits(&std::array::from_fn(|at| bits[at] & !others[at]))
     }
 
-    /// The slots that this set and another one have.
+    /// The slots that are in both this set and `other`.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         let (bits, others) = (self.bits(), other.bits());
         Self::from_bits(&std::array::from_fn(|at| bits[at] & others[at]))
     }
 
-    /// Removes all slots of a set in a message. Does nothing but a test if this set is empty.
+    /// Removes all slots in `bits`, a set from a message. Returns at once if this set is empty.
     pub(crate) fn remove_all(&mut self, bits: &SlotBits) {
         if self.is_empty() {
             return;
@@ -124,7 +124,7 @@ impl SlotSet {
         ranges
     }
 
-    /// The first slot from `from` on that is in the set, or is not; `SLOTS` if there is none.
+    /// The first slot from `from` on whose membership in the set equals `is_member`; `SLOTS` if there is none.
     fn next_from(&self, from: u16, is_member: bool) -> u16 {
         let words = self
             .bits()

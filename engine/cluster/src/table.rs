@@ -60,8 +60,8 @@ impl NodeTable {
         self.by_id.remove(&node.id);
         self.suspected.remove(&key);
         if !node.is_member() && key.0 == self.last_key {
-            // Nothing refers to a node that has never joined. Without this, attempts to reach a node that is gone would use
-            // up the keys, and random draws would hardly find a node.
+            // Reuse the key: nothing refers to a node that has never joined. Otherwise attempts to reach a node that
+            // is gone would use up the keys, and random keys would rarely belong to a node.
             self.last_key -= 1;
         }
         for other in self.nodes.values_mut() {
@@ -90,7 +90,7 @@ impl NodeTable {
         self.get(key)?.is_member().then_some(key)
     }
 
-    /// Like [`Self::find_member`], for the node itself.
+    /// Like [`Self::find_member`], but returns the node instead of its key.
     pub(crate) fn member(&self, id: NodeId) -> Option<&Node> {
         self.get(self.find_member(id)?)
     }
@@ -156,18 +156,18 @@ impl NodeTable {
         self.last_key
     }
 
-    /// The primary that a node copies, if it is a known member.
+    /// The primary of a node, if that primary is a known member.
     pub(crate) fn primary_of(&self, key: NodeKey) -> Option<NodeKey> {
         self.find_member(self.get(key)?.primary?)
     }
 
-    /// Whether two nodes are the same one, or have the same data.
+    /// Whether two nodes are the same node, or belong to the same shard.
     pub(crate) fn are_one_shard(&self, one: NodeKey, other: NodeKey) -> bool {
         let shard = |key| self.get(key).and_then(|node| node.shard);
         one == other || (shard(one).is_some() && shard(one) == shard(other))
     }
 
-    /// The primary whose slots a node serves: itself or the one that it copies.
+    /// The primary whose slots a node serves: the node itself, or its primary.
     pub(crate) fn shard_primary(&self, key: NodeKey) -> Option<NodeKey> {
         match self.get(key)?.primary {
             None => Some(key),
@@ -175,12 +175,12 @@ impl NodeTable {
         }
     }
 
-    /// The primary that this node copies, if it is a known member.
+    /// This node's primary, if that primary is a known member.
     pub(crate) fn my_primary(&self) -> Option<&Node> {
         self.get(self.primary_of(ME)?)
     }
 
-    /// This node if it is a primary, and else the primary that it copies.
+    /// This node if it is a primary, and otherwise its primary.
     pub(crate) fn my_shard_primary(&self) -> Option<&Node> {
         self.get(self.shard_primary(ME)?)
     }
@@ -193,7 +193,7 @@ impl NodeTable {
             .or(self.me().shard)
     }
 
-    /// The config epoch of a node, or of the primary that it copies.
+    /// The config epoch of a node, or of its primary if it is a replica.
     pub(crate) fn shard_epoch(&self, key: NodeKey) -> u64 {
         let primary = self.shard_primary(key).unwrap_or(key);
         self.get(primary).map_or(0, |node| node.config_epoch)
@@ -223,7 +223,7 @@ impl NodeTable {
         self.owners.get(usize::from(slot)).copied().flatten()
     }
 
-    /// Gives a slot to a node, or takes it from all. Returns the former owner.
+    /// Sets or clears the owner of a slot. Returns the former owner.
     pub(crate) fn set_owner(&mut self, slot: u16, owner: Option<NodeKey>) -> Option<NodeKey> {
         let former = self.owner(slot);
         if former == owner || slot >= SLOTS {
@@ -280,7 +280,7 @@ impl NodeTable {
             );
             voters += usize::from(!node.slots.is_empty());
             assigned += node.slots.len();
-            // Simulations check this after each turn, so it takes whole ranges.
+            // Simulations run this check after each turn, so it compares whole ranges for speed.
             for (first, last) in node.slots.ranges() {
                 let owners = &self.owners[usize::from(first)..=usize::from(last)];
                 assert!(

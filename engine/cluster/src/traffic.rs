@@ -17,7 +17,7 @@ const NAMES: [&str; 11] = [
     "publishshard",
 ];
 
-/// Messages, and the bytes that they had together.
+/// A number of messages, and their total size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     /// The number of messages.
@@ -54,7 +54,7 @@ impl Traffic {
         NAMES.into_iter().zip(self.0)
     }
 
-    /// The messages of the types with these names together.
+    /// The total count for the message types in `names`.
     pub(crate) fn of(&self, names: &[&str]) -> Count {
         let wanted = self.by_type().filter(|(name, _)| names.contains(name));
         wanted.fold(Count::default(), |sum, (_, count)| sum.plus(count))

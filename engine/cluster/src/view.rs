@@ -56,7 +56,7 @@ pub struct ClusterView {
     owners: Box<[u16]>,
     /// The slots of this node.
     mine: SlotSet,
-    /// The slots of the primary that this node copies.
+    /// The slots of this node's primary.
     copied: SlotSet,
     /// Slots that leave this node, and where they go.
     pub migrating: BTreeMap<u16, NodeId>,
@@ -64,8 +64,8 @@ pub struct ClusterView {
     pub importing: BTreeMap<u16, NodeId>,
     /// Hold back all writes: a replica takes over, and needs the last ones.
     pub must_pause_writes: bool,
-    /// The slots whose keys this node serves without a further look: they are its own, they do not move, and the
-    /// cluster works.
+    /// The slots that this node serves without further checks: it owns them, they do not move, and the cluster
+    /// works.
     served: SlotSet,
 }
 
@@ -100,7 +100,7 @@ impl ClusterView {
         }
     }
 
-    /// Notes which slots need no further look, when all else in the view is set.
+    /// Computes the slots that this node serves without further checks. Call it when the rest of the view is set.
     pub(crate) fn note_served_slots(&mut self) {
         if self.is_ok {
             self.served.clone_from(&self.mine);
@@ -110,7 +110,7 @@ impl ClusterView {
         }
     }
 
-    /// Whether this node serves all keys of a slot without a further look.
+    /// Whether this node serves all keys of a slot without further checks.
     #[must_use]
     #[inline]
     pub fn serves(&self, slot: u16) -> bool {
@@ -149,8 +149,8 @@ impl ClusterView {
         self.owners.get(usize::from(slot)) == Some(&0)
     }
 
-    /// Whether this node does nothing more in this view than in another one: it has the same role or is a replica now, and it has
-    /// no further slots.
+    /// Whether this view allows this node no more than `other` does: the node has the same role or is a replica now,
+    /// and it has no additional slots.
     pub(crate) fn allows_no_more_than(&self, other: &Self) -> bool {
         if self.nodes.is_empty() || other.nodes.is_empty() {
             return false;
@@ -165,7 +165,7 @@ impl ClusterView {
             && (self.importing.iter()).all(|(slot, from)| other.importing.get(slot) == Some(from))
     }
 
-    /// This view without the slots of this node that it does not have in a newer one. `None` if there are none.
+    /// A copy of this view without the slots that this node has lost in `newer`. `None` if it has lost none.
     pub(crate) fn without_lost_slots(&self, newer: &Self) -> Option<Self> {
         let lost = self.mine.without(&newer.mine);
         if lost.is_empty() {
@@ -200,13 +200,13 @@ impl ClusterView {
         }
     }
 
-    /// Whether this node has the keys of a slot: as its owner, or as a replica of that.
+    /// Whether this node has the keys of a slot: as the owner, or as a replica of the owner.
     #[must_use]
     pub fn is_in_my_shard(&self, slot: u16) -> bool {
         self.slots_of_shard().has(slot)
     }
 
-    /// The primary that this node copies, if it is known.
+    /// This node's primary, if it is known.
     #[must_use]
     pub fn my_primary(&self) -> Option<&NodeView> {
         let primary = self.me().primary?;

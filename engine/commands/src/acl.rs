@@ -109,7 +109,7 @@ fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: how many users were there.
+/// Replies: how many of the users existed and were deleted.
 fn deluser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
         return Err(CmdError::fixed(replies::DEFAULT_USER_STAYS));
@@ -148,8 +148,8 @@ fn dryrun(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: the password in hexadecimal digits. The process draws it: the engine's own random numbers decide replies,
-/// from which others could be computed.
+/// Replies: the password in hexadecimal digits. The random bits come from the process, not from the engine: replies
+/// reveal the engine's random numbers, so a client could predict them.
 fn genpass(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let bits = match args.len() {
         2 => None,

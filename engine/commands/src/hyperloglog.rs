@@ -210,7 +210,7 @@ fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {
     usize::try_from(ctx.config.encodings.hll_sparse_max_bytes).unwrap_or(usize::MAX)
 }
 
-/// The body of a record that stores `bytes`. Takes them if they do not fit into the record.
+/// The body of a record that stores `bytes`. Moves them out of the vector if they do not fit into the record.
 fn body_of(bytes: &mut Vec<u8>) -> NewBody<'_, Value> {
     if bytes.len() <= INLINE_BYTES_MAX {
         NewBody::Bytes(bytes)
@@ -243,7 +243,7 @@ fn add(
     }
 }
 
-/// All HyperLogLogs of the request together. Keys that do not exist count as empty.
+/// The union of all HyperLogLogs in the request. Keys that do not exist count as empty.
 fn union_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<Union, CmdError> {
     let mut union = Union::default();
     let mut outcome = Ok(());

@@ -29,7 +29,7 @@ mod zsets;
 
 use dovetail_context::command::{Document, Spec};
 
-/// The families from which a sentinel takes rows, and the text of INFO.
+/// The parts that a sentinel reuses: some families of commands, and the text of INFO.
 pub mod shared {
     use super::{Spec, acl, client, connection, pubsub, replication, server};
 

@@ -84,7 +84,7 @@ fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 fn exec(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if conditions(args).any(|condition| condition.is_err()) {
         discard_transaction(ctx);
-        // Redis has no conditions, and refuses all arguments like this.
+        // EXEC has no conditions in Redis, which refuses any argument with this error.
         return Err(CmdError::fixed(
             "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
         ));
@@ -142,7 +142,7 @@ enum Wanted<'a> {
     Different(&'a [u8]),
 }
 
-/// Reads the conditions of EXEC one by one. Nothing follows an error.
+/// Reads the conditions of EXEC one by one. The iterator ends after the first error.
 fn conditions<'a>(args: &Args<'a>) -> impl Iterator<Item = Result<Condition<'a>, CmdError>> {
     let mut options = Options::from(args, 1);
     let mut is_over = false;

@@ -71,7 +71,7 @@ impl MaxmemoryPolicy {
 choices! {
     /// The system interface with which the server waits for socket events.
     PollerChoice {
-        /// The best one that the system supports.
+        /// The best poller that the system supports.
         Auto = "auto",
         /// select(2).
         Select = "select",
@@ -149,7 +149,7 @@ choices! {
         Upstart = "upstart",
         /// systemd: the server writes to the notification socket.
         Systemd = "systemd",
-        /// The one that the environment variables name.
+        /// The supervisor that the environment variables indicate.
         Auto = "auto",
         /// None.
         No = "no",
@@ -205,8 +205,8 @@ choices! {
         OnEmptyDb = "on-empty-db",
         /// Always; the replica serves its old data until the snapshot is complete.
         SwapDb = "swapdb",
-        /// When the replica has no data. Other servers first delete the old data; here they stay until a whole snapshot is
-        /// there.
+        /// When the replica has no data. Redis and Valkey first delete the old data; this server keeps them until
+        /// the whole snapshot has arrived.
         FlushBeforeLoad = "flush-before-load",
     }
     /// Which copies of the dataset must have a write before the client gets its reply.
@@ -302,7 +302,7 @@ choices! {
         No = "no",
         /// Clients must present a valid certificate.
         Yes = "yes",
-        /// The server verifies one if the client presents it.
+        /// The server verifies a certificate if the client presents one.
         Optional = "optional",
     }
     /// Which field of a TLS client's certificate is its user name.

@@ -39,16 +39,16 @@ pub enum Mutability {
     Mutable,
     /// Only at start.
     StartOnly,
-    /// At start, and by CONFIG SET if `enable-protected-configs` allows it.
+    /// The directive can be set at start, and by CONFIG SET if `enable-protected-configs` allows it.
     Protected,
 }
 
 /// Where a directive is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
-    /// In CONFIG GET and in the documents.
+    /// CONFIG GET and the generated documents show the directive.
     Shown,
-    /// In CONFIG GET by its exact name only.
+    /// CONFIG GET shows the directive only when asked for its exact name.
     Hidden,
     /// Only in configuration files; CONFIG GET and SET do not know the directive.
     FileOnly,
@@ -59,8 +59,8 @@ pub enum Visibility {
 pub enum Effect {
     /// The directive works.
     Live,
-    /// The server accepts the value, but it has no effect yet. That is allowed only if no operator relies on
-    /// the directive for the safety of data or of access. The text says why the server does well without it.
+    /// The server accepts the value, but it has no effect yet. That is allowed only if no operator relies on the
+    /// directive for the safety of data or of access. The text says why ignoring it is safe.
     Later(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
     /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator
@@ -135,7 +135,8 @@ impl Directive {
         }
     }
 
-    /// The lines that set the value in `config` after any earlier lines of the directive, without the name.
+    /// The lines, without the directive's name, that set the value in `config` and override any earlier lines of the
+    /// directive.
     pub(super) fn replacing_lines(&self, config: &Config) -> Vec<Vec<u8>> {
         let lines = (self.replacing_lines)(config, &self.kind);
         debug_assert!(

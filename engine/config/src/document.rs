@@ -89,7 +89,7 @@ pub fn render_default_conf() -> String {
     out
 }
 
-/// Writes the defaults of the directives with a `wanted` effect as comments, by group.
+/// Writes, as comments and by group, the defaults of the directives whose effect `wanted` accepts.
 fn bare_defaults(out: &mut String, default: &Config, wanted: fn(Effect) -> bool) {
     for group in GROUPS {
         let rows = shown(group, wanted);
@@ -150,7 +150,7 @@ fn rule(title: &str) -> String {
     "-".repeat(WIDTH.saturating_sub(title.len()))
 }
 
-/// Writes the comment line with the allowed values, when the directive can be set, and its aliases.
+/// Writes the comment line that gives the directive's allowed values, when it can be set, and its aliases.
 fn describe(out: &mut String, row: &Directive) {
     let aliases = match row.aliases {
         [] => String::new(),

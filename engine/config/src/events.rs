@@ -96,7 +96,7 @@ impl EventClasses {
     pub const ARRAY: Self = Self(1 << 16);
     /// `p`: commands for path hashes, a type that only Valkey has.
     pub const PATH_HASH: Self = Self(1 << 17);
-    /// `A`: every class above `m`, and `d`.
+    /// `A`: all classes that are listed before `m`, and `d`.
     pub const ALL: Self = Self(
         Self::GENERIC.0
             | Self::STRING.0
@@ -193,7 +193,8 @@ impl fmt::Debug for EventClasses {
 impl Setting for EventClasses {
     fn parse(&self, _: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
         let classes = Self::from_letters(single(words)?);
-        // A file must not stop the start for them, and the log has a warning. A client gets an error at once.
+        // The letters for hash fields have no effect. In a file they only cause a warning, so that the server
+        // starts; a client gets an error.
         let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();
         classes.filter(is_known).ok_or(UNKNOWN_CLASS)
     }

@@ -98,7 +98,8 @@ pub struct Config {
     pub startup: Startup,
     /// Directives for tests and debugging.
     pub test_aids: TestAids,
-    /// Whether the memory is limited, if the server runs in the image for containers, which has defaults of its own.
+    /// `Some` if the server runs in the container image, which has its own defaults. The value says whether the
+    /// container has a memory limit.
     container: Option<bool>,
 }
 
@@ -112,12 +113,12 @@ impl Config {
         };
         // The operator decides who can reach a container over the network, so protected mode is not needed.
         config.network.protected_mode = false;
-        // Without a limit of its own, the server is killed when it reaches that of the container.
+        // Without `maxmemory`, the server would be killed when it reaches the memory limit of the container.
         config.memory.maxmemory.is_auto = has_memory_limit;
         config
     }
 
-    /// The values of all directives that no line sets.
+    /// The default configuration, which gives the value of every directive that no line sets.
     fn defaults(&self) -> Self {
         self.container
             .map_or_else(Self::default, Self::in_container)

@@ -9,7 +9,7 @@ use std::fmt::{self, Write as _};
 const WRONG_PERCENTILE: ConfigError =
     ConfigError::Syntax("Invalid latency-tracking-info-percentiles parameters");
 
-/// Saves a snapshot when both numbers are reached.
+/// A `save` rule: the server saves a snapshot when both the time and the number of changes are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
     /// Seconds since the last snapshot.
@@ -74,7 +74,7 @@ impl Setting for SavePoints {
             .collect()
     }
 
-    /// Save points add up, so the first line removes the earlier ones.
+    /// `save` lines add up, so the first line returned here clears the earlier save points.
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
         let points = self.lines(kind, self).into_iter().map(|line| line.value);
         let points = points.filter(|line| line != EMPTY);
@@ -457,7 +457,7 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// Shut down even if saving fails, or if `safe` forbids it.
     pub force: bool,
-    /// Go on while this node of a cluster serves hash slots.
+    /// Refuse to shut down while this node of a cluster serves hash slots.
     pub safe: bool,
     /// Let a replica take over first. This is always tried, as long as `now` does not forbid it.
     pub failover: bool,
@@ -468,7 +468,7 @@ impl ShutdownOptions {
         "default", "save", "nosave", "now", "force", "safe", "failover",
     ];
 
-    /// The option that a word stands for, in any case of its letters.
+    /// The flag that `word` names, ignoring case.
     pub fn named(&mut self, word: &[u8]) -> Option<&mut bool> {
         Some(match word.to_ascii_lowercase().as_slice() {
             b"save" => &mut self.save,

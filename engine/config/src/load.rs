@@ -101,8 +101,8 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// The part of `line` that an error message shows: of a `user` line, which may contain passwords, and of one that needs
-/// a missing feature, only the directive and its first value.
+/// The part of `line` that an error message shows. It is only the directive and its first value if the line needs a
+/// missing feature or is a `user` line, which may contain passwords.
 fn shown(line: &[u8], reason: &ConfigError) -> String {
     let text = String::from_utf8_lossy(line);
     let mut words = text.split_ascii_whitespace();
@@ -282,8 +282,8 @@ impl Loader<'_> {
         }
     }
 
-    /// Remembers the first line that makes its directive ask for a missing feature. A later line may take it
-    /// back, so this is an error only at the end.
+    /// Remembers the first line whose value needs a missing feature. A later line may override the value, so this
+    /// becomes an error only at the end.
     fn note_missing_feature(&mut self, row: &Directive, number: usize, line: &[u8]) {
         if let Err(reason) = row.check_feature(self.config) {
             let first = self.missing.entry(row.name);

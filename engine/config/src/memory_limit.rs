@@ -8,8 +8,8 @@ use super::setting::{Kind, OrAuto, Setting, Source};
 pub struct MemoryLimit {
     /// The limit in bytes; 0 is no limit.
     pub bytes: u64,
-    /// Whether the server derives it from the memory that it may use. The host does this, because only it knows the
-    /// process: before the start, and in `Host::reconfigure`. Until then, `bytes` is 0.
+    /// Whether the server derives the limit from the memory that it may use. The host computes it before the start
+    /// and in `Host::reconfigure`, because only the host knows the process. Until then, `bytes` is 0.
     pub is_auto: bool,
 }
 
@@ -31,7 +31,7 @@ impl Setting for MemoryLimit {
         })
     }
 
-    /// The bytes, also if the server has chosen them: monitoring programs expect a number.
+    /// Shows the number of bytes even for `auto`, because monitoring programs expect a number.
     fn render(&self, _: &Kind) -> Vec<u8> {
         self.bytes.to_string().into_bytes()
     }

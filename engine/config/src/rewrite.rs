@@ -31,7 +31,7 @@ enum IncludedChange {
 /// The new lines of one directive or of the users. They replace its old lines; the rest is appended.
 struct NewLines {
     owner: LineOwner,
-    /// Whether the old file has a line of this owner.
+    /// Whether the old file has a line for this directive, or for the users.
     is_present: bool,
     lines: Vec<(Vec<u8>, Need)>,
 }
@@ -78,7 +78,8 @@ impl Config {
         adjust: fn(&mut Need),
     ) -> Vec<u8> {
         if self.cluster.cluster_enabled && self.replication.replicaof.0.is_some() {
-            // The cluster decides about the role, and `nodes.conf` has it. With both, a server would not start.
+            // In a cluster, `nodes.conf` stores the node's role. The server would not start if this file had
+            // `replicaof` too.
             let mut config = self.clone();
             config.replication.replicaof = ReplicaOf(None);
             return config.rewrite_lines(old, users, adjust);
@@ -99,8 +100,8 @@ impl Config {
         assemble(old, new)
     }
 
-    /// The treatment of an old line of a directive in a file with `include` lines. `is_before`: an `include` line follows,
-    /// which would override a new line here.
+    /// Decides what happens to an old line of a directive in a file with `include` lines. `is_before`: an `include`
+    /// line follows, which would override a new line here.
     fn beside_includes(&self, name: &'static str, line: &[u8], is_before: bool) -> OldLine {
         match self.change_of_included(name) {
             Some(IncludedChange::None) if is_before => OldLine::Unchanged(line.to_vec()),
@@ -189,7 +190,7 @@ fn new_line(name: &str, value: &[u8]) -> Vec<u8> {
     [name.as_bytes(), b" ", value].concat()
 }
 
-/// Replaces the lines of one owner, and copies all others.
+/// Replaces the lines of one directive, or of the users, and copies all others.
 fn replace_lines_of(old: &[u8], new: NewLines) -> Vec<u8> {
     let old = text::lines(old).map(|(_, line)| match classify(line, true) {
         OldLine::Replaceable(found) if found == new.owner => OldLine::Replaceable(found),

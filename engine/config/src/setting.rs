@@ -133,7 +133,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// A line that a file needs unless it has the default value.
+    /// A line that is always written, unless `is_default`: then it only replaces an existing line.
     pub(super) const fn new(value: Vec<u8>, is_default: bool) -> Self {
         let needed = match is_default {
             true => Need::IfPresent,
@@ -175,7 +175,7 @@ pub trait Setting: Clone + PartialEq {
         vec![Line::new(self.file_text(kind), self == default)]
     }
 
-    /// The lines that lead to this value whatever earlier lines of the directive have set.
+    /// The lines that set this value, regardless of what earlier lines of the directive have set.
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
         let lines = self.lines(kind, self);
         if lines.is_empty() {
@@ -442,7 +442,7 @@ impl Setting for MemoryOrPercent {
 
     fn render(&self, _: &Kind) -> Vec<u8> {
         match self {
-            // The bytes, also if the server has chosen them: monitoring programs expect a number.
+            // Show the number of bytes even for `auto`, because monitoring programs expect a number.
             Self::Auto(bytes) | Self::Bytes(bytes) => bytes.to_string().into_bytes(),
             Self::Percent(percent) => format!("{percent}%").into_bytes(),
         }

@@ -15,7 +15,7 @@ use dovetail_resp::ReplyBuf;
 pub(crate) fn check_world(world: &World) {
     world.clients.check();
     if world.scripts.busy.is_none() {
-        // The transaction of a suspended script is counted with its client until it ends.
+        // Skipped while a script is suspended: its transaction still counts as memory of its client.
         let spare = world.outputs.spare.iter().map(ReplyBuf::capacity);
         world.clients.check_memory(spare.sum());
     }
@@ -224,8 +224,7 @@ fn check_buffers(world: &World) {
     );
 }
 
-/// The commands of the primary and of the log run in the name of a client that is there only as long as they
-/// do.
+/// Asserts that the internal clients for the primary and for the log exist only while their commands can run.
 fn check_internal_clients(world: &World) {
     assert_eq!(
         world.clients.get(PRIMARY).is_some(),

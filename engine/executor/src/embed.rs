@@ -20,7 +20,7 @@ pub struct NullHost;
 
 /// The system's error number for an operation that is not implemented (ENOSYS).
 const NOT_IMPLEMENTED: i32 = 38;
-/// The error of all that [`NullHost`] refuses.
+/// The error for every call that [`NullHost`] refuses.
 const NO_PROCESS: &str = "this engine runs without a server process";
 
 impl Host for NullHost {

@@ -12,7 +12,7 @@ use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
 use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};
 
 impl Engine {
-    /// An event loop has started: the first one, or the next one with another poller.
+    /// Prepares the engine for an event loop that has started: the first one, or the next one with another poller.
     pub(crate) fn on_start(&mut self, poller: &'static str) {
         let world = &mut self.world;
         let before = std::mem::replace(&mut world.observed.stats.poller, poller);

@@ -303,7 +303,7 @@ impl Machine for Engine {
     }
 
     fn check_without_data(&self) {
-        // The last turn leaves its work undone, because the process ends.
+        // The last turn before the process ends may leave work undone.
         if self.world.orders.shutdown == Shutdown::Running {
             check_world(&self.world);
             self.requests.check();

@@ -32,7 +32,8 @@ pub(crate) enum ConnectionEvent<'a> {
     Ended(Option<SystemError>),
 }
 
-/// Translates an event of the poller, if it concerns such a connection and the part that has opened it must know.
+/// Translates an event of the poller, if it concerns an outbound connection and the part that has opened it needs
+/// the event.
 pub(crate) fn outbound_event<'a>(
     world: &mut World,
     event: &'a Event<'_>,

@@ -54,7 +54,7 @@ pub(crate) fn request_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) 
     }
 }
 
-/// The flags of queued commands together.
+/// The combined flags of the queued commands.
 pub(crate) fn flags_of_all(ctx: &Ctx<'_>, queue: &[QueuedCommand]) -> RequestFlags {
     let flags = queue.iter().map(|queued| {
         let flags = effective_flags(ctx, queued.command, &queued.args.args());

@@ -74,7 +74,7 @@ impl Signals {
     }
 }
 
-/// Whether a shutdown waits for the first base of the log, and that is there.
+/// Whether a shutdown waits for the first base of the log, and that base exists now.
 fn has_awaited_base(world: &World) -> bool {
     world.persist.shutdown_after_rewrite.is_some() && !world.persist.progress().needs_base
 }
@@ -121,13 +121,13 @@ pub(crate) fn shut_down_now(world: &mut World, options: ShutdownOptions) {
     }
 }
 
-/// Whether another node of the cluster has taken over from this one, which was its primary.
+/// Whether another node of the cluster has replaced this node as the primary.
 fn has_handed_over(world: &World) -> bool {
     world.cluster.is_some() && world.replication.is_replica()
 }
 
-/// Saves beside the wait for replicas: the program that has asked for the shutdown may kill the process before the wait is over,
-/// as containers do after ten seconds.
+/// Begins the last snapshot while the shutdown still waits for replicas: the process may be killed before the wait
+/// is over, as containers are after ten seconds.
 pub(crate) fn begin_last_save(world: &mut World) {
     let end = world.replication.backlog.end();
     let is_sealed = world.replication.sealed_offset.is_some();
@@ -138,7 +138,7 @@ pub(crate) fn begin_last_save(world: &mut World) {
     if !is_wanted || !is_sealed || ending.saved_at.is_some() || world.orders.is_cron_paused {
         return;
     }
-    // The log may need its new base, and has all changes.
+    // Do not cancel a rewrite: the log may need its new base, and has all changes anyway.
     if world.persist.is_rewriting() {
         return;
     }
@@ -148,7 +148,7 @@ pub(crate) fn begin_last_save(world: &mut World) {
     let _logged = start_save(&mut world.ctx(), SaveKind::Snapshot);
 }
 
-/// Whether the last snapshot of [`begin_last_save`] has, or will have, all that there is.
+/// Whether the snapshot begun by [`begin_last_save`] has, or will have, all changes.
 fn has_last_save(world: &World) -> bool {
     let ending = world.replication.pending_shutdown.as_ref();
     let saved_at = ending.and_then(|ending| ending.saved_at);
@@ -223,7 +223,7 @@ pub(crate) fn continue_shutdown(world: &mut World, requests: &mut Requests) {
     }
 }
 
-/// Sends the clients that wait for their writes to the new primary, and ends the process.
+/// Redirects the clients whose writes were postponed to the new primary, and ends the process.
 fn end_after_handover(world: &mut World, requests: &mut Requests) {
     let Some(ending) = world.replication.pending_shutdown.take() else {
         return;

@@ -106,8 +106,8 @@ impl Random {
     }
 }
 
-/// The CPU time of this thread in nanoseconds, with a precision of a few milliseconds; the clock, if the
-/// kernel does not report it.
+/// The CPU time of this thread in nanoseconds, with a precision of a few milliseconds. Uses elapsed time if the
+/// kernel does not report CPU time.
 fn cpu_ns() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let start = START.get_or_init(Instant::now);

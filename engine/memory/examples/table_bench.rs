@@ -92,7 +92,7 @@ fn fill(keys: u64) -> (Bytes16, u64, u64) {
     (store, total, least.into_iter().max().unwrap_or(0))
 }
 
-/// The CPU time of this thread in nanoseconds; the clock, if the kernel does not report it.
+/// The CPU time of this thread in nanoseconds. Uses elapsed time if the kernel does not report CPU time.
 fn cpu_ns() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let start = START.get_or_init(Instant::now);

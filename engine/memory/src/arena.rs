@@ -7,7 +7,7 @@ use crate::chunked_vec::ChunkedVec;
 
 /// An index that no item has. It marks the end of a list.
 pub(crate) const NONE: u32 = u32::MAX;
-/// The largest number of free cells at the end that one removal frees.
+/// One removal releases at most this many free cells from the end of the arena.
 const TRIMMED: usize = 4;
 
 #[derive(Clone, Debug)]

@@ -1,15 +1,16 @@
 //! Captures the records of a store as they are at one instant, while the store goes on changing.
 //!
-//! Shape: the owner of the store lets [`Store::capture_some`](crate::Store::capture_some) show the records in small steps. Before anything changes in
-//! a home bucket whose records were not shown yet, the store shows them first. Each segment has a bit for each of its
-//! home buckets that was shown. Splitting a segment copies the bits, because a record never changes its home bucket.
-//! Long records are shown in parts, after the others of their home bucket. A locator finds such a record again, wherever
-//! it is by then. Before it changes itself, the rest of it is shown.
-//! Invariants: 1. each record of the instant is shown exactly once, unchanged; 2. no later record is shown; 3. all
-//! segments before the position of the capture are shown, except for long records that are still waiting; 4. at most one
-//! record is shown in part.
-//! Cost: without a capture, one test for each change. A change shows at most the short records of one home bucket, or of two
-//! small segments that it merges, and the record that changes.
+//! Shape: to *show* a record is to pass it to the receiver of the capture. The owner of the store calls
+//! [`Store::capture_some`](crate::Store::capture_some) to show the records in small steps. Before anything changes
+//! in a home bucket whose records were not shown yet, the store shows them first. Each segment has a bit for each of
+//! its home buckets that was shown. Splitting a segment copies the bits, because a record never changes its home
+//! bucket. Long records are shown in parts, after the other records of their home bucket. A locator finds such a
+//! record again, even if it has moved. Before a long record changes, the rest of it is shown.
+//! Invariants: 1. each record that existed at the start is shown exactly once, unchanged; 2. no later record is
+//! shown; 3. all segments before the position of the capture are shown, except for long records that are still
+//! waiting; 4. at most one record is shown in part.
+//! Cost: without a capture, one test for each change. A change shows at most the short records of one home bucket,
+//! or of two small segments that it merges, and the record that changes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -21,12 +22,12 @@ use crate::radix_queue::Locator;
 use crate::segment::Segment;
 use crate::table::{Among, Table};
 
-/// So many home buckets ahead, records are loaded into the processor's cache.
+/// The capture prefetches records this many home buckets ahead.
 const HOMES_AHEAD: usize = 3;
 
 /// Gets the records of a store.
 pub trait Capture<T> {
-    /// Whether a record should be taken in parts, because one piece would take too long.
+    /// Whether a record should be taken in parts, because taking it at once would take too long.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;
     /// Takes a record as it was when the capture began. Only its access clock and mark may be newer.
     fn take(&self, entry: EntryRef<'_, T>);
@@ -35,10 +36,10 @@ pub trait Capture<T> {
     fn take_part(&self, entry: EntryRef<'_, T>) -> bool;
 }
 
-/// Long records that are not shown completely, although their home buckets count as shown.
+/// Long records that the receiver has not got completely, although their home buckets are marked as captured.
 #[derive(Debug, Default)]
 struct LongRecords {
-    /// No other record has one of these locators.
+    /// The locators of long records that wait to be captured. Each identifies exactly one record.
     waiting: BTreeSet<Locator>,
     /// The one of which a part was shown.
     begun: Option<Locator>,
@@ -47,9 +48,9 @@ struct LongRecords {
 /// A capture in progress.
 struct Capturing<T> {
     to: Rc<dyn Capture<T>>,
-    /// Tells the bits of this capture from those of earlier ones.
+    /// The running number of this capture. It distinguishes its bits in a segment from those of earlier captures.
     number: u64,
-    /// All segments with smaller prefixes are shown.
+    /// The prefix at which the capture continues: all segments before it are captured.
     next: u32,
     long: RefCell<LongRecords>,
 }
@@ -59,7 +60,7 @@ impl<T> Capturing<T> {
         segment.captured(self.number) >> home & 1 == 1
     }
 
-    /// The long record of which a part is shown next.
+    /// The locator of the long record whose next part is captured next.
     fn next_long(&self) -> Option<Locator> {
         let long = self.long.borrow();
         long.begun.or_else(|| long.waiting.first().copied())
@@ -69,7 +70,7 @@ impl<T> Capturing<T> {
         self.long.borrow().waiting.contains(&locator)
     }
 
-    /// Shows the next part of a long record.
+    /// Passes the next part of a long record to the receiver.
     fn show_part(&self, locator: Locator, entry: EntryRef<'_, T>) {
         let is_complete = self.to.take_part(entry);
         let long = &mut *self.long.borrow_mut();
@@ -90,7 +91,8 @@ impl<T> Capturing<T> {
         }
     }
 
-    /// Shows the records of a home bucket. Long ones wait until later, except for the one at `changing`.
+    /// Passes the records of a home bucket to the receiver. Long ones are queued for later, except for the one at
+    /// `changing`.
     fn show_home(
         &self,
         table: &Table<T>,
@@ -126,7 +128,7 @@ impl<T> Capturing<T> {
     }
 }
 
-/// The captures of one store, one at a time.
+/// The capture state of one store. At most one capture runs at a time.
 pub(crate) struct Captures<T> {
     running: Option<Capturing<T>>,
     /// The number of captures that have begun.
@@ -143,7 +145,8 @@ impl<T> Captures<T> {
 
     pub(crate) fn begin(&mut self, table: &Table<T>, to: Rc<dyn Capture<T>>) {
         self.begun += 1;
-        // An empty store has nothing to show. Its first segment would look like an old one.
+        // An empty store needs no capture. A segment created later would be mistaken for one that existed at the
+        // start.
         self.running = (!table.is_empty()).then(|| Capturing {
             to,
             number: self.begun,
@@ -157,7 +160,7 @@ impl<T> Captures<T> {
         self.running.is_some()
     }
 
-    /// Whether a long record is shown in part.
+    /// Whether a long record is partly captured.
     pub(crate) fn has_begun_record(&self) -> bool {
         let capturing = self.running.as_ref();
         capturing.is_some_and(|it| it.long.borrow().begun.is_some())
@@ -167,7 +170,7 @@ impl<T> Captures<T> {
         self.running = None;
     }
 
-    /// Shows the next records as long as `goes_on` returns true.
+    /// Passes the next records to the receiver, as long as `goes_on` returns true.
     pub(crate) fn show_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
         while let Some(capturing) = &self.running {
             if let Some(locator) = capturing.next_long() {
@@ -199,7 +202,8 @@ impl<T> Captures<T> {
         }
     }
 
-    /// Must be called before the record of `probe` changes, and before it is inserted: shows what was not shown yet.
+    /// Captures the records that a change at `probe` could affect, unless that is already done. Call it before the
+    /// record of `probe` is changed or inserted.
     #[inline]
     pub(crate) fn before_change(&self, table: &Table<T>, probe: Probe) {
         if let Some(capturing) = &self.running {
@@ -207,7 +211,8 @@ impl<T> Captures<T> {
         }
     }
 
-    /// Must be called before a segment is merged with another one, whose records may be shown already.
+    /// Captures the remaining home buckets of `segment`. Call it before a merge, because the other segment may be
+    /// captured already.
     pub(crate) fn before_merge(&self, table: &Table<T>, segment: &Segment) {
         if let Some(capturing) = &self.running {
             for home in 0..HOME_BUCKETS {
@@ -232,7 +237,7 @@ fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
     entry.expect("a long record is shown completely before it is removed")
 }
 
-/// Whether no two records of a home bucket have this locator.
+/// Whether exactly one record of the home bucket has this locator.
 fn is_only_one(segment: &Segment, home: usize, locator: Locator) -> bool {
     let mut found = 0;
     segment.each_of_home(home, |place| {

@@ -22,13 +22,14 @@ const LEAVING_MAX: usize = 256;
 struct Chunk {
     base: NonNull<u8>,
     bytes: usize,
-    /// A number that grows with each chunk of the pool. The open chunk with the lowest one is used first.
+    /// The running number of the chunk in its pool. Cells come from the open chunk with the lowest number first.
     age: u64,
     used: usize,
     /// The first cell that was never allocated.
     fresh: usize,
     free: Vec<usize>,
-    /// A compaction empties the chunk: it gives cells only if no other chunk has any.
+    /// Whether a compaction is emptying this chunk. Its cells are then allocated only if no other chunk has a free
+    /// one.
     is_leaving: bool,
 }
 
@@ -40,9 +41,10 @@ pub(crate) struct CellPool {
     chunks: BTreeMap<usize, Chunk>,
     /// Age and address of the chunks with a free cell.
     open: BTreeSet<(u64, usize)>,
-    /// Age and address of the chunks with a free cell that a compaction empties.
+    /// Age and address of the chunks that a compaction is emptying and that have a free cell.
     leaving: BTreeSet<(u64, usize)>,
-    /// The address of the empty chunk. It is kept, so that alternating calls do not acquire and release it.
+    /// The address of the one empty chunk that is kept, so that alternating allocations and frees do not acquire and
+    /// release a chunk each time.
     spare: Option<usize>,
     acquired: u64,
     chunk_bytes: usize,

@@ -25,8 +25,8 @@ fn crc16_in_words(bytes: &[u8], stop: u8) -> Option<u16> {
     checksum(bytes, stop, fold, reduce)
 }
 
-/// The checksum with the help of two functions. `fold` adds the next eight bytes to a polynomial: it may take another one
-/// with the same remainder. `reduce` returns the remainder of a polynomial times x^16.
+/// Computes the checksum with two helper functions. `fold` appends the next eight bytes to a polynomial, and may
+/// return any polynomial with the same remainder. `reduce` returns the remainder of a polynomial times x^16.
 #[inline(always)]
 fn checksum(
     bytes: &[u8],
@@ -50,7 +50,7 @@ fn checksum(
     unless_found(reduce(sum), found != 0)
 }
 
-/// The lowest 16 bits of `crc`, unless a byte was found that must not be there.
+/// The lowest 16 bits of `crc`; `None` if the stop byte was found.
 #[inline(always)]
 fn unless_found(crc: u64, is_found: bool) -> Option<u16> {
     let [.., high, low] = crc.to_be_bytes();
@@ -70,17 +70,17 @@ fn short_word(bytes: &[u8]) -> u64 {
     }
 }
 
-/// Not 0 exactly if a byte of `word` is `stop`.
+/// Returns a nonzero value exactly if a byte of `word` equals `stop`.
 #[inline(always)]
 fn find(word: u64, stop: u8) -> u64 {
     let differences = word ^ (LOW_BITS * u64::from(stop));
     differences.wrapping_sub(LOW_BITS) & !differences & HIGH_BITS
 }
 
-/// `sum` times x^64, and `word`, for all processors.
+/// Computes `sum` times x^64 plus `word`, reduced to 64 bits. This version runs on all processors.
 ///
-/// The squares of P have four terms as well: x^32 + x^24 + x^10 + 1 and x^64 + x^48 + x^20 + 1. Modulo P they are 0. So a few
-/// shifts replace what is above bit 64, 32 or 16 by an equal number of lower bits.
+/// P^2 and P^4 have four terms, like P: x^32 + x^24 + x^10 + 1 and x^64 + x^48 + x^20 + 1. Modulo P they are 0. So a
+/// few shifts replace the bits above bit 64, 32 or 16 by equivalent lower bits.
 #[inline]
 const fn fold(sum: u64, word: u64) -> u64 {
     // x^64 = x^48 + x^20 + 1
@@ -97,7 +97,7 @@ const fn reduce(sum: u64) -> u64 {
     let high = high ^ (high >> 16);
     let high = high ^ (high >> 8) ^ (high >> 22);
     let sum = (sum ^ high ^ (high << 10) ^ (high << 24)) & 0xffff_ffff;
-    // The same for the bits that the factor x^16 moves above bit 32.
+    // Reduce in the same way the bits that the factor x^16 moves above bit 32.
     let high = sum >> 16;
     let high = high ^ (high >> 8);
     let sum = (sum << 16 ^ high ^ (high << 10) ^ (high << 24)) & 0xffff_ffff;
@@ -125,7 +125,7 @@ mod x86 {
     /// [`super::crc16_without`] with the instruction for the product of two polynomials.
     #[target_feature(enable = "pclmulqdq")]
     pub(super) fn crc16_without(bytes: &[u8], stop: u8) -> Option<u16> {
-        // Most keys have such a length, and need neither a loop nor further cases.
+        // Most keys have 9 to 16 bytes. For these, the code below needs no loop and no further branch.
         if !(9..=16).contains(&bytes.len()) {
             return in_words(bytes, stop);
         }
@@ -135,7 +135,7 @@ mod x86 {
         let [first, last] = [u64::from_be_bytes(*first), u64::from_be_bytes(*last)];
         let high = first >> (8 * (16 - bytes.len()));
         let [first, last, high] = [word(first), word(last), word(high)];
-        // Modulo P, x^64 is its remainder. Two multiplications replace all bits above bit 64 by lower ones.
+        // Modulo P, x^64 equals `REMAINDER`. Two multiplications replace all bits above bit 64 by lower ones.
         let factor = word(REMAINDER);
         let product = _mm_clmulepi64_si128::<0>(high, factor);
         let rest = _mm_clmulepi64_si128::<1>(product, factor);

@@ -1,15 +1,15 @@
-//! The two queues of an index by deadline: the present one, and the one that a running rebuild empties.
+//! The two queues of an index by deadline: the present queue, and the old one that a running rebuild empties.
 
 use std::collections::BTreeMap;
 
 use crate::radix_queue::{Locator, RadixQueue};
 use crate::table::Position;
 
-/// How many steps it costs to look at the record of an item. Moving an item in a queue costs one step.
+/// The cost of reading the record of an item, in steps. Moving an item in a queue costs one step.
 pub(crate) const STEPS_PER_LOOK: u32 = 16;
 /// While a rebuild is running, each change moves this many items to the present queue.
 pub(crate) const REBUILT_PER_CHANGE: u32 = 4;
-/// A rebuild starts when the queue has this many items more than twice the number that it needs.
+/// A rebuild starts when the queue has more than twice the items that it needs, plus this many.
 const FEW: usize = 4096;
 
 /// The result of a search for the next expired entry.
@@ -22,7 +22,7 @@ pub(crate) enum Search {
 #[derive(Debug, Default)]
 pub(crate) struct DeadlineQueues {
     pub(crate) present: RadixQueue,
-    /// The queue that a rebuild replaces, with the items that it has yet to move.
+    /// The queue that a running rebuild is replacing. It holds the items that were not moved yet.
     pub(crate) old: RadixQueue,
 }
 

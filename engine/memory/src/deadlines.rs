@@ -41,7 +41,7 @@ pub(crate) struct Deadlines {
     /// Number of records with a deadline.
     count: usize,
     queues: DeadlineQueues,
-    /// The bit beside the deadline of those records that belong to the present queue.
+    /// The value of the mark bit, stored beside the deadline, in records that belong to the present queue.
     mark: u64,
     /// Expired items that were taken from the queue, and whose records are being prefetched.
     prefetched: Vec<Locator>,
@@ -57,7 +57,7 @@ impl Deadlines {
         self.queues.memory()
     }
 
-    /// The word that a record stores for this deadline, with the bit of the present queue.
+    /// The word that a record stores for this deadline: the deadline plus the mark bit of the present queue.
     #[inline]
     pub(crate) fn word(&self, deadline: u64) -> u64 {
         debug_assert_eq!(deadline & DEADLINE_MARK, 0, "a deadline is below 2^63");
@@ -140,8 +140,8 @@ impl Deadlines {
         }
     }
 
-    /// Adds an item at the deadline of a record, if it has one, to the present queue. The record belongs
-    /// to this queue then, so that the next rebuild does not lose it.
+    /// If the record has a deadline, adds an item for it to the present queue. Also marks the record as belonging to
+    /// this queue, so that the next rebuild does not lose it.
     fn add_item<T>(&mut self, table: &mut Table<T>, id: EntryId, locator: Locator) {
         let record = table.record(id);
         let Some(word) = record.deadline_word() else {
@@ -156,7 +156,8 @@ impl Deadlines {
         self.queues.present.insert(deadline, locator);
     }
 
-    /// Finds the next entry whose deadline is `now_ms` or earlier. The entry loses its item, so the caller must remove it.
+    /// Finds the next entry whose deadline is `now_ms` or earlier. Its item leaves the queue, so the caller must
+    /// remove the entry.
     pub(crate) fn next_due<T>(
         &mut self,
         table: &mut Table<T>,
@@ -294,10 +295,11 @@ impl Deadlines {
         }
     }
 
-    /// Chooses a random entry with a deadline. An expired entry loses its item, so the caller must remove it.
+    /// Chooses a random entry with a deadline. If it has expired, its item leaves the queue, so the caller must
+    /// remove the entry.
     pub(crate) fn draw<T>(&mut self, table: &mut Table<T>, random: u64, now_ms: u64) -> Drawn {
         self.return_prefetched(table);
-        // This ends, because each round removes an outdated item.
+        // The loop ends, because each further round removes an outdated item.
         for draw in 1.. {
             self.continue_rebuild(table, &mut REBUILT_PER_CHANGE.clone());
             let Some(locator) = self.queues.present.take_sample(mix(random, draw)) else {

@@ -13,7 +13,7 @@ use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, index, low_u32};
 use crate::segment::Segment;
 
 const NODE_SLOTS_MAX: usize = 512;
-/// Two nodes are joined when each has at most this many slots: half of what each has after a split.
+/// Two nodes are joined when each has at most this many slots, which is half the size of a node after a split.
 const JOIN_SLOTS_MAX: usize = 128;
 
 type SegmentPtr = NonNull<Segment>;
@@ -219,8 +219,8 @@ impl Directory {
         self.trim_node(first + span / 2);
     }
 
-    /// The segment whose bits differ only in the last one from those of the segment of `probe`, which has
-    /// depth `depth`. `None` if it is in another node or has another depth.
+    /// The buddy of the segment of `probe`, which has depth `depth`: the segment whose prefix differs only in the
+    /// last bit. `None` if the buddy is in another node or has another depth.
     pub(crate) fn buddy(&self, probe: Probe, depth: u32) -> Option<SegmentPtr> {
         let node = *self.root.get(self.root_index(probe.bits()))?;
         if depth <= node.root_depth() {

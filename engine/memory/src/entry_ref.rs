@@ -50,7 +50,7 @@ impl<'a, T> EntryRef<'a, T> {
         self.record.key()
     }
 
-    /// The four bits that belong to the caller.
+    /// The record's tag: four bits whose meaning the caller defines.
     #[inline]
     pub fn tag(&self) -> u8 {
         self.record.tag()
@@ -69,8 +69,8 @@ impl<'a, T> EntryRef<'a, T> {
         self.record.deadline()
     }
 
-    /// The present time in unix milliseconds, as the clock of the store shows it: what is inside a value may
-    /// have expired.
+    /// The time of the store's clock, in unix milliseconds. Callers need it to tell which elements of a value have
+    /// expired.
     #[inline]
     pub fn now_ms(&self) -> u64 {
         self.slab.clock.get()

@@ -18,17 +18,17 @@ use crate::table::Table;
 
 /// Traces in a full leaf. A removal reads up to this many, four bytes each.
 const LEAF_MAX: usize = 128;
-/// A branch with so few traces becomes a leaf again.
+/// A branch with at most this many traces becomes a leaf again.
 const JOIN: usize = LEAF_MAX / 4;
 const FANOUT_BITS: u32 = 3;
 const FANOUT: usize = 1 << FANOUT_BITS;
 const BRANCH_BYTES: usize = heap_bytes(size_of::<Branch>());
-/// Memory for the groups themselves is allocated for so many at a time.
+/// The root nodes of the groups are allocated in blocks of this many.
 const BLOCK: usize = 256;
 
 const TRACE_BITS: u32 = 32;
 const HOME_BITS: u32 = 6;
-/// How many bits of the prefix a trace does not have.
+/// How many low bits of the prefix are left out of a trace.
 const LOST_BITS: u32 = PREFIX_BITS + HOME_BITS - TRACE_BITS;
 const _: () = assert!(HOME_BUCKETS <= 1 << HOME_BITS && GROUPS.is_multiple_of(BLOCK));
 
@@ -53,7 +53,8 @@ impl Trace {
         (first, first + (1 << LOST_BITS))
     }
 
-    /// The child of a branch that has this trace. `below` is the number of bits that the children distinguish.
+    /// The index of the child of a branch that holds this trace. `below` is the number of low bits in which traces
+    /// within a child may differ.
     #[inline]
     fn child(self, below: u32) -> usize {
         index(u64::from(self.0 >> below)) % FANOUT
@@ -87,7 +88,7 @@ impl Node {
         }
     }
 
-    /// Calls `visit` with all nodes of this part, from the top.
+    /// Calls `visit` with this node and all nodes below it, parents first.
     fn each(&self, visit: &mut dyn FnMut(&Self)) {
         visit(self);
         if let Self::Branch(branch) = self {
@@ -250,7 +251,7 @@ impl Groups {
         let (leaf, mut next) = self.leaf(group, from);
         let ahead = leaf.iter().copied().filter(|trace| trace.0 >= from);
         let mut traces: Vec<Trace> = ahead.collect();
-        // In the order of the table. Entries with the same trace are visited together.
+        // Sort the traces into table order. Entries with the same trace are visited together.
         traces.sort_unstable();
         traces.dedup();
         if let Some(rest) = traces.get(most.max(1)) {
@@ -307,7 +308,7 @@ impl Groups {
     }
 }
 
-/// The group, with memory for its entries.
+/// Returns the root node of `group`, and allocates its block if needed.
 fn make_group<'a>(blocks: &'a mut Vec<Vec<Node>>, bytes: &mut usize, group: u16) -> &'a mut Node {
     let group = usize::from(group);
     if blocks.is_empty() {
@@ -383,9 +384,8 @@ fn join(node: &mut Node, bytes: &mut usize) {
     *node = Node::Leaf(all);
 }
 
-/// The place of a key in the order in which [`Store::scan_group`](crate::Store::scan_group)
-/// visits a group: a call that returns a cursor has visited
-/// all entries at lower places. `hash`: that of the key.
+/// The position of the key with this `hash` in the order in which [`Store::scan_group`](crate::Store::scan_group)
+/// visits a group. When a call returns a cursor, all entries at lower positions have been visited.
 #[must_use]
 pub fn place_in_group(hash: u64) -> u64 {
     u64::from(Trace::new(Probe::new(hash).locator()).0)

@@ -1,13 +1,14 @@
-//! Which bits of a key's hash the table uses for what, and the word that a slot stores.
+//! How the table uses the bits of a key's hash, and the word that a slot stores.
 //!
-//! After [`spread`], bits 36..64 of the hash are the prefix, which the directory uses. A slot stores the top
-//! 20 of them, and its bucket the other eight as a fingerprint. Bits 0..16 choose the home bucket. Bits 16..30 have the
+//! After [`spread`], bits 36..64 of the hash are the prefix, which the directory uses. A slot stores the top 20 of
+//! them, and its bucket the other eight as a fingerprint. Bits 0..16 choose the home bucket. Bits 16..30 have the
 //! group of the key if the store has an index by group; the table does not use them.
 
 use crate::radix_queue::Locator;
 use crate::slab::EntryId;
 
-/// Buckets of a segment that a hash can choose as home. The others are the stash.
+/// The number of home buckets in a segment: those that a hash can select. The remaining buckets are the stash, for
+/// overflow.
 pub(crate) const HOME_BUCKETS: usize = 60;
 /// The largest number of hash bits that a directory can use.
 pub(crate) const PREFIX_BITS: u32 = 28;
@@ -155,7 +156,7 @@ impl Slot {
         EntryId::from_bits(self.0 & HANDLE_MASK)
     }
 
-    /// Whether the slot is used, and its key has these prefix and home bits.
+    /// Whether the slot is used, and its stored prefix and home bits equal `check`.
     #[inline]
     pub(crate) fn agrees(self, check: u64) -> bool {
         self.0 >> HANDLE_BITS == check && self.0 & HANDLE_MASK != 0
@@ -204,7 +205,7 @@ impl Locator {
     }
 }
 
-/// Converts a number that fits to an index.
+/// Converts a number to an index. The number must fit.
 #[inline]
 #[expect(
     clippy::cast_possible_truncation,

@@ -16,11 +16,11 @@ use crate::radix_queue::Locator;
 use crate::segment::{Place, Segment};
 use crate::table::{Position, Table};
 
-/// The first of the tags for entries that have deadlines inside. The lowest bit of these tags belongs to the
-/// store: compare them without it.
+/// Entries whose values have deadlines inside use the tags from this one on. The store uses the lowest bit of these
+/// tags, so ignore that bit when comparing them.
 pub const INNER_TAGS: u8 = 12;
 
-/// The bit of a tag that names the queue.
+/// The bit of a tag that says which of the two queues has the entry's item.
 const MARK: u8 = 1;
 
 /// A function that reads the earliest deadline inside an entry; `None` if there is none.
@@ -39,7 +39,8 @@ pub(crate) struct InnerDeadlines {
 }
 
 impl InnerDeadlines {
-    /// The tag of an entry changes. An entry that does not exist has the tag 0.
+    /// Updates the count of entries with inner deadlines when a tag changes. Pass 0 as the tag of an entry that does
+    /// not exist.
     #[inline]
     pub(crate) fn count(&mut self, old_tag: u8, new_tag: u8) {
         if old_tag.max(new_tag) >= INNER_TAGS {
@@ -89,8 +90,8 @@ impl InnerDeadlines {
         } else if self.queues.needs_rebuild(self.rebuilt_len) {
             self.queues.begin_rebuild();
             self.mark ^= MARK;
-            // This item belongs to no entry. It makes the new queue begin at the earliest time: otherwise each earlier
-            // item that is moved would regroup the ones before, in blocks that are nearly empty.
+            // Insert a dummy item, so that the new queue begins at the earliest time. Otherwise each moved item with
+            // an earlier time would make the queue regroup its items, in blocks that are nearly empty.
             if let Some(first) = self.queues.old.earliest() {
                 self.queues.present.insert(first, Locator::from_bits(0));
             }
@@ -130,7 +131,7 @@ impl InnerDeadlines {
         self.queues.present.insert(at, segment.locator(place));
     }
 
-    /// Finds the next entry in which something has expired at `now_ms`. The entry loses its item.
+    /// Finds the next entry whose value has something expired at `now_ms`, and takes its item out of the queue.
     pub(crate) fn next_due<T>(
         &mut self,
         table: &mut Table<T>,
@@ -151,7 +152,8 @@ impl InnerDeadlines {
         Search::Nothing
     }
 
-    /// Finds an entry at `locator` in which something has expired. All others with this locator get a new item.
+    /// Finds an entry at `locator` whose value has something expired. All other entries with this locator get a new
+    /// item.
     fn due_at<T>(
         &mut self,
         table: &mut Table<T>,
@@ -172,7 +174,7 @@ impl InnerDeadlines {
         due
     }
 
-    /// Whether an entry has a deadline inside.
+    /// Whether any entry has a deadline inside its value.
     pub(crate) fn has_any<T>(&self, table: &Table<T>, earliest: Earliest<T>) -> bool {
         let mut has_deadline = |locator: Locator| {
             let mut found = false;

@@ -28,14 +28,15 @@ pub(crate) struct LinearHash<B> {
     elements: usize,
     /// No bucket has more elements than this.
     bound: usize,
-    /// A slow pass over all buckets lowers the bound again: its position, and the largest bucket so far.
+    /// The position of a slow pass over all buckets that lowers `bound` again. The next field is the largest bucket
+    /// that the pass has seen.
     sweep: usize,
     swept: usize,
 }
 
-/// Two buckets of which one is split, or that are joined.
+/// The two buckets involved in a split or a join.
 pub(crate) struct Siblings<'a, B> {
-    /// The bucket that exists before and after.
+    /// The bucket that exists both before and after the split or join.
     pub(crate) low: &'a mut B,
     /// The bucket that is added or removed.
     pub(crate) high: &'a mut B,
@@ -214,7 +215,8 @@ impl<B: Default> LinearHash<B> {
         self.swept = self.swept.max(fill);
     }
 
-    /// Looks at one more bucket. After a complete pass, the largest bucket is the new bound.
+    /// Advances the slow pass by one bucket. After a complete pass, the size of the largest bucket becomes the new
+    /// bound.
     fn sweep(&mut self, fill: impl Fn(&B) -> usize) {
         if self.sweep < self.buckets.len() {
             self.swept = self.swept.max(fill(self.at(self.sweep)));

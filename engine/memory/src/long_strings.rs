@@ -1,4 +1,4 @@
-//! Strings that are too long for a packed block. The block has their index instead.
+//! Strings that are too long for a packed block. The block stores only the index of such a string.
 
 use crate::arena::Arena;
 use crate::chunked_vec::heap_bytes;

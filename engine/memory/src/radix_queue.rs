@@ -80,7 +80,7 @@ impl Bucket {
         true
     }
 
-    /// Removes and returns an item, and whether a block became empty and was freed.
+    /// Removes an item. Returns it, and whether its block became empty and was freed.
     #[inline]
     fn pop(&mut self) -> Option<(u64, bool)> {
         let block = self.blocks.last_mut()?;
@@ -220,15 +220,15 @@ impl RadixQueue {
         Some(item)
     }
 
-    /// Lowers `base` to `number`. All items on levels below the first digit in which they differ then belong
-    /// to one bucket of that digit.
+    /// Lowers `base` to `number`. Take the highest digit in which the two differ: all items on lower levels move
+    /// into one bucket on that digit's level.
     #[cold]
     fn lower_base(&mut self, number: u64) {
         let target = {
             let old = mem::replace(&mut self.base, number);
             self.place_of(old)
         };
-        // The bucket that was being redistributed starts at the old base, so it is below that digit or in it.
+        // The bucket that was being redistributed starts at the old base, so it is on that digit's level or below.
         self.redistributing = None;
         let mut gathered = Bucket::default();
         for level in self.levels.iter_mut().take(target.level) {
@@ -358,7 +358,7 @@ impl RadixQueue {
         let (at, block, item) = self.draw(random)?;
         let bucket = &mut self.levels[at.level].buckets[at.bucket];
         let taken = bucket.blocks[block].items[item];
-        // The bucket's last item takes its place.
+        // The bucket's last item replaces the removed one.
         let last = self.pop(at)?;
         let bucket = &mut self.levels[at.level].buckets[at.bucket];
         if let Some(block) = bucket.blocks.get_mut(block)
@@ -417,7 +417,7 @@ impl RadixQueue {
         *self = Self::new();
     }
 
-    /// Whether `is_wanted` returns true for the locator of an item. It is not called again after that.
+    /// Whether `is_wanted` returns true for the locator of any item. Stops at the first match.
     pub(crate) fn any_locator(&self, is_wanted: &mut dyn FnMut(Locator) -> bool) -> bool {
         let mut buckets = self.levels.iter().flat_map(|level| level.buckets.iter());
         buckets.any(|held| {
@@ -447,7 +447,6 @@ impl RadixQueue {
     /// Asserts the invariants.
     ///
     /// # Panics
-    ///
     /// When one is broken.
     pub fn check(&self) {
         let (mut len, mut blocks) = (0, 0);

@@ -55,10 +55,10 @@ const FORM_MASK: u8 = 3;
 const KIND_SHIFT: u8 = 5;
 const HEAD_BYTES: usize = 2;
 const DEADLINE_BYTES: usize = 8;
-/// The bit beside the deadline that the index by deadline uses; see `deadlines`.
+/// The bit stored beside the deadline that says which queue of the index has the record; see `deadlines`.
 pub(crate) const DEADLINE_MARK: u64 = 1 << 63;
 
-/// The offset of the key for each value of the byte with kind and forms.
+/// The offset of the key in a record, indexed by the record's "kind and forms" byte.
 const KEY_AT: [u8; 128] = {
     let mut table = [0; 128];
     let mut forms = 0;
@@ -338,7 +338,7 @@ impl<'a> Record<'a> {
         Some(self.deadline_word()? & !DEADLINE_MARK)
     }
 
-    /// The deadline with the bit of the index.
+    /// The stored deadline word, including the bit [`DEADLINE_MARK`].
     #[inline]
     pub(crate) fn deadline_word(self) -> Option<u64> {
         let forms = self.byte(1);
@@ -465,7 +465,7 @@ impl<'a> RecordMut<'a> {
         }
     }
 
-    /// Writes the deadline with the bit of the index. The layout must have a deadline.
+    /// Writes the deadline word, including the bit [`DEADLINE_MARK`]. The layout must have a deadline.
     #[inline]
     pub(crate) fn write_deadline(&mut self, plan: &Plan, word: u64) {
         debug_assert!(plan.has_deadline(), "the layout has a deadline");
@@ -546,7 +546,8 @@ impl<'a> RecordMut<'a> {
         self.slide(old.key_at(), new.key_at(), new.key_len);
     }
 
-    /// Moves key and body. If the lengths of the body differ, moves the shorter one.
+    /// Moves key and body from layout `old` to `new`. If the body lengths differ, moves only as many bytes as the
+    /// shorter one has.
     pub(crate) fn slide_all(&mut self, old: &Plan, new: &Plan) {
         debug_assert_eq!(
             (old.key_len, old.kind()),
@@ -557,8 +558,8 @@ impl<'a> RecordMut<'a> {
         self.slide(old.key_at(), new.key_at(), len);
     }
 
-    /// Copies key and body of another record, whose layout is `old`. If the lengths of the body differ,
-    /// copies the shorter one.
+    /// Copies key and body of another record, whose layout is `old`. If the body lengths differ, copies only as many
+    /// bytes as the shorter one has.
     pub(crate) fn copy_all(&mut self, new: &Plan, other: Record<'_>, old: &Plan) {
         debug_assert_eq!(other.plan(), *old, "the other record has this layout");
         let len = new.key_len + old.body_len.min(new.body_len);

@@ -1,14 +1,14 @@
-//! Arrays of small numbers, the registers: each has a byte, or six bits when they are packed.
+//! Arrays of HyperLogLog registers: small numbers that take one byte each, or six bits when they are packed.
 //!
 //! Each function has two versions: one for all processors, and one for those with AVX2, which takes half the time or
 //! less. The compiler makes most of them from the same code.
 
-/// Eight registers of a byte each, or packed into six bytes.
+/// The number of registers in a group: eight bytes unpacked, or six bytes packed.
 const GROUP: usize = 8;
 const PACKED_GROUP: usize = 6;
-/// The groups that a loop converts together.
+/// The number of groups that one loop iteration converts.
 const GROUPS: usize = 8;
-/// The registers that are counted together, in a byte.
+/// The number of registers that are counted in one block. Their count must fit into a byte.
 const COUNTED: usize = 192;
 
 /// Raises each register to at least its value in `packed`. The number of registers must be a multiple of 64.
@@ -35,7 +35,7 @@ fn raise_in_words(registers: &mut [u8], packed: &[u8]) {
     for (target, block) in targets.iter_mut().zip(blocks) {
         let (targets, _) = target.as_chunks_mut::<GROUP>();
         for (target, group) in targets.iter_mut().zip(load(block)) {
-            // Separate halves: four registers, then two, then single ones.
+            // Unpack by halving: into groups of four registers, then two, then single ones.
             let fours = group & 0x0000_0000_00ff_ffff | group << 8 & 0x00ff_ffff_0000_0000;
             let pairs = fours & 0x0000_0fff_0000_0fff | fours << 4 & 0x0fff_0000_0fff_0000;
             let values = pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00;
@@ -54,11 +54,11 @@ mod avx2 {
         _mm256_slli_epi32, _mm256_storeu_si256,
     };
 
-    /// [`super::raise`], 32 registers at a time. The compiler does not use the instruction that distributes the bytes by
-    /// itself.
+    /// [`super::raise`], 32 registers at a time. Written by hand, because the compiler does not choose the byte
+    /// shuffle instruction itself.
     #[target_feature(enable = "avx2")]
     pub(super) fn raise(registers: &mut [u8], packed: &[u8]) {
-        // Three bytes, which have four registers, to each word of 32 bits. The second half begins at byte 8.
+        // Puts three packed bytes (four registers) into each word of 32 bits. The second half begins at byte 8.
         let distribute = _mm256_setr_epi8(
             0, 1, 2, -1, 3, 4, 5, -1, 6, 7, 8, -1, 9, 10, 11, -1, //
             4, 5, 6, -1, 7, 8, 9, -1, 10, 11, 12, -1, 13, 14, 15, -1,
@@ -94,7 +94,7 @@ vectorized! {
     /// How many registers have this value.
     pub fn count(registers: &[u8], value: u8) -> usize {
         let count = |registers: &[u8]| {
-            // A vector has many sums of a byte each.
+            // Sum in single bytes, so that one SIMD vector holds many sums.
             let equal = registers.iter().map(|register| u8::from(*register == value));
             usize::from(equal.fold(0_u8, u8::wrapping_add))
         };
@@ -125,7 +125,8 @@ vectorized! {
     }
 }
 
-/// The bits of each group, and for all but the last one some more: one load of eight bytes is faster than one of six.
+/// Loads each packed group into a word. All but the last word get two extra bytes, because loading eight bytes is
+/// faster than loading six.
 #[inline(always)]
 fn load(block: &[u8; PACKED_GROUP * GROUPS]) -> [u64; GROUPS] {
     let mut groups = [0; GROUPS];

@@ -13,7 +13,7 @@ pub struct Span {
     len: u32,
 }
 
-/// The `start` of the span of a large word. Its `len` is the index of the large word.
+/// The value of `start` that marks the span of a large word. `len` is then the index of that large word.
 const LARGE: u32 = u32::MAX;
 
 /// The largest number of bytes around a word, and before the first one: `$`, ten digits, two line ends.
@@ -119,8 +119,9 @@ impl<'a> Args<'a> {
         (from..self.spans.len().max(from)).map(move |i| self.get(i))
     }
 
-    /// The received bytes of the whole request, if it was an array of less than ten bulk strings in the usual form, and the
-    /// first one has less than ten bytes. The replication stream and the log can copy them at once.
+    /// The request exactly as it was received, so that the stream and the log can copy it in one piece. `None`
+    /// unless it is an array of fewer than ten bulk strings in the usual form, whose first word has fewer than ten
+    /// bytes.
     #[must_use]
     #[inline]
     pub fn framed(&self) -> Option<&'a [u8]> {
@@ -128,7 +129,7 @@ impl<'a> Args<'a> {
         let from = name.start as usize;
         // For a large word this is out of bounds.
         let head = self.bytes.get(from.checked_sub(8)?..from)?.first_chunk()?;
-        // The digits are added to their zeros.
+        // Adding a number to the ASCII `0` in the template gives its digit.
         let usual =
             u64::from_le_bytes(*b"*0\r\n$0\r\n") + (count << 8) + (u64::from(name.len) << 40);
         if count > 9 || name.len > 9 || u64::from_le_bytes(*head) != usual {
@@ -136,7 +137,8 @@ impl<'a> Args<'a> {
         }
         let mut end = from + name.len as usize;
         for span in &self.spans[1..] {
-            // Of the line with the length, the parser has only left open how it ends. Inline requests have no line ends.
+            // The parser has checked the line with the length, except for its line end. Inline requests have no such
+            // line ends.
             let [b'\r', b'\n', b'$', .., b'\r', b'\n'] =
                 self.bytes.get(end..span.start as usize)?
             else {
@@ -192,7 +194,7 @@ fn decimal_digits(number: usize) -> usize {
     number.checked_ilog10().unwrap_or(0) as usize + 1
 }
 
-/// A request that does not depend on the received bytes.
+/// A request that owns its words, so that it outlives the received bytes.
 #[derive(Clone, Debug, Default)]
 pub struct OwnedArgs {
     bytes: Vec<u8>,

@@ -1,11 +1,11 @@
 //! The output buffer of a connection. Large values are shared with the dataset and not copied.
 //!
-//! `bytes` has all small pieces one after another. A splice is a shared piece that belongs before
-//! `bytes[at]`.
-//! Cost: appending is amortised O(1). Shared pieces are reference-counted.
+//! `bytes` has all small pieces one after another. A splice is a shared piece that belongs before `bytes[at]`. Cost:
+//! appending is amortised O(1). Shared pieces are reference-counted.
 //!
-//! A buffer can have a limit. It is checked only when the buffer must grow. Then the buffer takes nothing more: it is cut,
-//! and its connection must be closed. So a command can write a reply of any length, and needs no memory for it.
+//! A buffer can have a limit, which is checked only when the buffer must grow. A buffer that would exceed it is
+//! *cut*: it drops all further output, and its connection must be closed. So a command can write a reply of any
+//! length without using up memory.
 
 use bytes::Bytes;
 use std::io::IoSlice;
@@ -17,7 +17,7 @@ pub struct ReplyBuf {
     bytes: Vec<u8>,
     splices: Vec<Splice>,
     spliced: usize,
-    /// How much memory the buffer may take; 0 if the buffer has needed more and is cut.
+    /// The limit of the buffer in bytes; 0 if the buffer has exceeded it and is cut.
     most: usize,
 }
 
@@ -45,7 +45,7 @@ impl ReplyBuf {
         }
     }
 
-    /// Sets how many bytes the buffer may take, without shared pieces. Until [`Self::clear`].
+    /// Limits the bytes of the buffer, not counting shared pieces. The limit applies until [`Self::clear`].
     #[inline]
     pub fn limit(&mut self, bytes: usize) {
         debug_assert!(bytes > 0, "not even an error fits");
@@ -90,7 +90,7 @@ impl ReplyBuf {
         true
     }
 
-    /// Asserts that the last shared piece has bytes, and belongs into `bytes` or after them.
+    /// Asserts that the last shared piece is not empty, and that its offset is within `bytes` or at their end.
     #[inline]
     fn check_end(&self) {
         debug_assert_eq!(
@@ -340,7 +340,7 @@ impl ReplyBuf {
     }
 }
 
-/// An end of the buffer; see [`ReplyBuf::mark`].
+/// A saved end position of the buffer; see [`ReplyBuf::mark`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     bytes: usize,

@@ -1,7 +1,7 @@
-//! Recognizes requests of web browsers, which a web page can abuse to send commands to a server that only its user can
-//! reach.
+//! Recognizes HTTP requests. A web page can make a browser send them, to run commands on a server that only the
+//! browser's user can reach.
 
-/// The line for the log when such a connection is closed.
+/// The line for the server's log when a connection is closed for sending HTTP.
 pub const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like somebody is sending POST or Host: \
     commands to Redis. This is likely due to an attacker attempting to use Cross Protocol Scripting to compromise your \
     Redis instance. Connection aborted.";

@@ -99,9 +99,8 @@ impl fmt::Display for ProtocolError {
 pub enum Stop {
     /// A request is complete. Take it with [`Parser::finish`], then continue.
     Request,
-    /// An inline request follows after complete requests. Run these first: the parser removes the quotes of
-    /// an inline request in place, so that it could not parse it again if one of the earlier requests blocks
-    /// the client.
+    /// An inline request follows after complete requests, which must run first. The parser removes the quotes of an
+    /// inline request in place, so it could not parse the request again if an earlier one blocks the client.
     Inline,
     /// The input ends inside a request, or exactly after one.
     NeedMore,
@@ -151,7 +150,7 @@ impl Parser {
         self.pos
     }
 
-    /// Must be called when the first `by` bytes were removed from the buffer. Forgets all complete requests.
+    /// Adjusts the parser after the first `by` bytes were removed from the buffer. Forgets all complete requests.
     pub fn cut(&mut self, by: usize) {
         self.forget();
         if by == 0 {
@@ -228,8 +227,8 @@ impl Parser {
         self.forget();
     }
 
-    /// Keeps only one complete request, which must wait. Its words are `words()[words]`, and it is from
-    /// `start` to `end` in the buffer. The caller then removes everything before `start` from the buffer.
+    /// Keeps only one complete request, which is postponed. Its words are `words()[words]`, and it lies from `start`
+    /// to `end` in the buffer. The caller then removes everything before `start` from the buffer.
     pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
         debug_assert!(
             words.start < words.end && words.end <= self.first,
@@ -406,7 +405,7 @@ impl Parser {
     fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<()>, ProtocolError> {
         let rest = &mut bytes[self.pos..];
         if rest.starts_with(TLS_HANDSHAKE) {
-            // Both sides would wait for each other.
+            // A TLS client and this server would wait for each other forever.
             return Err(ProtocolError::Encrypted);
         }
         let Some(end) = memchr(b'\n', rest) else {

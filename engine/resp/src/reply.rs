@@ -42,7 +42,7 @@ const fn headers() -> [[u8; 5]; 100] {
 
 /// Bulk strings up to this length are copied with two moves of fixed size.
 const SHORT_MAX: usize = 32;
-/// The size of such a bulk string with its header and line end, rounded up.
+/// The size of a bulk string of [`SHORT_MAX`] bytes with its header and line end, rounded up.
 const SHORT_ROOM: usize = 40;
 /// The longest header: its type, a number of 64 bits and a line end.
 const HEADER_ROOM: usize = 23;
@@ -91,7 +91,7 @@ impl Reply<'_> {
         self.protocol == Protocol::Resp3
     }
 
-    /// Bytes that are in the protocol format already.
+    /// Writes bytes that are in the protocol format already.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         if let Some(out) = self.buf.room(bytes.len()) {
@@ -135,13 +135,13 @@ impl Reply<'_> {
         self.header(b':', value);
     }
 
-    /// An integer from a number of elements.
+    /// Writes a number of elements as an integer.
     #[inline]
     pub fn count(&mut self, value: usize) {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
-    /// An integer that is not negative. A number beyond `i64::MAX` is written as that.
+    /// Writes an unsigned integer. A value above `i64::MAX` is written as `i64::MAX`.
     #[inline]
     pub fn unsigned(&mut self, value: u64) {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));

@@ -134,7 +134,7 @@ impl EventLoop {
         if std::mem::take(&mut out.listeners_changed) {
             let lacks_encryption = !P::ENCRYPTS && host.needs_encryption();
             if lacks_encryption || P::HAS_THREADS != out.wants_threads {
-                // The same poller continues with other layers above it, and takes the listeners.
+                // Restart the same poller with other layers (TLS, I/O threads). The next loop takes the listeners.
                 return Ok(TurnOutcome::Switch(P::NAME));
             }
             take_listeners(poller, host);
@@ -169,7 +169,7 @@ impl EventLoop {
                 machine.expect(conn);
             }
             if !out.actions.is_empty() {
-                // Before the next event, because `fill` and `pause` change what it is.
+                // Apply them before taking the next event, because `fill` and `pause` change that event.
                 apply_actions(poller, machine, out);
             }
         }

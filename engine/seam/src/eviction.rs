@@ -32,7 +32,7 @@ pub enum Touch {
     Age,
 }
 
-/// What a policy knows about a key in the database.
+/// A key in the database, as a policy sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resident {
     /// Identifies the key.
@@ -85,7 +85,8 @@ pub struct Victim {
 /// The result of [`EvictionPolicy::pick`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
-    /// The policy has chosen this key and forgotten it. If the key is not removed, it must enter again.
+    /// The policy has chosen this key and forgotten it. If the engine does not remove the key, it must add it to the
+    /// policy again.
     Victim(Victim),
     /// No key yet. The next call continues the search.
     OutOfSteps,

@@ -63,7 +63,8 @@ pub struct ProcessInfo {
     pub supervised: String,
 }
 
-/// The most threads that `io-threads auto` allows. Before they are all busy, the one that runs the commands is.
+/// The most threads that `io-threads auto` allows. More would not help: the thread that runs the commands is the
+/// bottleneck first.
 const AUTO_IO_THREADS_MAX: u32 = 16;
 
 /// A certificate for encrypted connections.
@@ -80,9 +81,9 @@ pub struct Certificate {
 pub struct TlsCertificates {
     /// The one that clients see.
     pub server: Option<Certificate>,
-    /// The one that other servers see, if it is not the same.
+    /// The certificate that this server shows when it connects to other servers, if that is a separate one.
     pub client: Option<Certificate>,
-    /// Of the trusted authorities, the one that expires first.
+    /// The certificate of the trusted authority that expires first.
     pub authority: Option<Certificate>,
 }
 
@@ -123,7 +124,8 @@ pub trait ProgressReporter {
     }
     /// Lets the job finish even if the process that has started it is killed. Otherwise both end together.
     fn outlive_parent(&mut self) {}
-    /// The job rewrites the append-only file, which may have other processors than a snapshot.
+    /// Tells the process that the job rewrites the append-only file: a rewrite may run on other processors than a
+    /// snapshot.
     fn begin_rewrite(&mut self) {}
     /// Sends bytes to the parent process, which must have started the job with [`Output::Piped`]. Waits while
     /// the pipe is full.
@@ -178,7 +180,8 @@ impl ChildEnd {
     }
 }
 
-/// The connection of a debug child to its client. When the connection is dropped, the child ends.
+/// The connection of a debug child (the process forked for SCRIPT DEBUG) to its client. When the connection is
+/// dropped, the child ends.
 pub trait Conversation {
     /// Sends bytes to the client.
     fn send(&mut self, bytes: &[u8]);
@@ -212,7 +215,7 @@ impl fmt::Debug for DebugFork {
     }
 }
 
-/// What a debug child has sent to its client.
+/// The output of the process forked for SCRIPT DEBUG, for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DebugOutput {
     /// Nothing new.
@@ -223,7 +226,7 @@ pub enum DebugOutput {
     Ended,
 }
 
-/// What DEBUG MALLCTL and MALLCTL-STR ask about one of the allocator's names.
+/// A request of DEBUG MALLCTL or MALLCTL-STR for one named value of the allocator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllocatorRequest {
     /// Read a number.
@@ -332,7 +335,7 @@ pub trait Host {
     fn read_acl_file(&mut self, _path: &[u8]) -> Result<Vec<u8>, HostError> {
         Err(HostError("there are no files here".to_owned()))
     }
-    /// Replaces that file atomically.
+    /// Replaces the ACL file atomically.
     ///
     /// # Errors
     /// The error text of the system. The old file stays.
@@ -352,7 +355,7 @@ pub trait Host {
     fn purge_memory(&mut self);
     /// Periodic work of the process, about once a second.
     fn tidy_up(&mut self) {}
-    /// How long the engine's thread was ready to work so far, and had no processor core.
+    /// How long the engine's thread has been ready to run without getting a processor core, in total.
     fn time_without_core(&mut self) -> Micros {
         Micros(0)
     }
@@ -403,25 +406,27 @@ pub trait Host {
     }
     /// Kills the child, if there is one, and waits until it has ended.
     fn kill_child(&mut self) {}
-    /// Forks a debug child, for a conversation with `client` that must not change the server. There can be several
-    /// debug children.
+    /// Forks a debug child: a process in which `client` debugs a script without changing the server. There can be
+    /// several debug children.
     ///
     /// # Errors
     /// When there can be no child, with the reason for the client.
     fn fork_debug_child(&mut self, _client: ConnId) -> Result<DebugFork, HostError> {
         Err(HostError("there are no child processes here".to_owned()))
     }
-    /// Passes on bytes of the client to its debug child. Does not wait: returns how many bytes the child has room for.
+    /// Passes on bytes of `client` to the process forked for its SCRIPT DEBUG. Does not wait: returns how many bytes
+    /// that process has room for.
     fn send_to_debug_child(&mut self, _client: ConnId, _bytes: &[u8]) -> usize {
         0
     }
-    /// Tells the debug child of `client` that no more bytes will come.
+    /// Tells the process forked for the SCRIPT DEBUG of `client` that no more bytes will come.
     fn end_input_of_debug_child(&mut self, _client: ConnId) {}
-    /// What the debug child has sent to its client. The host wakes the event loop when there is something new.
+    /// Takes the output of the process forked for the SCRIPT DEBUG of `client`. The host wakes the event loop when
+    /// there is new output.
     fn take_from_debug_child(&mut self, _client: ConnId) -> DebugOutput {
         DebugOutput::Ended
     }
-    /// Ends the debug child of a client that has gone.
+    /// Ends the process forked for the SCRIPT DEBUG of a client that has disconnected.
     fn end_debug_child(&mut self, _client: ConnId) {}
     /// Whether a background thread can free large values.
     fn has_lazy_free(&self) -> bool {
@@ -479,9 +484,9 @@ pub trait LoopHost<ListenSocket> {
     }
     /// The listeners that were opened since the last call. The loop gives them to the poller.
     fn take_new_listeners(&mut self) -> Vec<(ListenerId, ListenSocket)>;
-    /// The machine is finished, and the loop will close all connections. From now on new ones must be refused:
-    /// a client that has lost its connection must not find the listener still open.
+    /// Called when the machine is finished, before the loop closes all connections. The host must refuse new
+    /// connections from now on: a client that has lost its connection must not find the listener still open.
     fn on_finished(&mut self) {}
-    /// The poller could not take this listener.
+    /// Called when the poller could not take this listener.
     fn on_listen_failed(&mut self, listener: ListenerId, error: SystemError);
 }

@@ -52,10 +52,10 @@ pub struct Outbox {
     pub actions: Vec<Action>,
     /// The name of the poller to continue with after this turn.
     pub switch_to: Option<&'static str>,
-    /// The host has new listeners, which the poller must take after this turn. Then the loop also looks whether its
-    /// poller has the layers that it needs.
+    /// The host has new listeners, which the poller must take after this turn. Then the loop also checks whether its
+    /// poller has the needed layers (TLS, I/O threads).
     pub listeners_changed: bool,
-    /// The loop itself sets it: the last [`Action::Options`] wants threads that receive and send.
+    /// Whether the last [`Action::Options`] asks for I/O threads. The loop itself sets this field.
     pub wants_threads: bool,
     /// The counters of the loop at the last wait.
     pub counters: LoopCounters,
@@ -80,7 +80,8 @@ pub trait Machine {
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox);
     /// Handles one event. The machine keeps the replies until [`Self::drain_replies`].
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox);
-    /// An event of this connection follows soon: the machine may load its state into the processor's cache.
+    /// Hints that an event of this connection follows soon: the machine may load its state into the processor's
+    /// cache.
     fn expect(&self, _conn: ConnId) {}
     /// Answers an [`Action::Connect`], before the next event: the id of the new connection, or why the
     /// attempt could not start. [`Event::Connected`] says later whether the attempt succeeded.

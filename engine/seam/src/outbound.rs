@@ -53,7 +53,7 @@ pub struct OutboundConnections<T> {
     last_output: Vec<(ConnId, ReplyBuf)>,
     /// Connections that the event loop could not even begin to open.
     failed: VecDeque<(ConnectTicket, SystemError)>,
-    /// Connections without a row that the poller must still close.
+    /// Connections that the machine has forgotten, and that the poller must still close.
     unwanted: Vec<(ConnId, Close)>,
 }
 
@@ -208,7 +208,7 @@ impl<T> OutboundConnections<T> {
         }
     }
 
-    /// Closes a connection as if the other server had done so: the event `Closed` still finds it.
+    /// Closes a connection as if the other server had done so: the machine still gets its `Closed` event.
     pub fn disconnect(&self, ticket: ConnectTicket, actions: &mut Vec<Action>) {
         let conn = self.open_conn(ticket);
         actions.extend(conn.map(|conn| Action::Close(conn, Close::Now)));
@@ -243,7 +243,7 @@ impl<T> OutboundConnections<T> {
         Some((ticket, connection.data, error))
     }
 
-    /// Asserts that the poller's name of each connection leads to it, so that its events arrive.
+    /// Asserts that each connection can be found by its [`ConnId`], so that its events arrive.
     ///
     /// # Panics
     /// When an invariant is broken.
@@ -309,7 +309,7 @@ impl<T> OutboundConnections<T> {
     }
 }
 
-/// The events of the poller. The results are `None` for a connection that is not one of these.
+/// Handlers for the events of the poller. They return `None` for a connection that is not in this table.
 impl<T> OutboundConnections<T> {
     /// The connection that the poller calls `conn`.
     #[must_use]
@@ -317,7 +317,7 @@ impl<T> OutboundConnections<T> {
         self.tickets_by_conn.get(&conn).copied()
     }
 
-    /// The event loop has begun to connect, or could not.
+    /// Notes that the event loop has begun to connect, or could not.
     pub fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,
@@ -354,7 +354,7 @@ impl<T> OutboundConnections<T> {
         Some((ticket, &mut connection.data))
     }
 
-    /// The poller reports how many bytes of the output are not sent yet.
+    /// Notes how many bytes of the output the poller has not sent yet.
     pub fn on_unsent(&mut self, conn: ConnId, unsent: usize) -> Option<(ConnectTicket, &mut T)> {
         let ticket = self.ticket_of(conn)?;
         let connection = self.connections.get_mut(&ticket)?;
@@ -367,7 +367,7 @@ impl<T> OutboundConnections<T> {
         Some((ticket, &mut connection.data))
     }
 
-    /// A connection was closed, or could not be opened.
+    /// Removes a connection that was closed, or could not be opened. Returns its ticket and its data.
     pub fn on_closed(&mut self, conn: ConnId) -> Option<(ConnectTicket, T)> {
         let ticket = self.tickets_by_conn.remove(&conn)?;
         debug_assert!(

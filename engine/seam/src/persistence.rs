@@ -262,7 +262,8 @@ pub enum PersistError {
     Missing(PathBuf),
     /// This folder has files of a log but no manifest. The string is the name of one file.
     NoManifest(PathBuf, String),
-    /// The file at this path is shorter than it was, in bytes, when the log continued in the next file.
+    /// The file at this path is shorter than the given number of bytes, which it had when the log moved on to the
+    /// next file.
     Truncated(PathBuf, u64),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
@@ -323,7 +324,7 @@ pub trait Persistence: fmt::Debug {
     fn keeps_log(&self) -> bool;
     /// Applies a changed configuration. A log that has begun keeps its folder and file names.
     fn apply(&mut self, settings: &Settings);
-    /// Finds the stored files. May move files of an older layout to their present place.
+    /// Finds the stored files. May move files from an older layout into the present one.
     ///
     /// # Errors
     /// When files are damaged or missing, or cannot be read.
@@ -376,9 +377,10 @@ pub trait Persistence: fmt::Debug {
     fn poll_save(&mut self) -> Poll<PersistResult<()>> {
         Poll::Ready(Ok(()))
     }
-    /// Removes the rest of a file that could not be written.
+    /// Removes the incomplete file of a save that has not succeeded.
     fn abort_save(&mut self, now: Now, save: Save);
-    /// Notes that a save which another instance has begun still runs. Its end is reported to this one.
+    /// Notes that a save begun by another instance of [`Persistence`] still runs. Its end is reported to this
+    /// instance.
     fn note_running_save(&mut self) {}
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
     /// persistence takes over.

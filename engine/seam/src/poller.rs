@@ -34,7 +34,8 @@ use std::net::IpAddr;
 /// The error of a system call, or of a layer above the system, such as TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SystemError {
-    /// The name of the system call, as in its manual page. Without an error number: what has failed, and why.
+    /// The name of the system call, as in its manual page. If `errno` is 0: a text that says what has failed, and
+    /// why.
     pub op: &'static str,
     /// The error number; 0 if no system call has failed.
     pub errno: i32,
@@ -88,7 +89,7 @@ pub struct SocketInfo {
 /// The users that the certificate of a TLS client names, if `tls-auth-clients-user` asks for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateUsers {
-    /// In the order of the certificate; empty if it has no such field.
+    /// The user names, in the order of the certificate; empty if the certificate lacks the configured field.
     pub names: Vec<Box<[u8]>>,
 }
 
@@ -103,8 +104,8 @@ pub enum Event<'a> {
         listener: ListenerId,
         /// The addresses; boxed because they are large and this event is rare.
         socket_info: Box<SocketInfo>,
-        /// The users that its certificate names. `None` unless a layer for TLS has asked for a certificate and for
-        /// them.
+        /// The users that the client's certificate names. `None` unless the TLS layer has asked for a certificate
+        /// and for these names.
         certificate_users: Option<Box<CertificateUsers>>,
     },
     /// A listener could not accept a connection, for example because all file descriptors are in use. The
@@ -143,7 +144,7 @@ pub enum Event<'a> {
         /// The connection.
         conn: ConnId,
     },
-    /// The kernel has sent only a part of a reply that `unsent` did not count, because its result came late.
+    /// The kernel has sent only a part of a reply, and has reported that too late for `unsent` to count the rest.
     Stalled {
         /// The connection.
         conn: ConnId,
@@ -207,8 +208,8 @@ pub struct SocketOptions {
     pub accepts_per_turn: u32,
     /// How many TLS handshakes the poller begins in one turn. Each one costs much more time than a request.
     pub handshakes_per_turn: u32,
-    /// How many connections should be open at most. Beyond that, a layer for TLS ends the oldest client that has not
-    /// finished its handshake. The machine itself refuses clients that are too many.
+    /// The maximum number of open connections. Beyond it, the TLS layer closes the oldest client that has not
+    /// finished its handshake. The machine itself refuses other surplus clients.
     pub connections_max: usize,
     /// The local address of outgoing connections. The system chooses it if this is `None`, if the machine
     /// does not have the address, or if the peer has an address of the other family.
@@ -251,7 +252,7 @@ pub struct CallCounts {
 }
 
 impl CallCounts {
-    /// The counters after this poller has taken over from others, which have counted `past`.
+    /// These counters added to `past`, the counters of the pollers that this one has replaced.
     #[must_use]
     pub const fn after(self, past: Self) -> Self {
         Self {
@@ -270,7 +271,7 @@ impl CallCounts {
 pub struct ThreadLoad {
     /// The connections that it serves.
     pub connections: usize,
-    /// Events with input that came from it.
+    /// Events with input that came from this thread.
     pub reads: u64,
     /// Replies that it was given.
     pub writes: u64,
@@ -290,7 +291,7 @@ pub trait Poller: Sized {
     const NAME: &'static str;
     /// Whether the poller can encrypt connections.
     const ENCRYPTS: bool = false;
-    /// Whether it can let several threads receive and send.
+    /// Whether the poller can let several threads receive and send.
     const HAS_THREADS: bool = false;
     /// A listening socket that the host has opened.
     type ListenSocket;
@@ -345,8 +346,8 @@ pub trait Poller: Sized {
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError>;
     /// The next event, valid until the next call; `None` ends the turn.
     fn next(&mut self) -> Option<Event<'_>>;
-    /// A connection of which events follow soon, if the poller knows one. After each event, the loop asks until there is
-    /// none, and tells the machine.
+    /// A connection whose events follow soon, if the poller knows one. After each event, the loop calls this until
+    /// it returns `None`, and tells the machine.
     #[inline]
     fn coming(&mut self) -> Option<ConnId> {
         None
@@ -367,8 +368,8 @@ pub trait Poller: Sized {
     /// [`Event::Closed`] follows when the kernel no longer uses the socket. A second call with `Now` ends a
     /// graceful close at once.
     fn close(&mut self, conn: ConnId, how: Close);
-    /// How many connections are open, including those that are being opened or closed. Only a layer for TLS asks: with
-    /// the answer 0, it ends no unfinished handshakes to make room.
+    /// How many connections are open, including those that are being opened or closed. Only the TLS layer uses this,
+    /// to make room by ending unfinished handshakes; it ends none if the answer is 0.
     fn connections(&self) -> usize {
         0
     }

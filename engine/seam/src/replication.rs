@@ -37,7 +37,7 @@ pub struct ChangeBatch<'a> {
     pub db: DbIndex,
 }
 
-/// A place in the replication stream between two changes: it is outside of commands and transactions.
+/// A position in the replication stream between two changes: it is outside of commands and transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Boundary {
     /// Bytes of the stream before it.
@@ -56,7 +56,8 @@ pub trait ReplicationLink: fmt::Debug {
     /// Sends changes. The engine calls it after it has executed them, and before their clients get replies.
     /// This call must not wait for the network.
     fn send(&mut self, changes: ChangeBatch<'_>);
-    /// Tells the link what it may ask this server for. Called when the dataset is loaded, and after each change of the role.
+    /// Tells the link this server's role, which decides what the link may ask for. Called when the dataset is
+    /// loaded, and after each change of the role.
     fn set_role(&mut self, _role: LinkRole) {}
     /// The next connection on which the link asks for the changes of this server, as a replica. The link wakes the event
     /// loop when there is one.
@@ -99,8 +100,8 @@ pub trait LinkConnection: fmt::Debug {
     /// Takes bytes of the engine. It must not wait for the network. `boundary` is their end, if that is known to be between
     /// two changes.
     fn send(&mut self, output: &ReplyBuf, boundary: Option<Boundary>);
-    /// How many of these bytes may still be needed again: the engine keeps them in its backlog, and sends only little
-    /// more until there are fewer.
+    /// How many of the sent bytes the link may need again. The engine keeps them in its backlog, and sends little
+    /// more until the number falls.
     fn unsent(&self) -> usize;
 }
 
@@ -134,7 +135,7 @@ impl LinkStatus {
 /// A line for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkNotice {
-    /// Whether an operator should look at it.
+    /// Whether this needs the attention of an operator.
     pub is_problem: bool,
     /// What has happened.
     pub text: String,
@@ -146,9 +147,9 @@ pub trait AckPolicy: fmt::Debug {
     fn name(&self) -> &'static str;
     /// Whether replies wait for replicas. If so, the engine asks replicas to acknowledge each write at once.
     fn needs_acks(&self) -> bool;
-    /// The replica has everything before `offset`, which never falls for one connection.
+    /// Notes that the replica has everything before `offset`. The offset never falls for one connection.
     fn on_ack(&mut self, replica: ConnId, offset: u64);
-    /// The replica has disconnected; its acknowledgements no longer count.
+    /// Forgets a replica that has disconnected; its acknowledgements no longer count.
     fn on_replica_gone(&mut self, replica: ConnId);
     /// The client may get the replies to all writes before this offset.
     fn released_offset(&self) -> u64;

@@ -82,7 +82,7 @@ impl SaveFile {
 
 /// The usual size of a piece.
 const PIECE_BYTES: usize = 256 << 10;
-/// [`Pieces::append_all`] copies shorter pieces, so that they do not take the memory of a usual one.
+/// [`Pieces::append_all`] copies pieces shorter than this, so that they do not each hold the memory of a full piece.
 const COPIED_BYTES: usize = PIECE_BYTES / 4;
 
 /// Encoded data of a snapshot that wait for the disk or for replicas. They are in pieces, because a long buffer that
@@ -173,7 +173,7 @@ pub struct RawData {
 
 /// The last step in encoding a file: compression and the checksum. The thread that writes the file does this.
 pub trait Packer: fmt::Debug + Send {
-    /// Announces strings in the next pieces.
+    /// Tells the packer which strings in the next pieces may be compressed.
     fn announce(&mut self, long_texts: &[LongText]);
     /// Returns the bytes of the file for the next piece.
     fn pack(&mut self, piece: &[u8]) -> &[u8];
@@ -186,7 +186,7 @@ pub trait Packer: fmt::Debug + Send {
 pub enum Part {
     /// More data follow.
     Some,
-    /// These are the last: afterwards the file is completed.
+    /// The last data: afterwards the file is completed.
     Last,
 }
 

@@ -44,7 +44,7 @@ pub(crate) enum PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether an error reply belongs into the log.
+    /// Whether an error reply to this command is written to the server's log.
     pub(crate) const fn logs_errors(self) -> bool {
         matches!(
             self,
@@ -53,7 +53,7 @@ impl PendingRequest {
     }
 }
 
-/// What the sentinel knows about one connection.
+/// The state of one connection to a node.
 #[derive(Debug)]
 pub(crate) struct NodeConnection {
     node_id: NodeId,
@@ -156,8 +156,8 @@ impl NodeConnections {
         true
     }
 
-    /// Closes a connection after sending the output of this turn: it may hold the REPLICAOF for a node
-    /// that the sentinel is about to watch under another role.
+    /// Closes a connection after sending the output of this turn. That output may contain a REPLICAOF for a node
+    /// whose role is about to change.
     pub(crate) fn close_after_sending(&mut self, ticket: Option<ConnectTicket>) {
         if let Some(ticket) = ticket {
             self.outbound.close_after_sending(ticket, &mut self.actions);
@@ -176,7 +176,7 @@ impl NodeConnections {
         self.outbound.ticket_of(conn)
     }
 
-    /// The poller has begun to connect, or has failed to.
+    /// Records whether the poller could start to connect for `ticket`.
     pub(crate) fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,
@@ -185,12 +185,12 @@ impl NodeConnections {
         self.outbound.on_connect_started(ticket, result);
     }
 
-    /// Removes the connections that the poller could not begin.
+    /// Removes the connections that the poller could not start.
     pub(crate) fn forget_failed(&mut self) {
         while self.outbound.next_failed().is_some() {}
     }
 
-    /// A connection is open. Returns its node and its purpose, if it is still wanted.
+    /// Records that a connection has opened. Returns its node and its purpose, if it is still wanted.
     pub(crate) fn note_open(
         &mut self,
         conn: ConnId,
@@ -201,7 +201,7 @@ impl NodeConnections {
         Some((connection.node_id, connection.kind))
     }
 
-    /// The other side has closed a connection, or the connection could not be opened.
+    /// Forgets a connection that the other side has closed, or that could not be opened.
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         self.outbound.on_closed(conn);
     }
@@ -216,7 +216,7 @@ impl NodeConnections {
         self.outbound.check();
     }
 
-    /// Moves all requests to the event loop into `actions`.
+    /// Moves all pending actions for the event loop into `actions`.
     pub(crate) fn move_actions(&mut self, actions: &mut Vec<Action>) {
         self.outbound.close_unwanted(actions);
         actions.append(&mut self.actions);

@@ -10,7 +10,7 @@ use std::any::Any;
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-/// The watcher, which the machine and the commands use in turn.
+/// The watcher, shared between the `Machine` of the sentinel and its command handlers.
 pub(crate) type SharedWatcher = Rc<RefCell<Watcher>>;
 
 /// Passes the calls of the engine on to the host of the sentinel.
@@ -23,7 +23,7 @@ impl EngineHost {
     }
 }
 
-/// The result of calls that only CONFIG makes.
+/// The error for the host calls that only CONFIG makes, because a sentinel has no CONFIG.
 fn no_config_command<T>() -> Result<T, HostError> {
     Err(HostError("a sentinel has no CONFIG command".to_owned()))
 }
@@ -41,7 +41,7 @@ impl Host for EngineHost {
         self.process().log_with(event, line, fields);
     }
 
-    /// The watcher takes the signals, because it must save its state before the process ends.
+    /// Returns no signals. The watcher handles them, because it must save its state before the process ends.
     fn take_signals(&mut self) -> Vec<StopSignal> {
         Vec::new()
     }
@@ -50,7 +50,7 @@ impl Host for EngineHost {
         self.process().facts()
     }
 
-    /// The engine asks ten times a second. There is no dataset whose memory would count.
+    /// The engine calls this ten times a second. A sentinel has no dataset, so there is no memory to count.
     fn used_memory(&mut self) -> u64 {
         0
     }

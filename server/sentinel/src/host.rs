@@ -1,7 +1,7 @@
-//! What the process provides to a sentinel: log, signals, name resolution, configuration file, scripts.
+//! The services that the process provides to a sentinel: log, signals, name resolution, configuration file, scripts.
 //!
-//! Calls are synchronous and short. The server implements the trait with the real system, the tests with
-//! a simulated one.
+//! Calls are synchronous and short. The server implements the trait with the real system, the tests with a simulated
+//! one.
 
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
@@ -22,12 +22,12 @@ pub enum ScriptEnd {
 pub trait SentinelHost: fmt::Debug {
     /// Writes one line to the log, if the configured log level includes its level.
     fn log(&mut self, event: LogEvent, line: &str);
-    /// Writes a line to the log, like [`Self::log`]. Structured formats also show some values of the line as members
-    /// of their own.
+    /// Writes a line to the log, like [`Self::log`]. Structured formats also show some values of the line as
+    /// separate fields.
     fn log_with(&mut self, event: LogEvent, line: &str, _fields: &[LogField<'_>]) {
         self.log(event, line);
     }
-    /// The level of the least important lines that the log has.
+    /// The log level: less important lines are not written.
     fn log_level(&self) -> dovetail_config::LogLevel {
         dovetail_config::LogLevel::Notice
     }
@@ -54,7 +54,7 @@ pub trait SentinelHost: fmt::Debug {
     fn read_acl_file(&mut self, _path: &[u8]) -> Result<Vec<u8>, HostError> {
         Err(HostError("there are no files here".to_owned()))
     }
-    /// Replaces that file atomically.
+    /// Replaces the ACL file atomically.
     ///
     /// # Errors
     /// The error text of the system. The old file stays.

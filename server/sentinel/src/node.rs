@@ -19,7 +19,7 @@ use dovetail_seam::machine::ConnectTicket;
 /// How often a node must be heard of.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
-    /// The silence after which the node counts as down.
+    /// The node counts as down after it has been silent for this long.
     pub(crate) down_after: Micros,
     /// The time between two INFO; `None` for a sentinel.
     pub(crate) info: Option<Micros>,
@@ -30,7 +30,7 @@ pub(crate) struct Periods {
 pub(crate) struct Node {
     id: NodeId,
     pub(crate) address: Address,
-    /// The latest connections. A ticket stays here when its connection has ended.
+    /// The tickets of the latest connections. A ticket stays here after its connection has ended.
     command_connection: Option<ConnectTicket>,
     pubsub_connection: Option<ConnectTicket>,
     /// When the last connection attempt began.
@@ -67,7 +67,7 @@ pub(crate) struct Node {
     pub(crate) was_primary: bool,
 }
 
-/// What an INFO reply says that the one before did not.
+/// The differences between an INFO reply and the previous one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InfoChanges {
     pub(crate) has_rebooted: bool,
@@ -107,7 +107,7 @@ impl Node {
         world.connections.is_open(self.command_connection)
     }
 
-    /// Whether this sentinel does not see the server as down.
+    /// Whether the server counts as up: this sentinel has not marked it as down.
     pub(crate) const fn is_up(&self) -> bool {
         self.sdown_since.is_none()
     }
@@ -156,7 +156,7 @@ impl Node {
             let connection = world.connections.connection(ticket);
             connection.filter(|it| world.since(it.started_at) > world.timers.reconnect_min_age)
         };
-        // Also while a connection is being opened: the system would try for minutes, with longer and longer pauses.
+        // This also ends a pending connection attempt, which the system would retry for minutes with growing pauses.
         let is_reply_late = self.unanswered_for(world).0 > down_after.0 / 2;
         let is_command_silent = is_reply_late && old(self.command_connection).is_some();
         // Every server receives hellos from this sentinel itself, so messages must keep arriving.
@@ -175,7 +175,7 @@ impl Node {
         events
     }
 
-    /// Opens the missing connections, once in `period` at most.
+    /// Opens the missing connections, at most once per `period`.
     fn connect(&mut self, period: Micros, world: &mut World) {
         let lacks = |ticket| world.connections.connection(ticket).is_none();
         let lacks_commands = lacks(self.command_connection);
@@ -209,7 +209,7 @@ impl Node {
         }
     }
 
-    /// A connection is open: authenticates, sets the client name, and sends the first commands.
+    /// Sets up a connection that has just opened: authenticates, sets the client name, and sends the first commands.
     pub(crate) fn greet(
         &mut self,
         kind: ConnectionKind,
@@ -379,7 +379,7 @@ impl Node {
         Some(changes)
     }
 
-    /// Logs a reply if it is an error, or the reply to EXEC that begins with one.
+    /// Logs a reply if it is an error, or if it is a reply to EXEC whose first element is an error.
     pub(crate) fn log_refusal(&self, value: &Value, world: &mut World) {
         let first = match value {
             Value::Array(replies) => replies.first(),

@@ -57,7 +57,7 @@ impl Peers {
         })
     }
 
-    /// Forgets all other sentinels, and closes their connections.
+    /// Forgets the sentinels that are not in `kept`, and closes their connections.
     pub(crate) fn keep_only(&mut self, kept: &BTreeSet<PeerId>, world: &mut World) {
         for (_, peer) in self.0.extract_if(.., |id, _| !kept.contains(id)) {
             peer.node.disconnect(world);

@@ -1,7 +1,7 @@
 //! The `Machine` through which the event loop drives a sentinel.
 //!
-//! Shape: the watcher has the connections that the sentinel opens. Those of clients belong to an [`Engine`] without
-//! data, whose table has the commands of a sentinel.
+//! Shape: the watcher owns the connections that the sentinel opens. The connections of clients belong to an
+//! [`Engine`] without data, whose table has the commands of a sentinel.
 
 use crate::commands::FAMILIES;
 use crate::config::Config;
@@ -28,7 +28,7 @@ pub struct Parts {
     pub host: Box<dyn SentinelHost>,
     /// The `sentinel` lines of the configuration file.
     pub config: Config,
-    /// The other directives. The rules of users name the commands of [`crate::catalog`].
+    /// The directives that do not begin with `sentinel`. Their ACL rules name the commands of [`crate::catalog`].
     pub server: ServerConfig,
     /// Seed of all random numbers.
     pub seed: u64,
@@ -48,7 +48,7 @@ impl Sentinel {
     /// sentinel watches and reports, but does not vote: a restart would forget the vote.
     ///
     /// # Errors
-    /// The reason why the rules of a user are not possible.
+    /// When the ACL rules of a user are invalid, with the reason.
     pub fn new(parts: Parts, now: Now) -> Result<Self, String> {
         let network = network(&parts.server);
         let world = World::new(parts.host, &parts.config, network, parts.seed, now);
@@ -63,12 +63,12 @@ impl Sentinel {
         Ok(Self { watcher, engine })
     }
 
-    /// Passes on what the watcher has for the event loop and for subscribers.
+    /// Passes the watcher's actions to the event loop, and publishes its events to subscribers.
     fn pass_on(&mut self, out: &mut Outbox) {
         let mut watcher = self.watcher.borrow_mut();
         watcher.world.connections.move_actions(&mut out.actions);
         let messages = watcher.world.take_messages();
-        // The engine may log, which needs the watcher.
+        // End the borrow: the engine needs the watcher to write log lines.
         drop(watcher);
         for (channel, text) in messages {
             let publication = Publication {
@@ -91,7 +91,8 @@ fn network(server: &ServerConfig) -> Network {
     }
 }
 
-/// The directives about clients. The others, such as `replicaof` and `appendonly`, have no effect on a sentinel.
+/// Keeps only the directives about clients. The others, such as `replicaof` and `appendonly`, have no effect on a
+/// sentinel.
 fn for_clients(server: ServerConfig) -> ServerConfig {
     let mut config = ServerConfig::default();
     let io_threads = config.network.io_threads;
@@ -100,7 +101,7 @@ fn for_clients(server: ServerConfig) -> ServerConfig {
     config.network.io_threads = io_threads;
     // The file may rename commands that only servers have.
     config.security.rename_command.0.clear();
-    // The reserved connections could not use SENTINEL.
+    // Reserve no connections for operators, because such connections could not run SENTINEL.
     config.limits.maxclients_reserved = 0;
     config.limits.databases = 1;
     config

@@ -62,7 +62,7 @@ pub(crate) struct ServerInfo {
     pub(crate) is_announced: bool,
     /// How many copies must have a write; `None` if writes do not wait.
     pub(crate) copies: Option<Copies>,
-    /// The epoch of the failover for which it is fenced.
+    /// The epoch of the failover for which the server is fenced.
     pub(crate) fenced_epoch: Option<u64>,
 }
 
@@ -142,8 +142,8 @@ impl ServerInfo {
         server_info
     }
 
-    /// Whether this server, at `offset`, has all changes of another one at `other_offset`: both have the same
-    /// replication history, or this one has continued that of the other.
+    /// Whether this server, at `offset`, has all changes that `other` has at `other_offset`. That requires that both
+    /// have the same replication history, or that this server's history continues the other's.
     pub(crate) fn includes(&self, offset: i64, other: &Self, other_offset: i64) -> bool {
         let ends = [offset, self.shared_offset.min(offset)];
         let mut known = self.replication_ids.iter().zip(ends);

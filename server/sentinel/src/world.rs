@@ -1,4 +1,5 @@
-//! What all parts of a sentinel share: the process, the time, the epoch, the connections, and the way out for events.
+//! The state that all parts of a sentinel share: the process, the time, the epoch, the connections, and the output
+//! of events.
 //!
 //! An event such as `+sdown` becomes a log line, and a message on the channel of its name. Events of level warning
 //! also run the notification script of their primary.
@@ -22,7 +23,7 @@ pub(crate) struct SimulatedFailures {
     pub(crate) crash_after_promotion: bool,
 }
 
-/// What follows for a sentinel from the directives that every server has.
+/// The network settings of a sentinel, taken from the ordinary server directives.
 #[derive(Debug)]
 pub(crate) struct Network {
     /// The port that other sentinels connect to.
@@ -33,7 +34,7 @@ pub(crate) struct Network {
     pub(crate) password: Vec<u8>,
 }
 
-/// What all parts share. It knows none of the watched nodes.
+/// The state that all parts share. It knows none of the watched nodes.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) host: Box<dyn SentinelHost>,
@@ -95,7 +96,7 @@ impl World {
         self.now.minus(then)
     }
 
-    /// Takes over the time of a call of the event loop, and enters or leaves TILT.
+    /// Sets the current time, which the event loop has passed in, and enters or leaves TILT.
     pub(crate) fn set_time(&mut self, now: Now) {
         self.now = now.monotonic;
         if let Some((event, text)) = self.tilt.compare_clocks(now, &self.timers) {

@@ -21,7 +21,7 @@ pub(crate) struct CheckOptions {
     pub(crate) top: usize,
     /// Longest allowed argument of a command, in bytes.
     pub(crate) word_bytes: u64,
-    /// Find the place where a log can be cut so that it has no commands after this time, in unix seconds.
+    /// Find the offset at which a log can be cut so that it has no commands after this time, in unix seconds.
     pub(crate) until: Option<i64>,
 }
 
@@ -58,7 +58,8 @@ pub(crate) fn check(path: &Path, options: &CheckOptions) -> Checked {
     }
 }
 
-/// The manifest at `path`: this file itself, or the one in this folder. `None` for another file.
+/// The path of the manifest: `path` itself, or the manifest in the folder `path`. `None` if `path` is another kind
+/// of file.
 pub(crate) fn manifest_at(path: &Path) -> Result<Option<PathBuf>, Unreadable> {
     if path.is_dir() {
         return folder::manifest_in(path).map(Some);
@@ -247,8 +248,8 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     if is_telling {
         let again = SourceFile::open(&report.path)?;
         let is_right = snapshot::is_checksum_right(again).map_err(reading)?;
-        // In other files, a log may follow the snapshot. Their last bytes are then not a checksum, so a
-        // mismatch means nothing.
+        // In a file that is not named `*.rdb`, a log may follow the snapshot. The last bytes are then not a
+        // checksum, so a mismatch means nothing.
         let is_all = has_suffix(&report.path, "rdb");
         report.is_checksum_right = is_right.filter(|is_right| *is_right || is_all);
     }

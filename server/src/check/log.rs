@@ -16,7 +16,7 @@ const NAME_BYTES: usize = 32;
 const WINDOW_BYTES: usize = 1 << 20;
 /// Longest pattern that marks the start of a record.
 const BEGINNING_BYTES: usize = 32;
-/// The maximum number of places that are tried as the start of a record.
+/// The maximum number of offsets that are tried as the start of a record.
 const TRIED_MAX: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -265,7 +265,7 @@ pub(crate) fn find_enclosed_commands(
     Ok(None)
 }
 
-/// Places that look like the start of a record after a line end: `*`, digits, line end, `$`, digit.
+/// Offsets that look like the start of a record after a line end: `*`, digits, line end, `$`, digit.
 fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
     let ends = bytes.windows(3).enumerate();
     let places = ends.filter_map(|(at, end)| (end == b"\r\n*").then_some(at + 2));

@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
 pub(crate) enum RepairError {
     /// A file has other damage than a torn tail.
     Damage(PathBuf, String),
-    /// The file is not the last one of its log; with the manifest.
+    /// The file is not the last one of its log. The second path is the manifest.
     NotLast(PathBuf, PathBuf),
     /// There are no commands.
     NoLog,
@@ -208,8 +208,8 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>, RepairError> {
     first.map_or(Ok(None), |file| Err(damage(file)))
 }
 
-/// Plans the removal of all commands after the time `until`. It is allowed only if they are all in the last
-/// file and everything before them is intact. Damage after that place does not matter, as it is removed too.
+/// Plans the removal of all commands after the time `until`. It is allowed only if they are all in the last file and
+/// everything before them is intact. Damage after the cut does not matter, as it is removed too.
 fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>, RepairError> {
     let logs = || checked.files.iter().filter_map(|file| file.log.as_ref());
     let found = checked.files.iter().position(|file| {

@@ -18,7 +18,7 @@ const HEAD_BYTES: u64 = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct SourceFile {
     file: io::Take<File>,
-    /// Bytes that were read and given back, and how many of them were taken again.
+    /// Bytes that the caller has given back with `give_back`, and how many of them it has read again.
     back: Vec<u8>,
     taken: usize,
     len: u64,

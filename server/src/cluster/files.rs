@@ -11,11 +11,11 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many times the start tries to lock the file, and the pause between. Child processes of a killed server have the
-/// lock until the kernel has ended them, too.
+/// How many times the server tries to lock the file at startup, and the pause between tries. The children of a
+/// killed server hold the lock until the kernel has ended them, too.
 const LOCK_ATTEMPTS: u32 = 650;
 const LOCK_PAUSE: Micros = Micros::from_millis(3);
-/// A place of the journal has at least this many bytes. That is enough for about a hundred nodes.
+/// The minimum size of each of the journal's two record areas. It is enough for about a hundred nodes.
 const PLACE_BYTES_MIN: usize = 32 << 10;
 
 /// The files, which both threads share.
@@ -33,8 +33,8 @@ impl Files {
         }
     }
 
-    /// Writes a version, so that a restart reads it: into the journal, or into `nodes.conf` if `is_complete`, and if there can
-    /// be no journal.
+    /// Writes a version so that a restart reads it. It goes into the journal, or into `nodes.conf` if `is_complete`
+    /// or if the journal cannot be written.
     pub(super) fn save(&self, version: &Version, is_complete: bool) -> Done {
         let mut journal = lock(&self.journal);
         if !is_complete && journal.write(version).is_ok() {
@@ -45,7 +45,7 @@ impl Files {
         }
         let mut done = self.replace(version);
         if done.result.is_ok() {
-            // Only now: until then, the former version may be in the journal alone.
+            // Close the journal only now: until the replacement, it may hold the only copy of the previous version.
             done.result = journal.close(&version.closing_record());
         }
         done
@@ -60,7 +60,7 @@ impl Files {
         }
     }
 
-    /// Writes the record which says that `nodes.conf` has everything.
+    /// Writes the journal record which says that `nodes.conf` is up to date.
     ///
     /// # Errors
     /// When the journal could have its former record after a power failure.
@@ -186,8 +186,8 @@ impl NodeFile {
 #[derive(Debug)]
 struct JournalFile {
     path: PathBuf,
-    /// The file, and the length of each of its two places. `None` before the first record, and after an error: then the system
-    /// may have dropped bytes of the file.
+    /// The file, and the length of each of its two record areas. `None` before the first record, and after an error,
+    /// because the system may then have dropped bytes of the file.
     open: Option<(File, usize)>,
 }
 
@@ -203,7 +203,7 @@ impl JournalFile {
     /// Writes the record of a version. It is on disk when this returns.
     ///
     /// # Errors
-    /// When that has failed. The record before still counts.
+    /// When the write fails. The previous record stays valid.
     fn write(&mut self, version: &Version) -> io::Result<()> {
         let record = version.record();
         if let Some((file, place_bytes)) = self.open.take()
@@ -211,12 +211,12 @@ impl JournalFile {
             && is_at(&file, &self.path)?
         {
             file.write_all_at(&record, version.place() * place_bytes as u64)?;
-            // The file has its length and its blocks, so this writes nothing else.
+            // The file's length and blocks do not change, so this sync writes no metadata.
             file.sync_data()?;
             self.open = Some((file, place_bytes));
             return Ok(());
         }
-        // A new file, so that the old one counts until this one is complete.
+        // Write a new file, so that the old one stays valid until the new one is complete.
         let place_bytes = PLACE_BYTES_MIN.max(2 * record.len().next_power_of_two());
         let mut bytes = vec![0; 2 * place_bytes];
         let start = if version.place() == 0 { 0 } else { place_bytes };
@@ -227,7 +227,7 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Writes the record which says that `nodes.conf` has everything, or removes the journal: both mean the same.
+    /// Writes the record which says that `nodes.conf` is up to date, or removes the journal: both mean the same.
     ///
     /// # Errors
     /// When neither is certain to survive a power failure.
@@ -248,8 +248,8 @@ fn journal_path(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Replaces the file at `path` atomically. `prepare` gets the new file before it has the name. Returns the new file if it has
-/// the name, even if a later step fails.
+/// Replaces the file at `path` atomically. `prepare` gets the new file before the rename. Returns the new file if
+/// the rename has succeeded, even if a later step fails.
 fn put(
     path: &Path,
     bytes: &[u8],

@@ -10,7 +10,7 @@ use super::uses::{PathUse, contents};
 use super::{Finding, Tree};
 use crate::layers::{LAYERS, NEVER, SHARED};
 
-/// The crates whose paths some rule is about.
+/// The crates that the rules about imports mention.
 const CRATES: [&str; 2] = ["dovetail_seam", "dovetail_context"];
 
 /// Checks every module of the engine.
@@ -58,7 +58,7 @@ fn may_import(folder: &str, from: &str, to: &str) -> bool {
             .is_some_and(|(to, from)| to < from)
 }
 
-/// Whether a path is `place`, or inside it.
+/// Whether `path` is the module path `place`, or leads into it.
 fn leads(path: &PathUse, place: &str) -> bool {
     let mut segments = path.segments.iter();
     place

@@ -18,7 +18,7 @@ struct Outline<'a> {
     declared: BTreeSet<&'a str>,
     /// The types for which the file has an `impl` block, with or without a trait.
     implemented: BTreeSet<&'a str>,
-    /// The methods in these blocks, and whether each belongs to a trait.
+    /// The methods in the file's `impl` blocks, and whether each belongs to a trait.
     methods: BTreeMap<&'a str, bool>,
     /// The called methods, each with the line of its first call.
     calls: BTreeMap<&'a str, usize>,
@@ -121,7 +121,7 @@ fn arrows<'a>(files: &[Outline<'a>]) -> Arrows<'a> {
     arrows
 }
 
-/// The groups of files in which each file reaches all others.
+/// Finds the cycles: the groups of files in which each file reaches all others through calls.
 fn circles(arrows: &Arrows<'_>) -> BTreeSet<Vec<usize>> {
     let reached_from = |first: usize| {
         let (mut reached, mut open) = (BTreeSet::from([first]), vec![first]);

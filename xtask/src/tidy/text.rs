@@ -46,7 +46,7 @@ fn length(file: &SourceFile, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Attributes stand after the comment of the module, so the rule needs no exception for them.
+/// Checks that a file begins with its module comment. Attributes come after that comment, so they need no exception.
 fn first_line(file: &SourceFile, findings: &mut Vec<Finding>) {
     let says_something = file
         .text

@@ -14,7 +14,7 @@ use std::path::Path;
 
 /// A log that is not open yet.
 pub(super) struct Opener<'s> {
-    /// The handle in which the last increment will be open.
+    /// The disk handle in which the last increment will be opened.
     pub(super) files: Files,
     pub(super) folder: Folder,
     pub(super) settings: &'s Settings,
@@ -73,7 +73,8 @@ impl Opener<'_> {
         })
     }
 
-    /// Opens the log after the files `loaded`, the last of which has this `end`. Creates a log if there is none.
+    /// Opens the log for appending after the files `loaded` were read. `end` describes the end of the last one.
+    /// Creates a log if there is none.
     pub(super) fn open_loaded(
         mut self,
         loaded: Option<Vec<StoredFile>>,
@@ -104,7 +105,7 @@ impl Opener<'_> {
                 if part.len != end.len {
                     return Err(PersistError::Changed(part.path.clone()));
                 }
-                // The file grows from now on, so its listed end no longer holds.
+                // The file grows from now on, so the end offset in the manifest is no longer valid.
                 last.end_offset = None;
                 last.bytes = None;
                 Increment {
@@ -134,14 +135,15 @@ impl Opener<'_> {
         Ok(Increment::empty(file, path))
     }
 
-    /// Makes `manifest` durable, whose last file is `increment`.
+    /// Makes `manifest` durable. Its last file is `increment`.
     fn list(
         &mut self,
         manifest: Manifest,
         increment: Increment,
         earlier_bytes: u64,
     ) -> PersistResult<Opened> {
-        // Also for an unchanged manifest: the last process may have died between renaming it and syncing the folder.
+        // Sync even if the manifest is unchanged: the last process may have died between renaming it and syncing the
+        // folder.
         let mut listed = self.folder.sync_names();
         if listed.is_ok() && manifest != *self.folder.manifest() {
             listed = self.folder.commit(manifest).and_then(|new| new.synced);

@@ -40,7 +40,7 @@ pub(super) const fn name(base_format: Format) -> &'static str {
 /// Stores a log, and snapshots on request.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// For the event loop alone. The open log has other handles, which its jobs use.
+    /// The disk handle of the event loop. The jobs of the open log use other handles.
     files: Files,
     settings: Settings,
     /// The files that were loaded, to notice if they change before the log is opened.

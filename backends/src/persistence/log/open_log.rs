@@ -48,11 +48,12 @@ enum Rewrite {
     Ended(PersistResult<()>),
 }
 
-/// The changes after the beginning of a rewrite. They wait for its rotation, which decides their file.
+/// The changes made since a rewrite began. They wait until the rotation (the switch to a new increment) has ended,
+/// which decides the file that they go to.
 #[derive(Debug, Default)]
 struct HeldChanges {
     records: Vec<u8>,
-    /// When the first change came, and the offset where the last one ends.
+    /// The time of the first change, and the offset where the last change ends.
     since_and_end: Option<(Now, u64)>,
 }
 
@@ -62,12 +63,12 @@ pub(super) struct OpenLog {
     settings: Settings,
     /// The time of the last call.
     now: Now,
-    /// The handle in which the current increment is open.
+    /// The disk handle in which the current increment is open.
     files: Files,
     writer: Writer,
     syncs: Syncs,
     listing: Listing,
-    /// For a log that was switched on: the offset where it began, until its first base is durable.
+    /// If the log was switched on at run time: the offset where it began. Cleared when its first base is durable.
     durable_limit: Option<u64>,
     released: u64,
     /// Size of the files before the current increment.
@@ -76,7 +77,7 @@ pub(super) struct OpenLog {
     size_after_rewrite: u64,
     running_snapshots: u32,
     folder: Folder,
-    /// Each job returns the folder as it is afterwards.
+    /// The jobs that change the folder. Each returns the new state of the folder.
     folder_jobs: Jobs<(Folder, FolderChange)>,
     rewrite: Rewrite,
     /// One entry for each rotation that has not ended. There are several only if rewrites were aborted.
@@ -88,7 +89,7 @@ pub(super) struct OpenLog {
 }
 
 impl Drop for OpenLog {
-    /// Waits for the job, which could otherwise change the folder while the next log begins.
+    /// Waits for the running job, which could otherwise change the folder while the next log begins.
     fn drop(&mut self) {
         self.folder_jobs.wait();
     }
@@ -211,10 +212,10 @@ impl OpenLog {
         }
     }
 
-    /// Gives the rewrite up. The increment that it has begun stays.
+    /// Aborts the rewrite. The log continues in the increment that the rewrite has begun.
     pub(super) fn abort_rewrite(&mut self, now: Now) {
         if matches!(self.rewrite, Rewrite::Installing) {
-            // The job could otherwise take the base of the next rewrite, which has the same name.
+            // Otherwise a running job could pick up the base of the next rewrite, which has the same name.
             self.finish_jobs();
         }
         self.rewrite = Rewrite::None;
@@ -249,7 +250,7 @@ impl OpenLog {
         to_result(self.syncs.failure())
     }
 
-    /// Takes the results of jobs and syncs, and starts those that are due.
+    /// Collects the results of finished jobs and syncs, and starts the ones that are due.
     fn work(&mut self, now: Now) {
         self.now = now;
         loop {
@@ -260,7 +261,7 @@ impl OpenLog {
             if !self.is_rotating {
                 self.write_and_sync();
             }
-            // Go on after the start of a job, because some disks run a job at once.
+            // Repeat after starting a job, because some disks run a job at once.
             if self.folder_jobs.is_running() || !self.start_folder_job() {
                 return;
             }
@@ -292,7 +293,8 @@ impl OpenLog {
         self.syncs.poll(self.now.monotonic, &self.files, path);
     }
 
-    /// When the next sync starts. None starts before a rotation, which syncs the file itself.
+    /// When the next sync starts. No sync starts while a rotation is pending, because the rotation syncs the file
+    /// itself.
     fn next_sync(&self) -> Option<Micros> {
         let start = self.syncs.next_start(self.fsync(), self.writer.written());
         start.filter(|_| self.rotations.is_empty())
@@ -328,7 +330,8 @@ impl OpenLog {
         });
     }
 
-    /// Starts the oldest rotation, or lets it fail. Returns false while the changes before it are being written.
+    /// Starts the oldest rotation, or ends it with an error. Returns false while the changes before it are being
+    /// written.
     fn start_rotation(&mut self) -> bool {
         if self.writer.has_job() {
             return false;
@@ -439,14 +442,14 @@ impl OpenLog {
         self.running_snapshots > 0 || !matches!(self.rewrite, Rewrite::None | Rewrite::Ended(_))
     }
 
-    /// Whether the file system may make a write wait. Under `appendfsync always` that does not count: all replies wait
-    /// for the disk anyway, and a change of threads would cost time.
+    /// Whether the file system may make a write wait. This is ignored under `appendfsync always`: all replies wait
+    /// for the disk anyway, and handing the write to a thread would cost time.
     fn is_disk_busy(&self) -> bool {
         self.settings.fsync != Fsync::Always
             && (self.syncs.is_running() || self.is_saving() || self.folder_jobs.is_running())
     }
 
-    /// The rule in force: `no-appendfsync-on-rewrite` can suspend the configured one.
+    /// The `appendfsync` rule that applies now: `no-appendfsync-on-rewrite` can suspend the configured one.
     fn fsync(&self) -> Fsync {
         match self.settings.no_fsync_on_rewrite && self.is_saving() {
             true => Fsync::No,
@@ -454,7 +457,8 @@ impl OpenLog {
         }
     }
 
-    /// The offset up to which changes are as durable as `appendfsync` demands. It never falls.
+    /// Updates and returns the offset up to which changes are as durable as `appendfsync` demands. It never
+    /// decreases.
     fn update_released(&mut self) -> u64 {
         let waits_for_syncs = self.settings.fsync == Fsync::Always
             && (self.fsync() == Fsync::Always || self.syncs.failure().is_some());

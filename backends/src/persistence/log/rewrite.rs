@@ -20,7 +20,7 @@ pub(super) enum FolderChange {
 /// The job that ends the current increment and creates the next one.
 #[derive(Debug)]
 pub(super) struct Rotation {
-    /// The handle in which the increments are open.
+    /// The disk handle in which the increments are open.
     pub(super) files: Files,
     /// The current increment, and its length.
     pub(super) file: FileId,
@@ -34,7 +34,7 @@ pub(super) struct Rotation {
 pub(super) struct Rotated {
     /// The result of the sync of the old increment, if there was a sync.
     pub(super) synced: Option<DiskResult<()>>,
-    /// After an error, the log continues in the old increment.
+    /// The new increment. After an error, the log continues in the old one.
     pub(super) next: DiskResult<NextIncrement>,
 }
 
@@ -73,7 +73,7 @@ impl Rotation {
         let file = self.files.open(&path, Open::CreateNew)?;
         let mut manifest = folder.manifest().clone();
         if let Some(last) = manifest.incrs.last_mut() {
-            // With the length in the manifest, a start notices if a power loss cut this file short.
+            // With the length in the manifest, the next start notices if a power loss has shortened this file.
             last.bytes = Some(self.len);
         }
         manifest.incrs.push(entry);

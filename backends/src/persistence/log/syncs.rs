@@ -21,7 +21,7 @@ const ALWAYS_PAUSE_MAX: Micros = Micros(200);
 #[derive(Debug)]
 struct RunningSync {
     file: FileId,
-    /// The path of the file, once the log has continued in another one.
+    /// The path of the file being synced. Set only if the log has since continued in another file.
     earlier_path: Option<PathBuf>,
     since: Micros,
     /// If the sync succeeds, all changes before this offset are synced.
@@ -44,7 +44,7 @@ pub(super) struct Syncs {
     failure: Option<Failure>,
     /// A sync of the current file has failed. The file may have lost data, so it is not synced again.
     is_file_lost: bool,
-    /// The earliest start of the next sync under `appendfsync everysec`, and under `always`.
+    /// The earliest start of the next sync under `appendfsync everysec`. The next field is the same for `always`.
     next_everysec: Micros,
     next_always: Micros,
     /// The longest sync that has ended since [`Self::take_slowest`].
@@ -107,7 +107,7 @@ impl Syncs {
         });
     }
 
-    /// Takes the result of the running sync, if it has ended. `path` is that of the current file.
+    /// Takes the result of the running sync, if it has ended. `path` is the path of the current file.
     pub(super) fn poll(&mut self, now: Micros, files: &Files, path: &Path) {
         while self.is_running()
             && let Some(end) = files.take_finished_sync()
@@ -150,7 +150,7 @@ impl Syncs {
         self.failure.get_or_insert(Failure { error, durable });
     }
 
-    /// Notes that the log continues in a new file. `earlier_path` is that of the file before.
+    /// Notes that the log continues in a new file. `earlier_path` is the path of the previous file.
     pub(super) fn on_new_file(&mut self, earlier_path: PathBuf) {
         if let Some(sync) = &mut self.running {
             sync.earlier_path.get_or_insert(earlier_path);

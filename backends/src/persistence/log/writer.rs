@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 /// Time until a failed write is retried.
 const RETRY_AFTER: Micros = Micros::from_millis(100);
-/// A batch that waits so long to be written counts as delayed.
+/// A batch that waits this long to be written counts as delayed.
 const LONG_DELAY: Micros = Micros::from_secs(2);
 /// Capacity that a batch keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
@@ -44,7 +44,7 @@ impl Increment {
 #[derive(Debug, Default)]
 struct Batch {
     bytes: Vec<u8>,
-    /// How many of the bytes are in the file.
+    /// How many bytes of the batch are in the file already.
     in_file: usize,
     /// The offset where the last change ends.
     end: u64,
@@ -53,8 +53,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Appends the batch to a file that has `len` bytes without it. If a write fails in the middle, the written part is
-    /// truncated again. If the truncation fails too, the next call continues after that part.
+    /// Appends the batch to `file`, whose length before the batch is `len`. If a write fails in the middle, the
+    /// written part is truncated again. If the truncation fails too, the next call continues after that part.
     fn write(&mut self, files: &Files, file: FileId, len: u64) -> DiskResult<()> {
         while self.in_file < self.bytes.len() {
             match files.write(file, &self.bytes[self.in_file..]) {
@@ -91,7 +91,7 @@ pub(super) struct Writer {
 }
 
 impl Drop for Writer {
-    /// Waits for the job, which could otherwise write while the next log begins.
+    /// Waits for the running job, which could otherwise write while the next log begins.
     fn drop(&mut self) {
         self.jobs.wait();
         self.files.close(self.increment.file);
@@ -246,7 +246,7 @@ impl Writer {
         }
     }
 
-    /// Continues in an empty file. Returns the file before, which the caller has closed.
+    /// Continues in the empty file `next`. Returns the previous increment, which the caller has closed.
     pub(super) fn switch_file(&mut self, next: Increment) -> Increment {
         debug_assert!(
             self.batch.since.is_none() && !self.has_job(),

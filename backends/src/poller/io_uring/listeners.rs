@@ -9,7 +9,7 @@ use dovetail_seam::poller::SystemError;
 use std::os::fd::AsFd;
 
 pub(super) fn listener_token(listener: ListenerId) -> u64 {
-    // One more than the number, because the waker has the token with generation 0.
+    // The generation is the listener's number plus one, because the waker's token has generation 0.
     ConnId {
         slot: NO_CONN_SLOT,
         generation: listener.number + 1,
@@ -55,7 +55,8 @@ impl<C: Choice> Uring<C> {
         }
     }
 
-    /// Without multishot accept, one completion brings one client: accepts the others that wait.
+    /// Accepts the other waiting clients. Needed without multishot accept, where one completion brings only one
+    /// client.
     fn accept_waiting(&mut self, at: usize, listener: ListenerId) {
         for _ in 1..self.sockets.options.accepts_per_turn {
             self.ring.count_call();

@@ -8,7 +8,8 @@ use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 
-/// A connection that gets one buffer in each turn goes on so while it fills so many bytes.
+/// A connection that is limited to one buffer per turn stays limited while each receive brings at least this many
+/// bytes.
 const FLOOD_BYTES: usize = 16 * 1024;
 
 impl<C: Choice> Uring<C> {
@@ -85,7 +86,7 @@ impl<C: Choice> Uring<C> {
         Processed::Nothing
     }
 
-    /// Lets the machine have what the connection has kept.
+    /// Queues an event for the connection's buffered input. Returns false if it has none.
     fn report_kept(&mut self, id: ConnId) -> bool {
         let has_kept = self.sockets.table.get(id).is_some_and(Conn::has_kept);
         if has_kept {
@@ -123,8 +124,8 @@ impl<C: Choice> Uring<C> {
         }
     }
 
-    /// The pool was empty, perhaps because this client sends without a pause. A multishot receive would take all buffers again
-    /// in the next turn, before others get one. So the connection gets one buffer in each turn for some time.
+    /// Limits a connection to one buffer per turn for some time. The pool was empty, perhaps because this client
+    /// sends without a pause, and a multishot receive would take all buffers again before other clients get one.
     fn share_pool(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
             conn.small_receives = u8::MAX;
@@ -132,12 +133,12 @@ impl<C: Choice> Uring<C> {
         self.starved.push(id);
     }
 
-    /// Processes the end of the peer's stream. It is reported after everything that the connection has kept.
+    /// Processes the end of the peer's stream. The end is reported after all buffered input of the connection.
     fn on_end_of_input(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        // If a send has learned of a reset, the receive sees only the end of the stream.
+        // If a send has already consumed the error of a reset, the receive sees only the end of the stream.
         if unsent(conn) > 0 && !self.is_releasing && poll::is_over(conn.fd.as_fd()) {
             let errno = libc::ECONNRESET;
             return self.fail(id, SystemError { op: "recv", errno });
@@ -170,14 +171,14 @@ impl<C: Choice> Uring<C> {
         }
     }
 
-    /// Takes the next input that a connection has kept, and goes on behind it.
+    /// Takes the next part of the connection's buffered input, and resumes receiving.
     pub(super) fn take_kept(&mut self, id: ConnId) -> Option<Kept> {
         let kept = self.sockets.table.get_mut(id)?.take_kept()?;
         self.resume_receiving(id);
         Some(kept)
     }
 
-    /// Continues with what the connection has kept, with the end of its stream, or receives again.
+    /// Reports the connection's buffered input, or else the end of its stream, or else starts a new receive.
     pub(super) fn resume_receiving(&mut self, id: ConnId) {
         if self.report_kept(id) {
             return;

@@ -1,21 +1,22 @@
-//! Decides whether threads serve the connections, or the event loop alone.
+//! Decides whether I/O threads serve the connections, or the event loop alone.
 //!
-//! Threads help if the event loop is busy all the time and other processors are free. The second is not known in
-//! advance: clients may run on the same machine, and containers share it. So threads are tried for a moment, and stay
-//! only if more is received with them. Now and then, the event loop is tried alone again.
+//! Threads help if the event loop is busy all the time and other processors are free. Whether processors are free is
+//! not known in advance: clients may run on the same machine, and containers share it. So threads are tried for a
+//! moment, and stay only if the server receives more bytes with them. Now and then, the event loop is tried alone
+//! again.
 
 use dovetail_base::Micros;
 
-/// How long the load is measured before anything is decided.
+/// The length of a window: the time for which the load is measured before a decision.
 const WINDOW: Micros = Micros::from_millis(20);
-/// Windows after a change that do not count, and those that do.
+/// The number of windows that are ignored after a switch, and the number that are then measured.
 const SETTLING_WINDOWS: u32 = 1;
 const COUNTED_WINDOWS: u32 = 3;
-/// The event loop is busy if it sleeps for less than so many percent of the time.
+/// The event loop counts as busy if it sleeps for less than this percentage of the time.
 const IDLE_PERCENT: u64 = 15;
-/// Threads must bring at least so many percent of what the event loop receives alone.
+/// Threads are kept only if they receive at least this percentage of the bytes that the event loop receives alone.
 const GAIN_PERCENT: u64 = 110;
-/// The event loop can do it alone if there is less than so many percent of what it has received alone.
+/// The event loop takes over again if the input falls below this percentage of what it has handled alone.
 const LITTLE_PERCENT: u64 = 60;
 /// The time between two trials. It doubles when a trial changes nothing.
 const FIRST_PAUSE: Micros = Micros::from_millis(5_000);
@@ -33,15 +34,16 @@ pub(super) enum Server {
 pub(super) struct Load {
     /// Bytes received from all connections.
     pub(super) received: u64,
-    /// How long it has been in its poller, while it served all connections itself.
+    /// The time that the event loop has spent inside its poller while no I/O threads ran.
     pub(super) waited: Micros,
     /// The processor time of the thread.
     pub(super) busy: Micros,
 }
 
 impl Load {
-    /// At most how long the thread has slept since `before`, which is `time` ago. In `io_uring` the poller also sends and
-    /// receives while it waits, and other programs may have taken the processor away: so neither value is enough.
+    /// An upper bound of the time that the thread has slept since `before`, which is `time` ago. It is the smaller
+    /// of two bounds: the time in the poller (`io_uring` also sends and receives there), and the time off the
+    /// processor (other programs may have taken it).
     fn slept_since(&self, before: &Self, time: u64) -> u64 {
         let busy = self.busy.minus(before.busy).0;
         let waited = self.waited.minus(before.waited).0;
@@ -53,7 +55,7 @@ impl Load {
 enum Stage {
     /// The best known server works.
     Settled,
-    /// The other one is being tried. The number is what the better one has received in a window.
+    /// The setup that is not the best so far is being tried. The number is the bytes per window of the best setup.
     Trial(u64),
 }
 
@@ -66,7 +68,7 @@ pub(super) struct Balance {
     alone: u64,
     began: Micros,
     at_beginning: Load,
-    /// The windows of this stage so far, and what was received in those that count.
+    /// The number of windows in this stage so far. The next field has the bytes received in the measured ones.
     windows: u32,
     sum: u64,
     pause: Micros,
@@ -90,7 +92,8 @@ impl Default for Balance {
 }
 
 impl Balance {
-    /// The threads to which the poller gives the connections now. During a trial, these are not the best ones so far.
+    /// Who serves the connections now: the event loop or the I/O threads. During a trial, this is the opposite of
+    /// the best choice so far.
     pub(super) fn server(&self) -> Server {
         match (self.best, self.stage) {
             (best, Stage::Settled) => best,
@@ -107,7 +110,7 @@ impl Balance {
     /// Ends a window, and decides again.
     pub(super) fn measure(&mut self, now: Micros, load: Load) {
         let time = now.minus(self.began).0.max(1);
-        // A window may have taken longer, because nothing has happened in it.
+        // Scale to the length of a window: an idle window may have lasted longer.
         let received = (load.received - self.at_beginning.received) * WINDOW.0 / time;
         let idle_percent = load.slept_since(&self.at_beginning, time) * 100 / time;
         (self.began, self.at_beginning) = (now, load);
@@ -144,7 +147,7 @@ impl Balance {
         self.sum / u64::from(COUNTED_WINDOWS)
     }
 
-    /// The trial has ended: keeps the better server.
+    /// Ends a trial: keeps the setup, with or without threads, that has received more.
     fn compare(&mut self, before: u64, with_other: u64) {
         let (alone, together) = match self.best {
             Server::EventLoop => (before, with_other),
@@ -161,7 +164,7 @@ impl Balance {
         (self.stage, self.best, self.alone) = (Stage::Settled, better, alone);
     }
 
-    /// Threads cannot be started now: the event loop works alone for some time.
+    /// Postpones the next trial, because threads cannot be started now. The event loop works alone until then.
     pub(super) fn postpone(&mut self, now: Micros) {
         (self.stage, self.best) = (Stage::Settled, Server::EventLoop);
         self.next_trial = now.plus(self.pause);

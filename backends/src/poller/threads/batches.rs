@@ -1,4 +1,4 @@
-//! What the event loop and an I/O thread tell each other: batches whose memory is used again and again.
+//! The batches of messages between the event loop and an I/O thread. Their memory is reused.
 
 use super::exchange::Batch;
 use crate::poller::sockets::{Conn, Fill, PendingEvent, REPLY_KEPT_BYTES};
@@ -9,7 +9,8 @@ use dovetail_seam::poller::{CallCounts, Close, Reading};
 
 /// Larger buffers are freed instead of reused.
 const KEPT_BYTES: usize = 256 * 1024;
-/// Longer replies change hands as they are. Copying shorter ones costs less than a new buffer for each.
+/// Replies longer than this are moved to the thread with their buffer. Shorter ones are copied, which costs less
+/// than a new buffer for each.
 const COPIED_BYTES: usize = 2 * 1024;
 
 /// An order of the event loop to an I/O thread, for one of its connections. The ids are those that the machine knows.
@@ -17,21 +18,21 @@ const COPIED_BYTES: usize = 2 * 1024;
 pub(super) enum Order {
     /// Serve this connection from now on; with its session, if it is encrypted.
     Serve(Box<Conn>, Option<Box<Session>>),
-    /// Send the next so many bytes of [`Orders::copied`].
+    /// Send the next bytes of [`Orders::copied`], this many.
     Send(ConnId, usize),
     /// Send the next reply of [`Orders::replies`].
     SendWhole(ConnId),
     Pause(ConnId, Reading),
-    /// Receive nothing more, and answer with [`Note::Held`]: the event loop has a buffer for what comes next.
+    /// Stop receiving, and answer with [`Note::Held`]. The event loop has a buffer for the input that follows.
     Hold(ConnId),
-    /// Go on after [`Note::Held`]; with this buffer, if what comes next is a large value.
+    /// Resume receiving after [`Note::Held`]. If a large value follows, receive it into this buffer.
     GoOn(ConnId, Option<Box<Fill>>),
     Close(ConnId, Close),
-    /// End a client that has not finished its handshake, because others need its place.
+    /// Disconnect a client that has not finished its handshake, to make room for new clients.
     MakeRoom,
 }
 
-/// All requests of one turn of the event loop to one thread, in order.
+/// All orders from one turn of the event loop to one thread, in order.
 #[derive(Debug, Default)]
 pub(super) struct Orders {
     pub(super) list: Vec<Order>,
@@ -94,8 +95,8 @@ impl Batch for Orders {
     }
 }
 
-/// Something that has happened to a connection of a thread. It is small, because the event loop waits for each cache line
-/// that another processor has written.
+/// A report of an I/O thread about one of its connections. It is small, because the event loop waits for each cache
+/// line that another processor has written.
 #[derive(Debug)]
 pub(super) enum Note {
     /// The connection has received this many bytes: the next ones of [`Notes::received`].
@@ -110,7 +111,7 @@ pub(super) enum Note {
 
 const _: () = assert!(size_of::<Note>() == 16, "four notes share a cache line");
 
-/// `unsent` bytes are left of the first `taken` bytes that the thread was given.
+/// The kernel has refused output: of the first `taken` bytes that the thread was given, `unsent` are not sent yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stalled {
     pub(super) conn: ConnId,

@@ -1,21 +1,21 @@
-//! Hands batches from one thread to another, and wakes the other one only if it sleeps.
+//! Hands batches from one thread to another, and wakes the receiver only if it sleeps.
 //!
-//! Shape: a mailbox has one batch. The sender adds its own to it and gets an empty one back, mostly with memory that
-//! was used before. The receiver takes all of it at once. So both hold the lock for a moment, once a turn.
-//! Invariants: a receiver that sleeps has looked into its mailboxes after it said so. Then the lock makes sure that
-//! either it has found the batch, or the sender sees that it sleeps. `tests/model` checks it for all orders in which
-//! the processors may do that.
+//! Shape: a mailbox holds one batch. The sender appends its own batch and gets an empty one back, usually with
+//! reused memory. The receiver takes everything at once. So each holds the lock for a moment, once per turn.
+//! Invariants: a receiver announces that it will sleep, and then checks its mailboxes once more. The lock then
+//! guarantees that either the receiver finds the batch, or the sender sees that it sleeps. `tests/model` checks this
+//! for all interleavings.
 
 use super::sync::{AtomicBool, Mutex, MutexGuard, Ordering};
 use std::sync::PoisonError;
 
-/// Something that one thread adds to, and another one takes.
+/// A collection that one thread appends to and another thread takes.
 pub(super) trait Batch: Default {
     /// Whether there is nothing to tell.
     fn is_empty(&self) -> bool;
     /// Moves everything of `later` to the end, and leaves it empty.
     fn append(&mut self, later: &mut Self);
-    /// The bytes of connections in the batch.
+    /// The bytes of input or replies that the batch holds.
     fn bytes(&self) -> usize;
 }
 
@@ -23,15 +23,15 @@ pub(super) trait Batch: Default {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox<B> {
     batch: Mutex<B>,
-    /// Saves the receiver the lock of most empty mailboxes.
+    /// Whether the batch has content. It lets the receiver skip the lock of most empty mailboxes.
     has_some: AtomicBool,
-    /// The receiver has looked into the mailbox since the last [`Self::is_left`].
+    /// The receiver has checked the mailbox since the last [`Self::is_left`].
     was_seen: AtomicBool,
 }
 
 impl<B: Batch> Mailbox<B> {
     fn lock(&self) -> MutexGuard<'_, B> {
-        // A sender that has failed says so in another way.
+        // Ignore poisoning: a thread that has panicked is detected in another way.
         self.batch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -40,7 +40,7 @@ impl<B: Batch> Mailbox<B> {
         self.put_up_to(usize::MAX, batch);
     }
 
-    /// Like [`Self::put`], unless the receiver has left `max` bytes or more. Returns whether the batch was taken.
+    /// Like [`Self::put`], unless `max` bytes or more wait in the mailbox. Returns whether the batch was added.
     pub(super) fn put_up_to(&self, max: usize, batch: &mut B) -> bool {
         let mut waiting = self.lock();
         if waiting.bytes() >= max {
@@ -55,17 +55,17 @@ impl<B: Batch> Mailbox<B> {
         true
     }
 
-    /// Whether the receiver has left less than `max` bytes.
+    /// Whether fewer than `max` bytes wait in the mailbox.
     pub(super) fn has_room(&self, max: usize) -> bool {
         self.lock().bytes() < max
     }
 
-    /// Takes everything into `batch`, which is empty. May overlook what was put in a moment ago.
+    /// Moves the content of the mailbox into the empty `batch`. May miss what was added a moment ago.
     pub(super) fn take(&self, batch: &mut B) -> bool {
         self.has_some.load(Ordering::Relaxed) && self.take_surely(batch)
     }
 
-    /// Like [`Self::take`], but overlooks nothing.
+    /// Like [`Self::take`], but never misses anything.
     pub(super) fn take_surely(&self, batch: &mut B) -> bool {
         debug_assert!(batch.is_empty(), "a batch is dealt with before the next");
         let mut waiting = self.lock();
@@ -81,25 +81,26 @@ impl<B: Batch> Mailbox<B> {
     }
 }
 
-/// Tells whether a thread sleeps, and wakes it.
+/// Records whether a thread sleeps, so that senders know when to wake it.
 #[derive(Debug, Default)]
 pub(super) struct Sleeper {
     is_asleep: AtomicBool,
 }
 
 impl Sleeper {
-    /// The thread will sleep, unless it now finds something in its mailboxes.
+    /// Announces that the thread is about to sleep. The thread must check its mailboxes once more after this.
     pub(super) fn begin_sleep(&self) {
-        // A `store` would do too, but `tests/model` takes it for possible that a `swap` overwrites it unseen.
+        // A `store` would do too, but `tests/model` assumes that a `swap` could overwrite it unseen.
         self.is_asleep.swap(true, Ordering::Relaxed);
     }
 
-    /// The thread has woken up, or has found something to do.
+    /// Announces that the thread is awake.
     pub(super) fn end_sleep(&self) {
         self.is_asleep.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the caller must wake the thread, after it has put something into a mailbox. One caller is told so.
+    /// Whether the caller must wake the thread, after putting something into its mailbox. Only one caller gets true
+    /// for each sleep.
     pub(super) fn needs_waking(&self) -> bool {
         self.is_asleep.load(Ordering::Relaxed) && self.is_asleep.swap(false, Ordering::Relaxed)
     }

@@ -1,15 +1,15 @@
-//! The connections of an I/O thread: under which ids the machine and the poller know them, and whether their input waits.
+//! The connections of an I/O thread: their ids in the machine and in the poller, and whether input is paused.
 
 use crate::poller::sockets::{PendingEvent, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::Reading;
 
-/// The ids of the connections: those of the machine, and those of this thread's poller.
+/// Maps between the connection ids of the machine and those of this thread's poller.
 #[derive(Debug, Default)]
 pub(super) struct ConnIds {
     /// By the slot of the poller's id.
     served: Vec<Served>,
-    /// By the slot of the machine's id: the generation of that id, and the poller's id.
+    /// Indexed by the slot of the machine's id: the generation of that id, and the poller's id.
     poller_ids: Vec<(u32, ConnId)>,
 }
 
@@ -18,11 +18,11 @@ struct Served {
     machine_id: ConnId,
     /// The bytes of all replies that the poller was given.
     taken: u64,
-    /// The input waits until the event loop says how to go on.
+    /// Input is paused until the event loop sends the order to resume.
     is_held: bool,
     /// Whether the machine wants the input.
     reading: Reading,
-    /// During this many of the next receives, another large value may begin.
+    /// For this many more receives, the thread expects that another large value may begin.
     large_soon: u8,
 }
 
@@ -73,12 +73,13 @@ impl ConnIds {
         served.taken
     }
 
-    /// The connection has received `len` bytes. Returns the machine's id, and whether a large value seems to have begun: then it is
-    /// better to receive nothing more before the event loop has a buffer for the value.
+    /// Notes that the connection has received `len` bytes. Returns the machine's id, and whether a large value seems
+    /// to have begun. If so, the thread should stop receiving until the event loop has a buffer for the value.
     pub(super) fn on_received(&mut self, id: ConnId, len: usize) -> (ConnId, bool) {
         let served = &mut self.served[id.index()];
         let is_large = served.large_soon > 0 && len >= SMALL_RECEIVE_BYTES;
-        // If this is no large value, the next guess would be wrong as well. Else the event loop sends a buffer.
+        // Guess only once: after a wrong guess the next would be wrong too, and after a right one the event loop
+        // sends a buffer.
         served.large_soon = if is_large {
             0
         } else {
@@ -92,13 +93,14 @@ impl ConnIds {
         self.served[id.index()].large_soon = SMALL_RECEIVES;
     }
 
-    /// Holds the input of a connection. Returns the machine's id, unless the input waits already.
+    /// Marks the input of a connection as held (paused). Returns the machine's id, or `None` if the input was held
+    /// already.
     pub(super) fn hold(&mut self, id: ConnId) -> Option<ConnId> {
         let served = &mut self.served[id.index()];
         (!std::mem::replace(&mut served.is_held, true)).then_some(served.machine_id)
     }
 
-    /// Goes on with the input of a connection. Returns whether the machine wants that input.
+    /// Ends the hold on the input of a connection. Returns whether the machine wants that input.
     pub(super) fn go_on(&mut self, id: ConnId) -> Reading {
         let served = &mut self.served[id.index()];
         served.is_held = false;
@@ -122,7 +124,8 @@ impl ConnIds {
         !served.is_held
     }
 
-    /// The event with the machine's id of its connection. Kept input needs no event, because that input stays with its connection.
+    /// Translates the connection id in `event` to the machine's id. Buffered input needs no event, because it stays
+    /// with its connection.
     pub(super) fn with_machine_id(&self, event: PendingEvent) -> Option<PendingEvent> {
         let mut event = event;
         match &mut event {

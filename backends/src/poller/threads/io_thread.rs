@@ -13,18 +13,18 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_seam::poller::{CallCounts, SystemError, ThreadLoad};
 use std::sync::Arc;
 
-/// A thread that leaves its orders for so many windows of the balance hangs. That is a minute at least, and more if the
-/// whole process was stopped meanwhile.
+/// A thread counts as hung if it has not taken its orders for this many windows of the load measurement. That is at
+/// least a minute, and more if the whole process was stopped meanwhile.
 const LEFT_MAX: u32 = 3000;
 
-/// A value of which at least so many bytes are missing is received directly into its buffer. For fewer, copying costs less
-/// than sending the buffer to the thread and back.
+/// A large value is received directly into its buffer if at least this many bytes are missing. For fewer, copying
+/// costs less than sending the buffer to the thread and back.
 pub(super) const DIRECT_BYTES: usize = 16 * 1024;
 
-/// So many events before its turn, the state of a connection is loaded into the processor's cache.
+/// The state of a connection is prefetched into the processor's cache this many events ahead.
 const AHEAD: usize = 6;
 
-/// A thread as the event loop sees it.
+/// The event loop's handle to an I/O thread.
 #[derive(Debug)]
 pub(super) struct IoThread {
     /// `None` when the thread has ended.
@@ -33,11 +33,11 @@ pub(super) struct IoThread {
     pub(super) queues: Arc<Queues>,
     /// For the next hand-over.
     pub(super) orders: Orders,
-    /// The report of the thread that the event loop is giving to the machine.
+    /// The thread's batch of reports that the event loop is delivering to the machine.
     pub(super) notes: Notes,
     /// The index of the next note for the machine.
     pub(super) at: usize,
-    /// The index of the next note whose connection was not announced.
+    /// The index of the next note whose connection has not been prefetched.
     ahead: usize,
     /// The index of the next received byte for the machine.
     pub(super) from: usize,
@@ -45,7 +45,7 @@ pub(super) struct IoThread {
     pub(super) connections: usize,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
-    /// The events with input that the thread has reported, and the replies that it was given.
+    /// The number of input events that the thread has reported. The next field counts the replies that it was given.
     pub(super) reads: u64,
     pub(super) writes: u64,
     pub(super) meter: Meter,
@@ -53,7 +53,7 @@ pub(super) struct IoThread {
     left: u32,
 }
 
-/// A connection as the event loop sees it.
+/// The event loop's record of a connection that an I/O thread may serve.
 #[derive(Debug, Default)]
 pub(super) struct Place {
     /// The generation of the connection while a thread serves it.
@@ -111,7 +111,8 @@ impl IoThread {
         }
     }
 
-    /// Whether the thread has not looked at its orders for [`LEFT_MAX`] calls. Then the event loop must not wait for its end.
+    /// Whether the thread has not taken its orders during the last [`LEFT_MAX`] calls. Then the event loop must not
+    /// wait for its end.
     pub(super) fn hangs(&mut self) -> bool {
         self.left = match self.queues.orders.is_left() {
             true => self.left + 1,
@@ -164,29 +165,30 @@ impl IoThread {
 }
 
 impl Place {
-    /// The unsent bytes, if `unsent` are left of the first `taken` that the thread was given.
+    /// All unsent bytes of the connection: the `unsent` that the thread has reported after taking `taken` bytes,
+    /// plus the bytes that it was given since.
     pub(super) fn unsent_after(&self, unsent: usize, taken: u64) -> usize {
         unsent + usize::try_from(self.given - taken).unwrap_or(usize::MAX)
     }
 }
 
-/// The place of a connection, if a thread serves it.
+/// The record of connection `id`, if an I/O thread serves it.
 pub(super) fn served(places: &mut [Place], id: ConnId) -> Option<&mut Place> {
     let place = places.get_mut(id.index())?;
     (place.served == Some(id.generation)).then_some(place)
 }
 
-/// What the machine learns from a note of a thread.
+/// The result of processing a note of an I/O thread.
 pub(super) enum Noted {
     Event(PendingEvent),
-    /// The connection has received the next so many bytes.
+    /// The next bytes of the batch, this many, are input of the connection.
     Bytes(ConnId, usize),
-    /// A connection has ended that the machine never knew.
+    /// A connection that the machine never knew has ended.
     UnknownEnd(ConnId),
 }
 
 impl IoThread {
-    /// The connection of one of the next notes, once for each.
+    /// The connection of an upcoming note with input, for prefetching. Each note is returned once.
     pub(super) fn coming(&mut self) -> Option<ConnId> {
         self.ahead = self.ahead.max(self.at);
         while self.ahead < self.at + AHEAD {
@@ -199,7 +201,7 @@ impl IoThread {
         None
     }
 
-    /// The next thing that the machine must know.
+    /// Processes notes until one concerns the machine, and returns its result.
     pub(super) fn next_note(&mut self, places: &mut [Place]) -> Option<Noted> {
         while let Some(note) = self.notes.list.get_mut(self.at) {
             self.at += 1;
@@ -229,7 +231,8 @@ impl IoThread {
         None
     }
 
-    /// The next `len` bytes of the batch are for the machine, or for the value that it waits for.
+    /// Passes the next `len` bytes of the batch to the machine, or appends them to the large value that it waits
+    /// for.
     fn on_received(&mut self, conn: ConnId, len: usize, places: &mut [Place]) -> Option<Noted> {
         let place = served(places, conn).filter(|place| !place.has_input_ended);
         let Some(place) = place else {
@@ -255,8 +258,8 @@ impl IoThread {
         Some(Noted::Event(PendingEvent::Filled { conn, buffer }))
     }
 
-    /// The event loop has everything that the thread has received from a connection. So the thread can receive the rest of a
-    /// large value itself.
+    /// Handles the note that the thread has stopped receiving from `conn`. The event loop now has all earlier input,
+    /// so the thread can receive the rest of a large value itself.
     fn on_held(&mut self, conn: ConnId, places: &mut [Place]) {
         let place = served(places, conn).filter(|place| !place.has_input_ended);
         if let Some(place) = place {
@@ -265,7 +268,7 @@ impl IoThread {
         }
     }
 
-    /// Keeps the place of a connection up to date. Returns what the machine must know.
+    /// Updates the record of the event's connection. Returns what the machine must be told.
     fn on_event(&mut self, event: PendingEvent, places: &mut [Place]) -> Option<Noted> {
         let place = served(places, event.conn()?)?;
         match &event {

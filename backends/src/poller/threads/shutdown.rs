@@ -1,4 +1,4 @@
-//! Ends the threads, and brings their connections back into one table with everything that is not delivered.
+//! Ends the I/O threads, and moves their connections and undelivered input back into one table.
 
 use super::batches::{Ending, Note, Notes};
 use super::io_thread::{IoThread, Place};
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 type Early = BTreeMap<u32, Vec<u8>>;
 
 impl IoThread {
-    /// Tells the thread to end, after everything else that it was told.
+    /// Orders the thread to end once it has carried out all earlier orders.
     pub(super) fn order_end(&mut self, ending: Ending) {
         self.orders.ending = Some(ending);
         self.hand_over();
@@ -107,7 +107,7 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
     }
 }
 
-/// Keeps an event that the machine has not seen.
+/// Queues an event that the machine has not seen yet in `sockets`.
 fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
     let session = event.conn().zip(sockets.tls.as_mut());
     let session = session.and_then(|(conn, tls)| tls.session(conn));
@@ -136,8 +136,8 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
     }
 }
 
-/// Puts received bytes before those that the poller of the thread has kept. Those of a connection that has failed
-/// meanwhile are lost, as they are if the kernel learns of the failure first.
+/// Puts the bytes `early` in front of the input that the thread's poller has buffered. If the connection has failed
+/// meanwhile they are dropped, as the kernel would drop them too.
 fn keep_input(id: ConnId, place: Place, mut early: Vec<u8>, sockets: &mut Sockets) {
     if let Some(tls) = &mut sockets.tls
         && let Some(session) = tls.session(id)

@@ -1,11 +1,11 @@
-//! An I/O thread: a poller of its own, with its part of the connections.
+//! An I/O thread, which serves some of the connections with a poller of its own.
 //!
-//! Shape: the poller gives the connections other ids than the machine, so that its table has no gaps. `ConnIds` knows
-//! both. Received bytes are copied into a batch for the event loop; the replies of a turn arrive in another one.
-//! A large value is received into the buffer of the event loop, which travels to the thread and back. Before that, the
-//! thread holds the input of the connection, and says so behind everything that it has received.
-//! Invariants: the thread receives nothing while the event loop has too much unread input, so that a flood stays in the
-//! kernel. The thread carries out orders even then.
+//! Shape: the poller gives the connections other ids than the machine, so that its table has no gaps. `ConnIds`
+//! knows both. Received bytes are copied into a batch for the event loop; the replies of a turn arrive in another
+//! batch. A large value is received into a buffer of the event loop, which travels to the thread and back. Before
+//! that, the thread pauses the input of the connection, and reports the pause after all bytes that it has received.
+//! Invariants: the thread receives nothing while the event loop has too much unread input, so that a flood stays in
+//! the kernel. The thread carries out orders even then.
 
 use super::SystemPoller;
 use super::batches::{Ending, Note, Notes, Order, Orders, Stalled};
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
-/// The event loop gets a batch at the latest when it has so many bytes.
+/// A batch is handed to the event loop at the latest when it has this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// The thread receives no more while the event loop has this many unread bytes.
 pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024;
@@ -64,7 +64,7 @@ pub(super) struct Returned {
     /// The events that the thread has not reported to the event loop yet.
     pub(super) notes: Notes,
     /// Events of encrypted sockets that the thread has taken from its poller and not decrypted yet. The event loop
-    /// goes on with them.
+    /// processes them.
     pub(super) socket_events: Vec<PendingEvent>,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn start<P: SystemPoller>(
 pub(super) const FAILED: SystemError =
     SystemError::described("a thread that serves connections has failed");
 
-/// The error of a thread that does nothing any more.
+/// The error of a thread that hangs.
 pub(super) const HANGS: SystemError =
     SystemError::described("a thread that serves connections does not answer");
 
@@ -308,7 +308,7 @@ impl<P: SystemPoller> Worker<P> {
         }
     }
 
-    /// Waits until the event loop has taken the last batch, or has orders, which it then carries out.
+    /// Waits until the event loop has taken the last batch or has sent orders. Carries out such orders.
     fn wait_for_room(&mut self) {
         // The poller may have left earlier nudges unread.
         self.waker.reset();
@@ -381,7 +381,7 @@ fn send<P: SystemPoller>(
     }
 }
 
-/// Receives nothing more from a connection until the event loop says how to go on.
+/// Stops receiving from a connection until the event loop orders it to resume.
 fn hold<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, notes: &mut Notes, id: ConnId) {
     if let Some(machine_id) = ids.hold(id) {
         poller.pause(id, Reading::Off);

@@ -1,6 +1,6 @@
 //! Moves single encrypted connections from one thread to another.
 //!
-//! A session goes along with its connection. Whatever the lists of [`TlsState`] still have for it has no effect then, and
+//! A session moves with its connection. Its entries in the lists of the old [`TlsState`] have no effect then, and
 //! the new state makes new entries.
 
 use super::session::{Phase, Session};
@@ -26,8 +26,8 @@ impl Session {
         self.output.unsent
     }
 
-    /// Keeps bytes and a value that the machine has not got yet. The bytes come before all others. Without a value, the one
-    /// that the session has stays.
+    /// Puts back input that the machine has not received: `early` goes before all other undelivered bytes. `fill`,
+    /// if given, replaces the session's incomplete large value.
     pub(in crate::poller) fn return_input(&mut self, mut early: Vec<u8>, fill: Option<Box<Fill>>) {
         if !self.has_input_ended() {
             early.append(&mut self.undelivered);
@@ -38,7 +38,7 @@ impl Session {
         }
     }
 
-    /// The machine has not heard of the end of the input.
+    /// Marks the end of the input as not yet reported to the machine.
     pub(in crate::poller) const fn return_end(&mut self) {
         self.is_end_reported = false;
     }
@@ -54,7 +54,7 @@ impl TlsState {
         state
     }
 
-    /// The connections of which the machine will hear something.
+    /// The connections that have pending events for the machine.
     pub(in crate::poller) fn with_events(&self) -> impl Iterator<Item = ConnId> + '_ {
         self.pending.iter().filter_map(|pending| match pending {
             Pending::Event(event) => conn_of(event),
@@ -62,8 +62,8 @@ impl TlsState {
         })
     }
 
-    /// Whether another thread can go on with a connection that has no events. Others stay until the connections move
-    /// again.
+    /// Whether a connection without pending events can move to another thread now. If not, it stays until the
+    /// connections move again.
     pub(in crate::poller) fn may_move(&self, id: ConnId) -> bool {
         match self.sessions.get(id) {
             Some(session) => {
@@ -78,7 +78,7 @@ impl TlsState {
         self.sessions.remove(id)
     }
 
-    /// The next client that was accepted for another thread, which makes the handshake.
+    /// Takes the next accepted client whose handshake another thread is to make.
     pub(in crate::poller) fn next_for_others(&mut self) -> Option<(ConnId, Box<Session>)> {
         while let Some(id) = self.for_others.pop() {
             if let Some(session) = self.sessions.remove(id) {
@@ -88,7 +88,7 @@ impl TlsState {
         None
     }
 
-    /// Goes on with a session that has moved here. `id` is the id of its connection here.
+    /// Adds a session that has moved here from another thread. `id` is the id of its connection in this thread.
     pub(in crate::poller) fn put(&mut self, id: ConnId, mut session: Box<Session>) {
         session.id = id;
         let is_in_handshake = session.is_in_handshake();
@@ -97,7 +97,7 @@ impl TlsState {
         }
         self.sessions.insert(session);
         if is_in_handshake {
-            // They say which users a certificate may name, and may be newer than this state.
+            // Refresh the credentials: they say which users a certificate may name, and may have changed.
             self.credentials();
             self.expect_handshake(id);
         }
@@ -105,7 +105,7 @@ impl TlsState {
         self.transmitted.push(id);
     }
 
-    /// Delivers what a connection has kept for the machine, after all events that are waiting.
+    /// Schedules the delivery of a connection's buffered input, after all pending events.
     pub(in crate::poller) fn resume_later(&mut self, id: ConnId) {
         self.pending.push_back(Pending::Resume(id));
     }
@@ -115,12 +115,12 @@ impl TlsState {
         self.sessions.get_mut(id)
     }
 
-    /// Delivers an event after all others that are waiting.
+    /// Queues an event after all pending ones.
     pub(in crate::poller) fn report(&mut self, event: Event<'static>) {
         self.pending.push_back(Pending::Event(event));
     }
 
-    /// Takes the events that the machine has not seen. What connections have kept for it stays with them.
+    /// Takes the events that the machine has not seen. Buffered input stays with its connection.
     pub(in crate::poller) fn take_events(&mut self) -> Vec<Event<'static>> {
         let pending = self.pending.drain(..);
         let events = pending.filter_map(|pending| match pending {

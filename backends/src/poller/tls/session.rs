@@ -12,7 +12,7 @@ use std::fmt;
 pub(super) enum Phase {
     /// The peer has not sent anything yet.
     New,
-    /// The first bytes of the handshake wait until it is this client's turn.
+    /// The first bytes of the handshake, which wait until the server has time to begin it.
     Waiting(Vec<u8>),
     /// The handshake is under way.
     Handshake,
@@ -38,7 +38,7 @@ pub struct Session {
     pub(super) id: ConnId,
     pub(super) codec: Codec,
     pub(super) phase: Phase,
-    /// `None` as soon as the machine knows the connection.
+    /// How the connection began. `None` as soon as the machine knows the connection.
     pub(super) origin: Option<Origin>,
     pub(super) peer: Peer,
     /// Replies that are not encrypted yet, because the kernel has not taken the ones before.
@@ -52,7 +52,7 @@ pub struct Session {
     /// The peer sends nothing after `undelivered`.
     pub(super) is_at_end: bool,
     pub(super) is_end_reported: bool,
-    /// The peer has closed the TCP connection, and has not announced that as TLS asks.
+    /// The peer has closed the TCP connection without the `close_notify` that TLS requires.
     pub(super) has_vanished: bool,
     /// Why the connection has failed.
     pub(super) error: Option<SystemError>,
@@ -95,7 +95,7 @@ impl Session {
         )
     }
 
-    /// Drops all input that the machine has not taken, because it closes the connection.
+    /// Drops all undelivered input. Called when the machine closes the connection.
     pub(super) fn drop_input(&mut self) {
         self.undelivered = Vec::new();
         self.fill = None;

@@ -1,5 +1,6 @@
-//! All encrypted connections, and what happens to them. Makes no calls of the poller below, so that it is compiled
-//! once: `flush` in the parent module carries out what it leaves in `to_flush`.
+//! The state of all encrypted connections, and the handling of their events. This module never calls the poller
+//! below, so that it is compiled only once. It lists such work in `to_flush`, and `flush` in the parent module does
+//! it.
 
 use super::session::{Origin, Phase, Session, Sessions};
 use crate::sys::clock;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 /// The first byte of a handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// The maximum number of bytes that a client may send before it is its turn.
+/// The maximum number of bytes that a client may send while it waits for its handshake to begin.
 const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The reply to a client that does not use TLS.
 const NOT_TLS_REPLY: &[u8] = b"-ERR This port accepts only encrypted connections (TLS)\r\n";
@@ -43,18 +44,20 @@ pub(super) enum Pending {
 /// All encrypted connections. They move to the next poller together with the sockets.
 pub struct TlsState {
     pub(super) host: Arc<dyn TlsHost>,
-    /// The last ones of the host. They still serve a client that has connected just before TLS was turned off.
+    /// The latest credentials from the host. They are kept for a client that has connected just before TLS was
+    /// turned off.
     pub(super) credentials: Option<Arc<Credentials>>,
     pub(super) sessions: Sessions,
     pub(super) pending: VecDeque<Pending>,
     /// Connections with something to send or to close before the next wait.
     pub(super) to_flush: Vec<ConnId>,
-    /// Connections that have given their last output to the poller below since the last wait, and before it.
+    /// Connections that have given their last output to the poller below since the last wait. The next field has
+    /// those from before that wait.
     pub(super) transmitted: Vec<ConnId>,
     tried: Vec<ConnId>,
     /// Accepted connections that this server cannot encrypt. The machine never learns of them.
     pub(super) refused: Vec<ConnId>,
-    /// Until when each handshake must be complete, in this order.
+    /// The deadline of each handshake, the earliest first.
     deadlines: VecDeque<(Micros, ConnId)>,
     /// Clients whose handshake has not begun, because others began in the same turn.
     pub(super) waiting: VecDeque<ConnId>,
@@ -64,11 +67,11 @@ pub struct TlsState {
     pub(super) connections_max: usize,
     /// When the last wait began. Input that arrived before that was processed.
     last_wait: Micros,
-    /// Other threads make the handshakes with new clients: those in `for_others`.
+    /// Whether other threads make the handshakes with new clients. Those clients wait in `for_others`.
     pub(super) gives_clients_away: bool,
     pub(super) for_others: Vec<ConnId>,
-    /// The event loop is in another thread. It must hear of the end of each connection, also if the machine never learns of
-    /// it.
+    /// Whether the end of every connection is reported, even of one that the machine never knew. Set in an I/O
+    /// thread, because the event loop must know.
     pub(super) tells_all_ends: bool,
 }
 
@@ -127,7 +130,7 @@ impl TlsState {
         self.deadlines.push_back((deadline, id));
     }
 
-    /// Ends the client that has been in its handshake for the longest time, because others need its place. The newest
+    /// Disconnects the client that has been in its handshake the longest, to make room for new clients. The newest
     /// one stays, so that it can at least learn that the server is full.
     pub(in crate::poller) fn make_room(&mut self) {
         let sessions = &self.sessions;
@@ -161,14 +164,14 @@ impl TlsState {
         Codec::client(config, name).map_err(|error| reason(&error))
     }
 
-    /// The machine has asked for an encrypted connection.
+    /// Adds the session of an outgoing connection that the machine has asked for.
     pub(super) fn add_requested(&mut self, id: ConnId, codec: Codec, peer: &Endpoint) {
         let peer = Peer::Server(peer.clone());
         let session = Session::new(id, codec, Origin::Requested, peer);
         self.sessions.insert(Box::new(session));
     }
 
-    /// The poller below has accepted a connection.
+    /// Handles a connection that the poller below has accepted.
     pub(super) fn on_accepted(
         &mut self,
         conn: ConnId,
@@ -203,7 +206,7 @@ impl TlsState {
         Step::Again
     }
 
-    /// The poller below has connected to another server, or could not.
+    /// Handles the success or failure of an outgoing connection of the poller below.
     pub(super) fn on_connected(
         &mut self,
         conn: ConnId,
@@ -223,7 +226,7 @@ impl TlsState {
         self.decrypt(conn, &mut [], plain)
     }
 
-    /// The poller below has received bytes.
+    /// Handles bytes that the poller below has received.
     pub(super) fn on_received(
         &mut self,
         conn: ConnId,
@@ -325,7 +328,7 @@ impl TlsState {
         Step::Again
     }
 
-    /// Delivers the next thing that a connection has kept for the machine.
+    /// Delivers the next buffered input of a connection, or the end of that input.
     pub(super) fn resume(&mut self, conn: ConnId, plain: &mut Vec<u8>) -> Step {
         let Some(session) = self.sessions.get_mut(conn) else {
             return Step::Again;
@@ -355,13 +358,13 @@ impl TlsState {
         Step::Again
     }
 
-    /// The peer has closed its direction of the TCP connection.
+    /// Handles a peer that has closed its direction of the TCP connection.
     pub(super) fn on_end_of_input(&mut self, conn: ConnId) -> Step {
         let Some(session) = self.sessions.get_mut(conn) else {
             return Step::Event(Event::EndOfInput { conn });
         };
         match session.phase {
-            // Monitors check in this way whether the port is open.
+            // Monitoring programs connect and close at once, to check whether the port is open.
             Phase::New => {
                 session.phase = Phase::Ended;
                 self.to_flush.push(conn);
@@ -377,7 +380,7 @@ impl TlsState {
         Step::Again
     }
 
-    /// The kernel has taken only a part of the encrypted output.
+    /// Handles the event that the kernel has taken only a part of the encrypted output.
     pub(super) fn on_stalled(&mut self, conn: ConnId, unsent: usize) -> Step {
         let Some(session) = self.sessions.get_mut(conn) else {
             return Step::Event(Event::Stalled { conn, unsent });
@@ -390,7 +393,7 @@ impl TlsState {
         Step::Event(Event::Stalled { conn, unsent })
     }
 
-    /// The poller below has closed a connection.
+    /// Handles a connection that the poller below has closed.
     pub(super) fn on_closed(&mut self, conn: ConnId, result: Result<(), SystemError>) -> Step {
         let Some(session) = self.sessions.remove(conn) else {
             let refused = self.refused.iter().position(|refused| *refused == conn);
@@ -445,8 +448,8 @@ impl TlsState {
         std::mem::replace(&mut self.tried, transmitted)
     }
 
-    /// Begins a turn: ends handshakes that take too long, and begins some that wait. Returns how long the poller
-    /// below may sleep.
+    /// Begins a turn: ends handshakes that take too long, and begins some of the waiting ones. Returns how long the
+    /// poller below may sleep.
     pub(super) fn begin_turn(
         &mut self,
         timeout: Option<Micros>,
@@ -462,8 +465,8 @@ impl TlsState {
         {
             self.begin_waiting(conn, plain);
         }
-        // Whatever had arrived before the last wait was processed after it. So a peer is not blamed for a time in
-        // which this server itself was busy.
+        // Compare with the time of the last wait, because all input before it was processed. So a peer does not time
+        // out because this server was busy.
         while let Some((deadline, conn)) = self.deadlines.front().copied()
             && deadline < self.last_wait
         {

@@ -387,7 +387,7 @@ impl Ring {
     pub fn watch_readable(&mut self, fd: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
         let events = libc::POLLIN.cast_unsigned();
         let poll = opcode::PollAdd::new(types::Fd(fd.as_raw_fd()), events.into());
-        // Kernels with buffer rings have this, even if they lack other requests that stay active.
+        // Every kernel with buffer rings has multishot poll, even if it lacks other multishot requests.
         let entry = poll.multi(true).build();
         self.start_request(&entry.user_data(token))
     }

@@ -78,7 +78,8 @@ const TRIAL_REQUESTS: usize = 100_000;
 /// The request rate for all servers, as a share of the slowest server's speed.
 const RATE_SHARE: f64 = 0.9;
 
-/// The figures of the first passes: `used_memory` of the empty server and its growth by all keys, and GETs per second.
+/// The names of the figures that the preparatory passes measure: `used_memory` of the empty server, its growth when
+/// all keys are written, and GETs per second.
 const EMPTY: &str = "empty";
 const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
@@ -154,7 +155,7 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// The values of `maxmemory-policy` for those of the word `policy`.
+/// Converts the values of the word `policy` to values of `maxmemory-policy`.
 fn policies(given: &[String]) -> Vec<String> {
     let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
     if names.is_empty() {
@@ -258,8 +259,8 @@ fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> 
     Ok(())
 }
 
-/// The limit for all servers: that of the user, or a share of what all keys take in the peer that needs the least, plus the
-/// memory of that peer when it is empty. Without peers, Dovetail takes their place.
+/// The `maxmemory` for all servers, unless the user gives one: the memory of the most compact peer when it is empty,
+/// plus a share of what all keys take in that peer. Without peers, Dovetail is the reference.
 fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     if trial.load.given("maxmemory").is_some() {
         return Ok(trial.load.number_of("maxmemory"));

@@ -73,7 +73,7 @@ impl LocatorMap {
         Locator::from_bits(bits)
     }
 
-    /// The key of a locator. For a locator that no key has, the result is any number.
+    /// The key of a locator. The result is arbitrary if no key has this locator.
     fn key_of(self, locator: Locator) -> usize {
         let mut bits = locator.bits();
         for _ in 0..2 {

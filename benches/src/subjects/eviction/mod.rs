@@ -110,7 +110,8 @@ fn policy_names() -> Vec<&'static str> {
         .collect()
 }
 
-/// A policy as a system. References do not compete, because nothing can be better than some of them.
+/// Describes a policy as a system to measure. Reference policies are not ranked, because some of them cannot be
+/// beaten.
 fn system_of(policy: &str) -> System {
     let is_reference = ReferencePolicy::ALL.iter().any(|one| one.name() == policy);
     let kind = if is_reference {
@@ -231,7 +232,7 @@ fn round(round: &mut Round) -> Result<()> {
         Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
     });
     for row in &mut round.found.rows {
-        // FIFO has misses, because the first request is one.
+        // FIFO always has misses, because the first request is a miss.
         let both = row.value_of(HITS).zip(row.value_of(ABOVE_FIFO));
         row.less(
             AGAINST_FIFO,

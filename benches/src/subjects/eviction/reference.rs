@@ -14,8 +14,7 @@ const NOT_REQUESTED_AGAIN: u32 = u32::MAX;
 pub(crate) enum ReferencePolicy {
     /// Evicts the oldest key.
     Fifo,
-    /// Evicts the key with the fewest uses since it was added; among equals the one that was not
-    /// used for the longest time.
+    /// Evicts the key with the fewest uses since it was added. A tie goes against the least recently used key.
     ExactLfu,
     /// Evicts the key whose next request is the latest, which may be the new key itself. If all
     /// objects have the same size, no policy can have more hits. Otherwise the result is only a

@@ -47,7 +47,7 @@ impl Settings {
 pub(crate) struct Outcome {
     /// Requests that hit.
     pub(crate) hits: u64,
-    /// The size of the objects of these requests, in bytes.
+    /// The size of the objects of all hits, in bytes.
     pub(crate) hit_bytes: u64,
     /// Evicted keys.
     pub(crate) evictions: u64,

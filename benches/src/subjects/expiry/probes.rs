@@ -39,7 +39,8 @@ pub(super) struct Probes {
     disturbed: u64,
     /// The CPU time of the server at its last change.
     last_cpu_ns: u64,
-    /// Durations of the probes since that change, without the time in which the server had no core.
+    /// Durations of the probes since the server's CPU time last changed, without the time in which the server had no
+    /// core.
     pending: Vec<Duration>,
 }
 
@@ -69,7 +70,7 @@ impl Probes {
         }
     }
 
-    /// The statistics, after the last CPU time of the server was attributed.
+    /// Attributes the server's remaining CPU time to the last probes, and returns the statistics.
     pub(super) fn finished_at(mut self, cpu_ns: u64) -> ProbeStats {
         self.attribute_cpu(cpu_ns);
         self.stats()

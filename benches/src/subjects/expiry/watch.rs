@@ -55,7 +55,8 @@ const DISTURBED: f64 = 0.02;
 /// Stands for zero keys on a logarithmic scale.
 const NO_KEY: f64 = 1e-9;
 
-/// The linear chart ends some time after most keys are gone: this factor, and these additional seconds.
+/// The linear chart ends at the time when most keys are gone, multiplied by the first constant, plus the second one
+/// in seconds.
 const SHOWN: f64 = 1.2;
 const SHOWN_S: f64 = 0.5;
 
@@ -200,7 +201,8 @@ impl Watch {
         );
     }
 
-    /// Reads both clocks, so that the past is not attributed to the next GET. Returns the CPU time of the server.
+    /// Reads both clocks, so that earlier CPU time is not attributed to the next GET. Returns the CPU time of the
+    /// server.
     fn read_clocks(&mut self) -> Result<u64> {
         self.last = [self.clocks[0].times()?, self.clocks[1].times()?];
         Ok(self.last[0].run_ns)

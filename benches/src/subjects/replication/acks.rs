@@ -1,4 +1,4 @@
-//! The latency of a write by the condition under which it is acknowledged, and how many acknowledged writes are lost when
+//! Measures the latency of writes under each acknowledgement policy, and how many acknowledged writes are lost when
 //! the primary dies.
 
 use std::sync::atomic::Ordering;
@@ -78,7 +78,7 @@ const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration dete
 /// How long replicas may take to notice that their primary is gone.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The options for a value of the word `ack`. Those without options work on every server.
+/// The server options for a value of the word `ack`. Values that need no options work on every server.
 fn options(ack: &str) -> Vec<&str> {
     let mode: &[&str] = match ack {
         "async" | "wait" => return Vec::new(),
@@ -166,9 +166,9 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// The primary dies at the moment in which the proxy is cut: later replies do not count as acknowledgements. Every writer
-/// overwrites its own key with increasing numbers, so the difference between the last acknowledged number and the stored
-/// one is the number of lost writes.
+/// Measures how many acknowledged writes are lost. The primary dies at the moment the proxy is cut; later replies do
+/// not count as acknowledgements. Every writer overwrites its own key with increasing numbers, so its loss is the
+/// last acknowledged number minus the stored one.
 fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = start_primary(trial)?;
     let proxy = Relay::open(group.primary.addr, trial.load.time_of("delay") / 1000)?;

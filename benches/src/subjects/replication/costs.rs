@@ -1,4 +1,4 @@
-//! What replicas cost: a full resync, a steady stream of writes, and a reconnect.
+//! The cost of replicas: a full resync, a steady stream of writes, and a reconnect.
 
 use std::sync::atomic::Ordering;
 use std::thread;

@@ -33,7 +33,7 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, Refused> {
 pub enum FailoverMode {
     /// With all writes of its primary.
     Complete,
-    /// With what it has, because the primary does not work.
+    /// The replica takes over with the data that it has, because the primary does not work.
     Force,
     /// Without asking the other primaries.
     Takeover,
@@ -45,7 +45,7 @@ impl ClusterBus {
         self.members.start_handshake(&mut self.world, address, None);
     }
 
-    /// CLUSTER FORGET: removes a node, and keeps it away for a while. The others do the same.
+    /// CLUSTER FORGET: removes a node, and bans it for a while. The other nodes remove and ban it, too.
     ///
     /// # Errors
     /// When `id` is unknown, or names this node or its primary.
@@ -236,7 +236,7 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// CLUSTER DELSLOTS: this node does not know any more who owns these slots.
+    /// CLUSTER DELSLOTS: forgets the owners of these slots.
     ///
     /// # Errors
     /// When one of them has no owner. Nothing has changed then.
@@ -254,7 +254,7 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// CLUSTER FLUSHSLOTS: this node does not own any slot.
+    /// CLUSTER FLUSHSLOTS: removes all slots from this node.
     pub fn remove_own_slots(&mut self) {
         let slots = self.world.table.take_slots(ME);
         for slot in slots.iter() {
@@ -275,8 +275,8 @@ impl ClusterBus {
     ) -> Result<(), Refused> {
         if self.world.table.me().is_replica() {
             return match change {
-                // The tools tell all nodes that were primaries when they began, and stop at an error. This one may have given
-                // away its last slot since. The new owner tells it itself.
+                // Cluster tools send this to each node that was a primary when they began, and stop at an error.
+                // This node may have become a replica since. It learns the change from the new owner.
                 SlotChange::Owner(id) if self.known_primary(id).is_ok() => Ok(()),
                 _ => refuse("Please use SETSLOT only with masters."),
             };
@@ -328,10 +328,10 @@ impl ClusterBus {
         me.is_primary() && change == SlotChange::Owner(me.id) && self.ownership.is_importing(slot)
     }
 
-    /// Makes this primary the owner of such a slot.
+    /// Makes this primary the owner of a slot whose keys have arrived one by one.
     ///
     /// # Errors
-    /// When the slot does not arrive any more: another client has closed it, or this node is a replica now.
+    /// When the slot is no longer being imported: another client has closed it, or this node is a replica now.
     pub fn complete_import(&mut self, slot: u16) -> Result<(), Refused> {
         if self.world.table.owner(slot) != Some(ME) && !self.ownership.is_importing(slot) {
             return refuse(format!(
@@ -341,15 +341,15 @@ impl ClusterBus {
         self.set_slot(slot, SlotChange::Owner(self.world.table.me().id), true)
     }
 
-    /// A replica notes a CLUSTER SETSLOT of its primary, so that the move can go on after a failover. The
-    /// owner of the slot itself tells that it has it. This node may hear that later, so it does not compare the change
-    /// with the owners that it knows.
+    /// Notes a CLUSTER SETSLOT of this replica's primary, so that the move can go on after a failover. The change is
+    /// not checked against the known owners: the owner of the slot announces itself, and that message may arrive
+    /// later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
         self.ownership
             .copy_slot_change(&mut self.world, slot, change);
     }
 
-    /// A replica hears all open slots of its primary. Those that it has noted before may be closed.
+    /// Replaces this replica's list of open (migrating or importing) slots by the list of its primary.
     pub fn follow_open_slots(&mut self, open: &[OpenSlot]) {
         self.ownership.copy_open_slots(&mut self.world, open);
     }

@@ -125,7 +125,7 @@ impl ClusterBus {
     /// Takes over changed directives.
     pub fn set_settings(&mut self, settings: Settings) {
         if self.world.settings.announced_ip.is_some() && settings.announced_ip.is_none() {
-            // The next node that connects shows which one it is.
+            // This node learns its IP address again from the next node that connects.
             self.world.table.me_mut().address.ip = None;
         }
         self.world.settings = settings;
@@ -157,7 +157,7 @@ impl ClusterBus {
         self.world.note_change();
     }
 
-    /// Takes over what the server says about its data. Call it in each turn in which this changes.
+    /// Stores the state of the server's data. Call it in each turn in which that state changes.
     pub fn set_replication(&mut self, status: ReplicationStatus) {
         if self.world.replication == status {
             return;
@@ -239,8 +239,8 @@ impl ClusterBus {
         !me.slots.is_empty() && self.world.table.replicas_of(me.id).next().is_some()
     }
 
-    /// This primary ends soon, or has lost data: asks the replica with the most data to take over. Returns whether there is
-    /// one that can.
+    /// Asks the replica with the most data to take over, because this primary ends soon or has lost data. Returns
+    /// whether a replica can do so.
     pub fn offer_takeover(&mut self) -> bool {
         self.is_handing_over() || self.failover.ask_best_replica(&mut self.world)
     }
@@ -261,7 +261,7 @@ impl ClusterBus {
         describe::make_record(&self.world, &self.ownership)
     }
 
-    /// The version of the file with all changes until now, and those of the rest of this turn.
+    /// The version of `nodes.conf` that will contain all changes up to the end of this turn.
     #[must_use]
     pub const fn next_version(&self) -> u64 {
         self.saves.upcoming_version()
@@ -273,14 +273,15 @@ impl ClusterBus {
         self.saves.version_on_disk(&self.world)
     }
 
-    /// Whether nothing waits for the file: it has everything, or this node goes on although it cannot be written.
+    /// Whether nothing waits for `nodes.conf`: the file is up to date, or this node goes on although it cannot write
+    /// the file.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         self.saves.has_everything(&self.world)
     }
 
-    /// The process ends after this turn. Waits until the file has everything, so that the last replies can leave, and another
-    /// server can start with it.
+    /// Waits until `nodes.conf` is up to date, because the process ends after this turn. Then the last replies can
+    /// be sent, and another server can start with the file.
     pub fn finish(&mut self, now: Now) {
         self.world.now = now;
         self.saves
@@ -301,7 +302,8 @@ impl ClusterBus {
         }
         self.failover.ping_manual_candidate(&mut self.world);
         if !self.world.is_ok {
-            // A pause may be over. What makes a working node refuse clients is a change, and judged with it.
+            // The time for which a primary refuses clients may be over. A serving node needs no periodic check: only
+            // a change makes it refuse clients, and each change is checked.
             self.availability.judge(&mut self.world);
         }
         self.maintain_failover();
@@ -316,7 +318,7 @@ impl ClusterBus {
     }
 }
 
-/// The nodes of the file, and this one.
+/// Builds the table of nodes from `nodes.conf`, including this node.
 fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
     const KEPT: NodeFlags = NodeFlags(
         NodeFlags::PRIMARY.0
@@ -328,7 +330,7 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
     let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
     let own = parts.record.nodes.iter().find(own);
     let id = own.map_or_else(|| NodeId::random(rng), |own| own.id);
-    // Without the address in the file: the machine may have another one now. The others show it.
+    // Ignore the address in the file: the machine may have a new one. This node learns it from the other nodes.
     let mut me = Node::new(id, parts.address, NodeFlags::PRIMARY, now);
     me.shard = own.and_then(|own| own.shard);
     me.shard = me.shard.or_else(|| Some(NodeId::random(rng)));

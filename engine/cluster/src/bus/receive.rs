@@ -1,4 +1,4 @@
-//! Processes the messages of other nodes: who has sent them, what the sender is, and what follows from it.
+//! Processes the messages of other nodes: identifies the sender, and updates the state of this node.
 
 use super::{ClusterBus, PublishedText};
 use crate::availability;
@@ -113,7 +113,8 @@ impl ClusterBus {
             };
             self.on_header(link, sender, header);
             if let Some(node) = self.world.table.get_mut(sender) {
-                // The node may have restarted as another program, so this can end. Valkey says it in heartbeats only.
+                // The node may have restarted as a server without extensions, so the flag can be cleared. Valkey
+                // sets it in heartbeats only.
                 node.takes_extensions = header.message_flags.intersects(MessageFlags::EXTENSIONS);
                 node.set(NodeFlags::EXTENSIONS, node.takes_extensions);
             }
@@ -121,7 +122,7 @@ impl ClusterBus {
             self.on_gossip(sender, *gossip);
             return;
         }
-        // Strangers and former members have no say.
+        // Ignore messages from unknown nodes and from former members.
         let Some(sender) = self.world.table.find_member(header.sender) else {
             return;
         };
@@ -154,7 +155,8 @@ impl ClusterBus {
         }
     }
 
-    /// Another node uses the name of this one, or this node has connected to itself.
+    /// Handles a message that carries this node's own name: another node uses the name, or this node has connected
+    /// to itself.
     fn on_own_name(&mut self, link: LinkId) {
         let is_handshake = |key| {
             self.world
@@ -179,7 +181,7 @@ impl ClusterBus {
         self.world.close_link(link);
     }
 
-    /// Takes over what a header says about a member.
+    /// Updates the facts about a member from the header of its message.
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
         let now = self.world.time();
         self.identify(link, sender);
@@ -192,7 +194,8 @@ impl ClusterBus {
             return;
         };
         node.heard_at = now;
-        // The two connections of a node are not in order with each other: this message may be older than the last one.
+        // Messages on the two connections to a node can overtake each other: this message may be older than the last
+        // one.
         let is_late = header.current_epoch < node.current_epoch;
         node.current_epoch = node.current_epoch.max(header.current_epoch);
         let shown = NodeFlags(header.flags.0 & SHOWN.0);
@@ -316,7 +319,7 @@ impl ClusterBus {
         }
     }
 
-    /// The address to which another node has connected is the one of this node.
+    /// Learns this node's IP address: the address to which another node has connected.
     fn learn_own_ip(&mut self, link: LinkId) {
         let (_, own) = self.world.links.addresses(link);
         let me = self.world.table.me_mut();

@@ -1,7 +1,7 @@
 //! Reports about the cluster: CLUSTER NODES, SHARDS, LINKS and INFO.
 //!
-//! Unlike the view, it has what the running turn has changed. The replies of a turn are sent after its changes are on
-//! disk, so a client cannot see anything that a restart would forget.
+//! Unlike the view, a report includes the changes of the running turn. The replies of a turn are sent after its
+//! changes are on disk, so a client cannot see anything that a restart would forget.
 
 use super::{ClusterBus, Refused};
 use crate::describe;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 pub struct ClusterFigures {
     /// Whether clients can be served.
     pub is_ok: bool,
-    /// The slots of this node, or of the primary that it copies.
+    /// The number of slots of this node, or of its primary.
     pub own_slots: usize,
     /// Slots with an owner.
     pub slots_assigned: usize,
@@ -70,7 +70,7 @@ pub struct Shard {
 pub struct ShardNode {
     /// The node.
     pub node: NodeView,
-    /// How much of the replication stream it had when it was last heard of.
+    /// The replication offset that the node has last reported.
     pub offset: u64,
 }
 
@@ -87,7 +87,7 @@ pub struct LinkFigures {
     pub unsent: usize,
 }
 
-/// Parts of the traffic for which CLUSTER INFO has the number of bytes, and their types of messages; none stands for all.
+/// The groups of message types for which CLUSTER INFO shows the number of bytes. An empty list means all types.
 const BYTES_OF: [(&str, &[&str]); 3] = [
     ("", &[]),
     ("pubsub_", &["publish", "publishshard"]),
@@ -130,7 +130,7 @@ impl ClusterBus {
     /// Appends the line of a node, with the address that this client shall use.
     fn describe(&self, key: NodeKey, node: &Node, client: ClientSide, out: &mut String) {
         let mut record = describe::record_of(&self.world, &self.ownership, key, node);
-        // Tools count primaries, and a node that has not answered yet may be none.
+        // Cluster tools count primaries, and a node that has not answered yet may not be a primary.
         record.flags = record
             .flags
             .with(NodeFlags::PRIMARY, node.is_primary() && node.is_member());
@@ -226,7 +226,7 @@ impl ClusterBus {
         fields
     }
 
-    /// How many primaries have reported that a node does not answer, without this one.
+    /// How many primaries, not counting this node, have reported that the node `id` does not answer.
     #[must_use]
     pub fn count_failure_reports(&self, id: NodeId) -> Option<usize> {
         let valid_for = self.world.settings.report_lifetime();
@@ -267,13 +267,13 @@ impl ClusterBus {
         self.world.links.len()
     }
 
-    /// The memory of these connections in bytes.
+    /// The memory of the connections with other nodes, in bytes.
     #[must_use]
     pub fn links_memory(&self) -> usize {
         self.world.links.memory() + self.world.held.memory()
     }
 
-    /// The view with everything until now, also if `nodes.conf` does not have it yet.
+    /// The view with all changes so far, even those that `nodes.conf` does not have yet.
     #[must_use]
     pub fn newest_view(&self) -> Rc<ClusterView> {
         match self.world.is_changed {
@@ -282,7 +282,7 @@ impl ClusterBus {
         }
     }
 
-    /// The slots that are being moved, as the line of this node names them.
+    /// The slots that are being moved, as CLUSTER NODES lists them for this node.
     #[must_use]
     pub fn open_slots(&self) -> Vec<OpenSlot> {
         self.ownership.list_open()
@@ -303,7 +303,7 @@ impl ClusterBus {
             .unwrap_or(self.world.table.me().id)
     }
 
-    /// How much of the replication stream a node had when it was last heard of.
+    /// The replication offset that a node has last reported.
     #[must_use]
     pub fn offset_of(&self, id: NodeId) -> Option<u64> {
         Some(self.world.table.member(id)?.offset)
@@ -322,7 +322,7 @@ impl ClusterBus {
         let members = || self.world.table.iter().filter(|(_, node)| node.is_member());
         let primaries = members().filter(|(_, node)| node.is_primary());
         for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {
-            // A replica whose primary is unknown here stands for itself.
+            // A replica whose primary is unknown here is listed as a shard of its own.
             let shard = self.world.table.shard_primary(key).unwrap_or(key);
             let shard = shards.entry(shard).or_insert_with(|| Shard {
                 id: node.shard,

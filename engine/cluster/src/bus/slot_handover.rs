@@ -20,7 +20,7 @@ impl ClusterBus {
         for slot in slots.iter() {
             self.ownership.give_slot(&mut self.world, slot, Some(ME));
         }
-        // The others accept the claim only with a newer epoch than that of the former owner.
+        // The other nodes accept the claim only if its epoch is newer than that of the former owner.
         self.world.take_new_epoch();
         self.world.note_change();
         self.world.announce();
@@ -39,10 +39,10 @@ impl ClusterBus {
         self.ownership.slots_with_copies()
     }
 
-    /// This node keeps its slots. Another one had the permission to take some over, and may have done so, but no node has
-    /// heard of it since: its claim must not count later.
+    /// Confirms that this node keeps its slots, by taking a new epoch. The target of a move may have taken some over
+    /// before it became unreachable: its claim must not win later.
     pub fn confirm_slots(&mut self) {
-        // The other node has at most the next epoch, so this node skips that one.
+        // The target of the move has at most the next epoch, so this node skips that epoch.
         self.world.current_epoch += 1;
         self.world.take_new_epoch();
         self.world.is_changed = true;
@@ -61,7 +61,7 @@ impl ClusterBus {
         self.world.table.owner(slot).is_some_and(|key| key != ME)
     }
 
-    /// Asks a node at once what it owns. The view shows the answer.
+    /// Asks the node `id` at once which slots it owns. A later view shows the answer.
     pub fn ask(&mut self, id: NodeId) {
         if let Some(key) = self.world.table.find_member(id) {
             self.world.send_heartbeat_to(key, Heartbeat::Ping);

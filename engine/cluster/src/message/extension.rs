@@ -1,7 +1,7 @@
 //! Further facts about the sender of a heartbeat, which older servers do not know.
 //!
-//! Redis 8 and Valkey 9 use type 4 for different things: a secret, and an address for clients. Who sends which is
-//! known from the flags in the header, so the reader decides.
+//! Redis 8 and Valkey 9 use type 4 for different things: a secret, and an address for clients. The flags in the
+//! header show which server has sent it, so the caller interprets the value.
 
 use super::{Malformed, number_u16};
 use crate::node_id::NodeId;
@@ -16,9 +16,9 @@ pub enum Extension<'a> {
     Hostname(&'a [u8]),
     /// The sender's name for people to read.
     HumanName(&'a [u8]),
-    /// An operator has removed the named node from the cluster. That node must stay away for this many seconds.
+    /// An operator has removed the named node from the cluster. That node is banned for this many seconds.
     Forgotten(NodeId, u64),
-    /// The shard of the sender: a primary and its replicas have the same.
+    /// The name of the sender's shard, which a primary shares with its replicas.
     Shard(NodeId),
     /// From Valkey: the sender's IPv4 address for clients. From Redis 8: a secret.
     Four(&'a [u8]),

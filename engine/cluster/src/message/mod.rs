@@ -35,7 +35,8 @@ const LIGHT: u16 = 0x8000;
 /// The room for an IP address as text.
 pub(crate) const IP_BYTES: usize = 46;
 
-/// No cluster gets so far. A damaged message with a newer epoch would leave no room for elections.
+/// The largest accepted epoch, which no cluster reaches. A larger one from a damaged message would leave no epochs
+/// for elections.
 const EPOCH_MAX: u64 = 1 << 62;
 
 /// The position of each field of the header.
@@ -116,9 +117,9 @@ pub struct Published<'a> {
 /// The contents of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
-    /// The sender is alive, and this is what it knows about others.
+    /// The sender is alive. The message carries its gossip about other nodes.
     Heartbeat(Heartbeat, Gossip<'a>, Extensions<'a>),
-    /// A majority of the primaries cannot reach this node.
+    /// A majority of the primaries cannot reach the named node.
     Fail(NodeId),
     /// A published text.
     Publish(Published<'a>),

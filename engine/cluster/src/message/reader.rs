@@ -11,7 +11,7 @@ pub enum BadFrame {
     TooLong(u32),
 }
 
-/// The beginning of a message of which the rest has not arrived yet. Most messages arrive in one piece, and are not copied.
+/// Keeps the beginning of a message until the rest arrives. Most messages arrive in one piece, and are not copied.
 #[derive(Debug, Default)]
 pub struct FrameReader {
     partial: Vec<u8>,

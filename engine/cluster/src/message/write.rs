@@ -49,7 +49,8 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     put(at::MESSAGE_FLAGS, &[header.message_flags.0]);
 }
 
-/// Appends a published text without a header. Only nodes that announce it understand this.
+/// Appends a light publish message, which lacks the full header. Only nodes that announce support for it understand
+/// it.
 pub fn write_light_publish(out: &mut Vec<u8>, published: &Published<'_>) {
     let start = out.len();
     out.resize(start + LIGHT_HEADER_BYTES, 0);

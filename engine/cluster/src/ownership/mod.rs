@@ -51,7 +51,7 @@ impl Ownership {
         ownership
     }
 
-    /// A header tells whether its sender is a primary.
+    /// Updates the role of the sender, primary or replica, from the header of its message.
     pub(crate) fn on_role(
         &mut self,
         world: &mut World,
@@ -62,12 +62,12 @@ impl Ownership {
         let Some(node) = world.table.get_mut(sender) else {
             return;
         };
-        // A node that copies itself would be a primary without a shard.
+        // Also ignore a node that names itself as its primary: it would have no shard.
         if node.primary == header.primary || header.primary == Some(header.sender) {
             return;
         }
         if let Some(primary) = header.primary {
-            // The new primary first gets what is its own, so that no slot is without an owner meanwhile.
+            // First give the sender's new primary its slots, so that no slot is without an owner meanwhile.
             if let Some(key) = world.table.find_member(primary) {
                 let has_slots = slots_in(header.slots).next().is_some();
                 let is_newer = header.config_epoch > world.table.shard_epoch(key);
@@ -86,7 +86,8 @@ impl Ownership {
             let me = world.table.me();
             let mine = [Some(me.id), me.primary];
             for open in [&mut self.migrating, &mut self.importing] {
-                // The other half of a move goes on with the node that has taken over. Within this shard, nothing is left to move.
+                // A move to or from the former primary continues with its successor. If the successor is in this
+                // shard, the move ends.
                 open.retain(|_, other| {
                     if Some(*other) == former {
                         *other = primary;
@@ -112,7 +113,7 @@ impl Ownership {
         }
     }
 
-    /// A header tells which slots its sender owns, or those of the primary that it copies.
+    /// Applies the slots that a header claims: those of the sender, or of the sender's primary.
     pub(crate) fn on_claims(
         &mut self,
         world: &mut World,
@@ -129,7 +130,7 @@ impl Ownership {
         let is_known =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
-            // The owner may have given them up, and claimed them again.
+            // The owner may have dropped these slots, and claimed them again.
             self.unclaimed.remove_all(header.slots);
         }
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
@@ -146,8 +147,8 @@ impl Ownership {
         }
     }
 
-    /// Slots that their owner has given up stay with it until another node claims them: the new owner may have been
-    /// heard by others first.
+    /// Notes the slots that `owner` no longer claims. It keeps them until another node claims them: this node may
+    /// hear of the new owner later than other nodes do.
     fn note_unclaimed(&mut self, world: &World, owner: NodeKey, claimed: &SlotBits) {
         let Some(node) = world.table.get(owner) else {
             return;
@@ -165,7 +166,8 @@ impl Ownership {
         &self.unclaimed
     }
 
-    /// Another node knows a newer owner of slots than this one.
+    /// Handles an UPDATE message: gives `slots` to `owner`, if `config_epoch` is newer than the known epoch of
+    /// `owner`.
     pub(crate) fn on_update(
         &mut self,
         world: &mut World,
@@ -228,7 +230,7 @@ impl Ownership {
             }
             world.table.set_owner(slot, Some(claimant));
             match Some(claimant) == mine {
-                // This replica may know already that the slot also leaves its primary again.
+                // Leave `migrating` as it is: this replica may know already that its primary passes the slot on.
                 true => self.importing.remove(&slot),
                 false => {
                     if !owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant)) {
@@ -253,7 +255,8 @@ impl Ownership {
         }
     }
 
-    /// Another primary has taken slots from the shard of this node. If none is left, this node follows it.
+    /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this
+    /// node may become a replica of the new owner.
     fn on_lost_slots(
         &mut self,
         world: &mut World,
@@ -268,7 +271,7 @@ impl Ownership {
         };
         // After a failover the new primary has the slots of this shard only.
         let is_failover = new.slots.len() == lost;
-        // But the last slot may be one that has moved to another shard meanwhile.
+        // But the last slot may have moved to another shard meanwhile, so prefer a primary of this shard.
         let (new, shard) = (new.id, world.table.my_shard());
         let is_successor = |node: &Node| {
             node.is_primary() && !node.slots.is_empty() && shard.is_some() && node.shard == shard
@@ -302,7 +305,7 @@ impl Ownership {
         world.announce();
     }
 
-    /// If the primary of this node has become a replica itself, follows its primary.
+    /// If this node's primary has become a replica itself, follows the primary of that node.
     pub(crate) fn follow_chain(&mut self, world: &mut World, failover: &mut Failover) {
         let next = world
             .table
@@ -324,8 +327,8 @@ impl Ownership {
         let former = world.table.primary_of(ME);
         let slots = former.map(|former| world.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
-        // The former primary has told its replicas that it owns the arrived slots, but maybe no other node. If this node has not
-        // heard from that primary for long, the slots may have gone back meanwhile.
+        // The former primary may have told only its replicas that it owns the imported slots. Claim them, unless its
+        // last contact was long ago: then the slots may have gone back meanwhile.
         let longest = world.settings.node_timeouts(3);
         let is_recent = |at| world.time().minus(at) <= longest;
         if world.replication.last_contact.is_some_and(is_recent) {
@@ -357,14 +360,16 @@ impl Ownership {
     }
 }
 
-/// A replica of this node has become a primary. If both have the same epoch, the replica was elected in it, and this node has
-/// taken it without a vote. So the replica gets the slots: it has what clients have written since.
+/// Lowers this primary's config epoch if its replica has become a primary with the same epoch. The replica was
+/// elected in that epoch, while this node took it without a vote. So the replica must get the slots: it has the
+/// latest writes.
 fn yield_epoch(world: &mut World, replica: NodeKey, header: &Header<'_>) {
     let (me, node) = (world.table.me(), world.table.get(replica));
     let is_replaced = header.primary.is_none()
         && node.is_some_and(|node| node.primary == Some(me.id))
         && slots_in(header.slots).next().is_some();
-    // The former primary of an elected node becomes its replica. An older message of it may arrive after that.
+    // The former primary of an elected node becomes its replica. An older message from that former primary may still
+    // arrive.
     let was_elected = me.config_epoch == world.last_vote_epoch;
     if is_replaced && !was_elected && me.config_epoch == header.config_epoch {
         world.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
@@ -393,7 +398,7 @@ fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Heade
     }
 }
 
-/// Two primaries have the same config epoch. The one with the smaller name takes a new one.
+/// Resolves a tie between two primaries with the same config epoch: the one with the smaller name takes a new epoch.
 fn resolve_collision(world: &mut World, sender: NodeKey, epoch: u64) {
     let (me, node) = (world.table.me(), world.table.get(sender));
     let is_mine = me.is_primary()

@@ -47,26 +47,26 @@ impl Ownership {
         self.importing.contains_key(&slot)
     }
 
-    /// The keys of a slot begin to move to the node `to`.
+    /// Marks `slot` as migrating to the node `to`.
     pub(crate) fn begin_migrating(&mut self, slot: u16, to: NodeId) {
         self.migrating.insert(slot, to);
     }
 
-    /// The keys of a slot begin to arrive from the node `from`.
+    /// Marks `slot` as importing from the node `from`.
     pub(crate) fn begin_importing(&mut self, slot: u16, from: NodeId) {
         self.importing.insert(slot, from);
-        // The keys that come now exist nowhere else.
+        // The keys that arrive from now on are not copies: they exist nowhere else.
         self.copied_slots.remove(slot);
     }
 
-    /// The keys of a slot do not move any more.
+    /// Marks `slot` as stable: neither migrating nor importing.
     pub(crate) fn close_slot(&mut self, slot: u16) {
         self.migrating.remove(&slot);
         self.importing.remove(&slot);
     }
 
-    /// Gives a slot to a node, or takes it from all, as an operator or the former owner has asked. A slot that this node
-    /// gets no longer arrives, and no slot that changes its owner leaves any longer.
+    /// Sets or clears the owner of a slot, as an operator or the former owner has asked. If this node gets the slot,
+    /// the slot stops importing. If the owner changes, the slot stops migrating.
     pub(crate) fn give_slot(&mut self, world: &mut World, slot: u16, owner: Option<NodeKey>) {
         world.table.set_owner(slot, owner);
         self.unclaimed.remove(slot);
@@ -89,7 +89,7 @@ impl Ownership {
         let is_import = self.importing.remove(&slot).is_some();
         if owner == ME {
             if is_import {
-                // The others accept the claim only with a newer epoch than that of the former owner.
+                // The other nodes accept the claim only if its epoch is newer than that of the former owner.
                 world.take_highest_epoch();
                 world.announce();
             }
@@ -120,8 +120,8 @@ impl Ownership {
                 self.begin_importing(slot, from);
                 self.migrating.remove(&slot);
             }
-            // The keys are here, but the others do not know it yet. If this node replaces its primary now, it owns the slot. A
-            // replica that was away may hear this when the move is over, and others own the slot.
+            // The keys are here, but the other nodes do not know it yet. If this node replaces its primary now, it
+            // owns the slot. A replica that was disconnected may hear this late, when another node owns the slot.
             SlotChange::Owner(owner) if Some(owner) == primary => {
                 let source = self.importing.get(&slot).copied();
                 if source.is_some_and(|id| id == owner || has_shard_of(world, id, slot)) {
@@ -158,7 +158,7 @@ impl Ownership {
         primary.is_some() && self.importing.get(&slot).copied() == primary
     }
 
-    /// Another shard has taken a slot that was about to belong to the primary of this replica.
+    /// Forgets that this replica's primary was about to own `slot`, because another shard has taken the slot.
     pub(super) fn forget_arrived(&mut self, world: &World, slot: u16) {
         if self.has_arrived(world, slot) {
             self.importing.remove(&slot);

@@ -8,12 +8,12 @@ use crate::message::{GOSSIP_ENTRY_BYTES, Heartbeat};
 use crate::traffic::Traffic;
 use dovetail_base::ConnId;
 
-/// The longest message on a connection whose node has not told its name yet, apart from what it says about the nodes that
-/// are known here: a heartbeat of a cluster with thousands of nodes that this one has not joined.
+/// The base limit for a message from a node that has not told its name yet; gossip about known nodes is allowed on
+/// top. It is large enough for a heartbeat from a cluster with thousands of nodes that this node has not joined.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
 
 impl World {
-    /// A connection that this node has opened is ready: greets the other node.
+    /// Greets the other node when a connection that this node has opened is ready.
     pub(crate) fn on_connection_open(&mut self, conn: ConnId) {
         let Some((link, key)) = self.links.on_open(conn) else {
             return;
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// Closes a connection, and forgets it in its node.
+    /// Closes a connection, and removes it from the entry of its node.
     pub(crate) fn close_link(&mut self, link: LinkId) {
         let node = self.links.node_of(link);
         self.links.close(link);
@@ -68,13 +68,14 @@ impl World {
         self.close_link(link);
     }
 
-    /// How many bytes a node that has not told its name yet may make this one keep, in each direction. After a partition,
-    /// heartbeats are about all nodes that could not be reached.
+    /// The buffer limit, in each direction, for a connection whose node has not told its name yet. After a
+    /// partition, heartbeats are long: they name all nodes that could not be reached.
     pub(crate) fn stranger_bytes_max(&self) -> usize {
         STRANGER_BYTES_MAX + self.table.len() * GOSSIP_ENTRY_BYTES
     }
 
-    /// Sends a message that tells nothing of this node. It waits for the greeting only.
+    /// Sends a message that says nothing about this node. It waits only for the greeting on `link`, not for
+    /// `nodes.conf`.
     pub(super) fn send_in_order(&mut self, link: LinkId, bytes: &[u8]) {
         match self.held.waits_for_greeting(link) {
             true => self.hold(link, bytes.to_vec(), MessageKind::Neutral),

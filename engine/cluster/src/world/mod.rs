@@ -53,7 +53,7 @@ pub(crate) struct World {
     pub(crate) is_unsaved: bool,
     /// Something has changed that the view shows, or that may begin or end a failover.
     pub(crate) is_changed: bool,
-    /// While this is set, heartbeats tell that the named node must stay away for so long.
+    /// While this is set, heartbeats announce that the named node is banned for this duration.
     news_of_removal: Option<(NodeId, Micros)>,
     sent: Traffic,
     overfull_links: u64,

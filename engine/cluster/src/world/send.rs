@@ -11,8 +11,8 @@ use dovetail_base::Micros;
 
 /// The least number of nodes that a heartbeat tells about.
 const GOSSIP_MIN: usize = 3;
-/// In a large cluster, it tells about one of so many nodes. Redis tells about a tenth; but a heartbeat names all nodes that do
-/// not answer in any case, and the others only save each other a PING.
+/// In a large cluster, a heartbeat has one gossip entry for this many nodes. Redis has one for ten. Fewer are
+/// enough: all nodes that do not answer are named anyway, and the other entries only save a PING.
 const NODES_PER_GOSSIP: usize = 30;
 
 impl World {
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// Sends a message on a connection, as soon as `nodes.conf` has what it tells.
+    /// Sends a message on a connection, as soon as `nodes.conf` contains the state that the message announces.
     pub(crate) fn send_on(&mut self, link: LinkId, body: &Body<'_>, flags: MessageFlags) {
         let mut bytes = Vec::new();
         let mut header = self.header();
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// Tells all members at once what this node is and owns now.
+    /// Tells all members at once the present role and slots of this node.
     pub(crate) fn announce(&mut self) {
         for key in self.table.keys() {
             if self.table.get(key).is_some_and(Node::is_member) {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Tells all members that the node `id` was removed, and must stay away for `span`.
+    /// Tells all members that the node `id` was removed, and is banned for `span`.
     pub(crate) fn announce_removal(&mut self, id: NodeId, span: Micros) {
         self.news_of_removal = Some((id, span));
         self.announce();
@@ -138,8 +138,8 @@ impl World {
         }
     }
 
-    /// Writes what this node knows about a part of the others, and about all that do not answer. The part begins at random:
-    /// neighbours in the table are also neighbours in memory.
+    /// Writes gossip entries for some of the other nodes, and for all that do not answer. It takes consecutive nodes
+    /// from a random position, because they are also adjacent in memory.
     fn write_gossip(&mut self, receiver: Option<NodeKey>, out: &mut Vec<u8>) {
         let wanted = GOSSIP_MIN.max(self.table.len() / NODES_PER_GOSSIP);
         let is_wanted = |(key, node): &(NodeKey, &Node)| {
@@ -182,7 +182,7 @@ impl World {
         entry.write(out);
     }
 
-    /// Writes the facts that a node understands; returns their number.
+    /// Writes the extensions that `receiver` understands; returns their number.
     fn write_extensions(&self, receiver: Option<NodeKey>, out: &mut Vec<u8>) -> u16 {
         let node = receiver.and_then(|key| self.table.get(key));
         let Some(node) = node.filter(|node| node.takes_extensions) else {

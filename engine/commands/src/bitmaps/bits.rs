@@ -21,7 +21,7 @@ pub(super) fn count(bytes: &[u8], bits: Range<usize>) -> usize {
     count_ones(&bytes[first..=last]) - ones(before) - ones(behind)
 }
 
-/// The first of `bits` that is set, or not set, in `bytes`.
+/// The position of the first bit in the range `bits` of `bytes` whose value is `is_set`.
 ///
 /// # Panics
 /// When `bits` ends after the last byte.

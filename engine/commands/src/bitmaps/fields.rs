@@ -74,7 +74,7 @@ fn read_fields(
         reply.array(count);
         operations.visit(|operation| reply.integer(operation.field.load(bytes)))
     };
-    // `extent` has read the same operations without an error, so those for a missing key have none, either.
+    // Ignoring the result is safe: `extent` has already parsed the same operations without an error.
     let missing = |reply: &mut Reply<'_>| drop(show(reply, b""));
     read(ctx, args, missing, |entry, reply| {
         show(reply, text_of(entry)?.as_bytes())
@@ -119,8 +119,7 @@ fn create_zeros(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) {
     ctx.notify(EventClasses::NEW, "new", key.bytes);
 }
 
-/// Runs the operations on the string in `entry`, after it has grown. Returns whether a field has another value now, or
-/// is new.
+/// Grows the string in `entry`, and runs the operations on it. Returns whether a field has changed or is new.
 fn run(
     entry: &mut EntryMut<'_, Value>,
     operations: Operations<'_>,
@@ -280,8 +279,8 @@ impl Operation {
         match self.overflow {
             _ if nearest == wanted => i64::try_from(wanted).ok(),
             Overflow::Wrap => Some(self.field.wrapped(wanted)),
-            // Redis stores the greatest value if its distance to the number exceeds 64 bits. A replica of it must do
-            // the same.
+            // Redis stores the greatest value if its distance to the number exceeds 64 bits. A replica of Redis must
+            // do the same.
             Overflow::Saturate if self.is_beyond(greatest) => Some(greatest),
             Overflow::Saturate => i64::try_from(nearest).ok(),
             Overflow::Fail => None,
@@ -352,7 +351,7 @@ impl Field {
         i64::try_from(value).expect("the field has at most 64 bits")
     }
 
-    /// The value in `bytes`. After their end there are zeros.
+    /// Reads the value of the field from `bytes`. Bits beyond their end count as zeros.
     fn load(&self, bytes: &[u8]) -> i64 {
         let part = bytes.get(self.offset / 8..).unwrap_or_default();
         let part = &part[..part.len().min(FIELD_BYTES_MAX)];

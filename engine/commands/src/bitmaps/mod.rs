@@ -92,7 +92,7 @@ fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// `word` times `unit` as the position of a bit in a string that may have this length.
+/// Parses `word` and multiplies it by `unit` to get a bit offset. Fails if the offset is negative or beyond `limit`.
 fn bit_offset(limit: LengthLimit, word: &[u8], unit: u32) -> Result<usize, CmdError> {
     let offset = parse_i64(word).and_then(|offset| offset.checked_mul(unit.into()));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());

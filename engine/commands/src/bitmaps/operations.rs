@@ -22,7 +22,7 @@ use dovetail_resp::Args;
 /// The length of a block: two of them, and a part of a source, fit into the first-level cache.
 const BLOCK_BYTES: usize = 4096;
 
-/// The least part of each source that a step reads, however many sources there are.
+/// The minimum number of bytes that a step reads from each source, however many sources there are.
 const PART_BYTES_MIN: usize = 256;
 
 const _: () = assert!(
@@ -136,7 +136,7 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    // If this server keeps expired keys, the replicas would still use these keys as sources.
+    // If this server keeps expired keys, send the result: the replicas would still use those keys as sources.
     let sends_result = long.is_empty() || ctx.keyspace.keeps_expired;
     if operator.is_new() && (sends_result || !propagate_with_old_operators(ctx, operator, args)) {
         let result = if long.is_empty() { result } else { &long };
@@ -192,7 +192,8 @@ fn propagate_bitop<'a>(
     ctx.propagate_as(&words.collect::<Vec<_>>());
 }
 
-/// Combines the strings at the words from 3 on. `None`: the command runs again when the result was computed.
+/// Combines the strings at the words from 3 on. Returns `None` if that needs several steps: the command runs again
+/// when the result is ready.
 ///
 /// # Errors
 /// When one of the keys holds another type.

@@ -87,8 +87,8 @@ impl Steps for Count {
     }
 }
 
-/// Replies: the position of the bit, or -1. Without `end`, zeros follow the string, so that a 0 is always found,
-/// unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the other
+/// Replies: the position of the bit, or -1. Without `end`, the string counts as padded with zeros, so a 0 is always
+/// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the other
 /// arguments are.
 fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_set = match integer(args.get(2))? {
@@ -162,7 +162,7 @@ impl Steps for Search {
     }
 }
 
-/// Removes the first of `bits`, as many as `bytes` have.
+/// Removes up to `bytes * 8` bits from the front of the range `bits`, and returns them.
 fn take_part(bits: &mut Range<usize>, bytes: usize) -> Range<usize> {
     let start = bits.start;
     bits.start += bits.len().min(bytes * 8);

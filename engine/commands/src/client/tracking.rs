@@ -60,7 +60,7 @@ impl<'a> TrackingOptions<'a> {
         Ok(request)
     }
 
-    /// The mode that the options ask for. `current` is that of a client that is tracked already.
+    /// The tracking mode that the options ask for. `current` is the client's mode if tracking is already on.
     fn mode(&self, current: Option<Mode>) -> Result<Mode, CmdError> {
         let refuse = |text| Err(CmdError::fixed(text));
         if !self.broadcast && !self.prefixes.is_empty() {
@@ -81,7 +81,7 @@ impl<'a> TrackingOptions<'a> {
         }
     }
 
-    /// Refuses prefixes of which one begins with another: the client would be told twice.
+    /// Refuses a prefix that begins with another prefix: the client would get two invalidations for one key.
     fn check_prefixes(&self, ctx: &Ctx<'_>) -> Result<(), CmdError> {
         let overlap = |prefix: &[u8], what: &str, other: &[u8]| {
             let parts: [&[u8]; 7] = [

@@ -9,7 +9,7 @@ use dovetail_context::command::{CmdError, Ctx, Outcome, roles};
 use dovetail_resp::Args;
 use std::net::IpAddr;
 
-/// How much higher the port of the cluster bus of a node is than its port for clients, if CLUSTER MEET does not name it.
+/// The default offset from a node's client port to its cluster bus port, if CLUSTER MEET names no bus port.
 const BUS_PORT_DISTANCE: u16 = 10_000;
 
 pub(super) fn bump_epoch(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -120,7 +120,7 @@ pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Makes a replica an empty primary: its keys belong to the primary that it has left.
 fn discard_copy(ctx: &mut Ctx<'_>) {
-    // At once, so that no further change of the former primary arrives.
+    // Become a primary at once, so that no further change from the former primary arrives.
     roles::become_primary(ctx);
     for db in db_indexes(ctx.keyspace) {
         ctx.keyspace.flush(db);

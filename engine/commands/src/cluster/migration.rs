@@ -17,12 +17,14 @@ const OVERLAP: CmdError = CmdError::fixed("ERR Slot ranges in migrations overlap
 const BUSY: CmdError =
     CmdError::fixed("ERR Slot is already being imported on the target by a different migration");
 
-/// Some keys of these slots may exist on one node only, and others on the other.
+/// The error for slots that an unfinished SETSLOT migration has left open: their keys may be split between two
+/// nodes.
 const HALF_MOVED: CmdError = CmdError::fixed(
     "ERR A move of these slots by SETSLOT was not finished. redis-cli --cluster fix finishes it",
 );
 
-/// The slots that this node serves now. The reply waits until `nodes.conf` has what the jobs have changed.
+/// This node's current view of the cluster. The reply is delayed until `nodes.conf` has the changes that the moves
+/// made.
 pub(super) fn view(ctx: &mut Ctx<'_>) -> Result<Rc<ClusterView>, CmdError> {
     Ok(bus(ctx)?.view())
 }
@@ -186,7 +188,8 @@ pub(super) fn cancel_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     }
 }
 
-/// Cancels one job or all. Returns their number. A target that may take over at any moment cannot be stopped any more.
+/// Cancels the move `id`, or all moves. Returns how many it cancelled. It skips a move whose target may already be
+/// taking over the slots.
 fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
     let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
     let running = ctx.migrations.running().filter(is_wanted);
@@ -265,7 +268,7 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The error for a step of a migration that comes on another connection.
+/// The error for a SYNCSLOTS step that arrives on a connection that belongs to no move.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
     let known: [&[u8]; 7] = [

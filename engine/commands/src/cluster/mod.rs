@@ -1,7 +1,7 @@
 //! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, READONLY, READWRITE and ASKING.
 //!
-//! Shape: the handlers read the arguments and call the cluster bus, which decides and remembers. The state that they change or
-//! show is on disk before the client gets the reply.
+//! Shape: the handlers parse the arguments and call the cluster bus, which makes the decisions and holds the state.
+//! The state that they change or show is on disk before the client gets the reply.
 //! Not here: the errors that send clients to other nodes (`executor::admission::slots`).
 
 mod members;
@@ -253,18 +253,18 @@ fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 const DISABLED: CmdError = CmdError::fixed("ERR This instance has cluster support disabled");
 
-/// This server as a node. The reply waits until `nodes.conf` has what the bus knows now.
+/// The cluster bus of this node. The reply is delayed until `nodes.conf` has the current state of the bus.
 ///
 /// # Errors
-/// When it is in no cluster.
+/// When this server is not in a cluster.
 fn bus<'b>(ctx: &'b mut Ctx<'_>) -> Result<&'b mut ClusterBus, CmdError> {
     ctx.cluster_state().ok_or(DISABLED)
 }
 
-/// For commands that need nothing of the bus.
+/// Checks that this server is a node, for commands that do not need the cluster bus.
 ///
 /// # Errors
-/// When this server is in no cluster.
+/// When this server is not in a cluster.
 fn require_cluster(ctx: &Ctx<'_>) -> Outcome {
     ctx.cluster.as_ref().map(|_| ()).ok_or(DISABLED)
 }

@@ -10,7 +10,7 @@ use dovetail_context::slot_migration::SlotEvent;
 use dovetail_context::slot_migration::{Job, Operation, Stage};
 use dovetail_resp::Args;
 
-/// CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
+/// Handles CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
 pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if is_option(args, 2, "establish") {
         begin_copy(ctx, args)?;
@@ -23,7 +23,7 @@ pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Slots begin to arrive at the primary.
+/// Records on this replica that its primary has begun to import slots.
 fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (source, name, slots) = establishment(args)?;
     if ctx.migrations.find_running(name).is_some() {
@@ -31,7 +31,7 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let target = view(ctx)?.me().id;
-    // The primary has deleted what was left of a former move.
+    // The primary has deleted all keys that an earlier move left in these slots.
     slots
         .iter()
         .for_each(|slot| ctx.migrations.expect_keys(slot));
@@ -44,7 +44,7 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The import of slots at the primary has ended.
+/// Records on this replica that its primary's import of slots has ended.
 fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let after = |wanted| {
         let at = (3..args.len()).find(|at| is_option(args, *at, wanted));
@@ -62,8 +62,8 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(job) = ctx.migrations.find_running(name)
         && stage != Stage::Succeeded
     {
-        // The primary deletes the keys now. If this node replaces it before the end, it goes on with that. The move may also
-        // have failed because the primary owns the slots: then the keys there are its own.
+        // The primary now deletes the imported keys. If this node is promoted meanwhile, it finishes the deletion.
+        // Slots that the primary owns are excluded: that may be why the move failed, and their keys must stay.
         let foreign = job.slots.without(view.slots_of_shard());
         ctx.migrations.slots.apply(SlotEvent::Lost, foreign.iter());
     }
@@ -71,7 +71,7 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Notes the state of earlier moves, which the primary sends for a new replica. It replaces the state that this node had.
+/// Replaces this node's state of earlier moves by the state that the primary sends to a new replica.
 fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
     let slot = |at| {

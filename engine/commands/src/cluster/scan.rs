@@ -1,8 +1,8 @@
-//! CLUSTERSCAN: a walk over the keys of all nodes, slot by slot.
+//! CLUSTERSCAN: a scan of the keys of all nodes, slot by slot.
 //!
-//! Shape: a cursor is `node-{tag}-position`. The tag is in the slot that comes next, so clients send the cursor to the
-//! right node as they would send a key. The position is valid only on the node that is named first. Another one, such as
-//! a replica that has replaced it, begins the slot again.
+//! Shape: a cursor is `node-{tag}-position`. The tag hashes to the slot that comes next, so clients route the cursor
+//! to the right node like a key. The position is valid only on the node that the cursor names. Any other node, such
+//! as a promoted replica, scans the slot again from its start.
 
 use super::{bus, slot};
 use dovetail_base::hash_slot::{slot_of, tag_of};
@@ -13,7 +13,7 @@ use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::kind_of;
 use dovetail_resp::Args;
 
-/// How much of the name of this process a cursor has.
+/// The number of characters of this process's name that a cursor contains.
 const NAME_LETTERS: usize = 8;
 
 /// Where a walk goes on.
@@ -59,7 +59,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = ctx.reply.position();
     let name = ctx.identity.run_id.get(..NAME_LETTERS).unwrap_or("here");
     if args.get(1) == b"0" {
-        // The client learns where the walk begins, and sends the next request there.
+        // The reply only tells the client where the scan begins. The client sends its next request to that node.
         let slot = only.or_else(|| next_slot(&view, 0)).unwrap_or(0);
         let place = Place {
             node: name,
@@ -89,7 +89,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 && options
                     .kind
                     .is_none_or(|kind| is(kind, kind_of(entry).name()));
-            // An expired key is still in the slot.
+            // `peek` skips expired keys, which the slot still lists.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());
                 shown += 1;

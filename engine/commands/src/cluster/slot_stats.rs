@@ -1,4 +1,4 @@
-//! CLUSTER SLOT-STATS: figures about single slots, to find those that have more than their share.
+//! CLUSTER SLOT-STATS: statistics for each slot, to find slots with unusually many keys or much load.
 
 use super::{bus, slot};
 use dovetail_base::number::parse_i64;

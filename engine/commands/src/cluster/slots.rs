@@ -97,7 +97,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
     }
-    // The log and the replicas get the removal of each key. Not all of them know the command.
+    // The log and the replicas get the removal of each key instead, because not all servers know FLUSHSLOT.
     ctx.propagation.leave_out();
     ctx.reply.ok();
     Ok(())
@@ -159,7 +159,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words = options.position();
     let deadline = read_timeout(ctx, &mut options)?;
     if ctx.replays_records() {
-        // A replica notes what its primary does, so that it can go on with the move if it replaces the primary.
+        // A replica records its primary's change, so that it can continue the move if it is promoted.
         bus(ctx)?.follow_slot_change(slot, change);
         if matches!(change, SlotChange::Importing(_)) {
             ctx.migrations.expect_keys(slot);
@@ -169,7 +169,8 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let can_follow = (ctx.replication.replicas.servers()).all(|it| it.follows_slot_changes);
     let waits = can_follow && ctx.replication.has_followers() && ctx.may_block();
-    // If this node failed before a replica knew that the slot has arrived, no node would serve the slot.
+    // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
+    // without an owner.
     let is_late = waits && bus(ctx)?.completes_import(slot, change);
     if !is_late {
         let is_here = |db: &Db| db.count_in_slot(slot) > 0;
@@ -195,8 +196,8 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// How long SETSLOT waits for the replicas.
 const REPLICA_WAIT: Micros = Micros::from_secs(2);
 
-/// Reads the option TIMEOUT of SETSLOT: how long it waits until the replicas know of the change, in milliseconds. 0 is
-/// without a limit. Returns the deadline.
+/// Reads the option TIMEOUT of SETSLOT, and returns the deadline. The option says how many milliseconds to wait
+/// until the replicas know of the change; 0 means no limit.
 fn read_timeout(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<Micros>, CmdError> {
     let mut wait = REPLICA_WAIT;
     if options.left() > 0 {

@@ -29,7 +29,7 @@ pub(super) fn links(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         text_field(reply, "node", link.node);
         reply.field("create-time").unsigned(link.since_ms);
         text_field(reply, "events", if link.unsent > 0 { "rw" } else { "r" });
-        // The poller has the unsent bytes, and no room beyond them.
+        // The poller holds only the unsent bytes, without spare capacity, so both fields are equal.
         reply.field("send-buffer-allocated").count(link.unsent);
         reply.field("send-buffer-used").count(link.unsent);
     }
@@ -148,7 +148,7 @@ pub(super) fn slots(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The replicas of each primary that have data and work.
+/// The replicas of each primary that have data and have not failed.
 fn usable_replicas<'v>(
     bus: &ClusterBus,
     nodes: &'v [NodeView],
@@ -165,8 +165,8 @@ fn usable_replicas<'v>(
     replicas
 }
 
-/// A node in CLUSTER SLOTS: the address that the client shall use, and then the other ways to name the node. Null
-/// stands for the address that the client has connected to.
+/// Writes a node for CLUSTER SLOTS: the address that the client should use, and then the node's other addresses.
+/// Null stands for the address that the client has connected to.
 fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     reply.array(4);
     reply.bulk_or_null(node.client_host(client));

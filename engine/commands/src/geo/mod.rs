@@ -202,11 +202,11 @@ fn reply_point(reply: &mut Reply<'_>, point: Point) {
 /// Writes a distance with four decimals.
 fn reply_distance(reply: &mut Reply<'_>, distance: f64) {
     const DECIMALS: i64 = 10_000;
-    /// Up to here all whole numbers are exact.
+    /// Up to this value, an `f64` holds every whole number exactly.
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     debug_assert!(distance >= 0.0, "a distance of {distance}");
     let units = distance * DECIMALS as f64;
-    // The product is rounded, so near the middle between two numbers it may not tell which one is nearer.
+    // The product has a rounding error, so a fraction near 0.5 could be rounded the wrong way.
     let is_clear = (units.fract() - 0.5).abs() > 0.001;
     if !is_clear || units >= EXACT_MAX {
         return reply.bulk(format!("{distance:.4}").as_bytes());

@@ -26,7 +26,7 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// The word that is the key to search.
+    /// The index of the word that names the key to search.
     pub(super) const fn source(self) -> usize {
         match self {
             Self::SearchStore => 2,
@@ -56,7 +56,7 @@ pub(super) enum Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limit {
     pub(super) count: usize,
-    /// ANY: the first that are found, and not the nearest ones.
+    /// ANY: return the first places that are found, not the nearest ones.
     pub(super) is_any: bool,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Details {
     pub(super) position: bool,
 }
 
-/// Where the places are stored instead of replied.
+/// The destination of a search that stores the places instead of returning them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target<'a> {
     pub(super) key: &'a [u8],
@@ -90,8 +90,8 @@ pub(super) struct AreaQuery<'a> {
 }
 
 impl<'a> AreaQuery<'a> {
-    /// Reads the arguments. `zset` is the value of the key to search: Redis looks for the member of FROMMEMBER where it
-    /// stands, before it reads the words after it.
+    /// Reads the arguments. `zset` is the sorted set to search. It is needed here because Redis looks up the member
+    /// of FROMMEMBER before it parses the words that follow.
     pub(super) fn read(
         args: &Args<'a>,
         form: Form,
@@ -172,7 +172,7 @@ impl<'a, 'z> Reader<'a, 'z> {
         }
     }
 
-    /// Reads an option that is not about the area. Returns false if `word` is none.
+    /// Reads an option that is not about the area. Returns false if `word` is not such an option.
     fn read_option(&mut self, word: &[u8]) -> Result<bool, CmdError> {
         let has_value = self.options.left() > 0;
         match word {
@@ -210,7 +210,7 @@ impl<'a, 'z> Reader<'a, 'z> {
         Ok(())
     }
 
-    /// Reads an option about the area. Returns false if `word` is none, or contradicts an earlier one.
+    /// Reads an option about the area. Returns false if `word` is not such an option, or contradicts an earlier one.
     fn read_area(&mut self, word: &[u8]) -> Result<bool, CmdError> {
         let left = self.options.left();
         let is_polygon = matches!(self.outline, Some(Outline::Polygon(_)));

@@ -18,7 +18,7 @@ use std::ops::RangeInclusive;
 
 const COST: &str = "O(N+log(M)) where N is the number of places in and around the area and M \
                     the size of the sorted set";
-/// In a sorted set with at most this many members, looking at all of them is faster than searching for some.
+/// In a sorted set with at most this many members, checking all of them is faster than searching by score.
 const FEW_MEMBERS: usize = 64;
 /// Members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
@@ -147,7 +147,8 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         }
         Some(target) => {
             if ctx.propagation.is_recording() {
-                // Other servers may round differently, and older ones find fewer places at the date line.
+                // Propagate the result: other servers may round differently, and older ones find fewer places at the
+                // date line.
                 let mut record = |words: &[&[u8]]| ctx.propagation.replace_with(words);
                 propagate(&mut record, target, &hits, request.unit);
             }
@@ -179,7 +180,7 @@ struct Hit<'z> {
     score: f64,
     /// The distance from the center, if the request needs it.
     meters: f64,
-    /// How many were found before. Places at the same distance stay in this order.
+    /// How many places were found before this one. Places at the same distance stay in this order.
     index: usize,
 }
 

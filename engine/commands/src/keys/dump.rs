@@ -64,7 +64,7 @@ pub(crate) const SPECS: &[Spec] = &[
     },
 ];
 
-/// Longer payloads are not checked in tests, which would take longer.
+/// Debug builds verify only payloads up to this length, to keep the tests fast.
 const CHECKED_BYTES: usize = 1024;
 
 /// Replies: the payload, or null when the key does not exist.
@@ -138,7 +138,7 @@ impl Steps for Decoding {
     }
 }
 
-/// Decodes the payload of RESTORE. `None` if that takes long: then the command runs again.
+/// Decodes the payload of RESTORE. Returns `None` if that needs several steps: the command then runs again later.
 fn decode(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

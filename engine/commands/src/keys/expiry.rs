@@ -126,7 +126,7 @@ struct Conditions {
     absent: bool,
     /// XX: the key has an expire time.
     present: bool,
-    /// GT: the new time is later. No expire time counts as later than any.
+    /// GT: the new time must be later. A key without an expire time counts as expiring later than any time.
     later: bool,
     /// LT: the new time is earlier.
     earlier: bool,

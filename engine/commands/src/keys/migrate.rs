@@ -143,7 +143,7 @@ fn migrate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The keys that exist: among the words from `first` on, or the one at word 3.
+/// The keys to migrate that exist. They are the words from `first` on, or word 3 if `first` is `None`.
 fn existing_keys(ctx: &mut Ctx<'_>, args: &Args<'_>, first: Option<usize>) -> Vec<Bytes> {
     let words = match first {
         Some(first) => first..args.len(),

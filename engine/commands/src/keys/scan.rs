@@ -48,7 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// How many slots a call of SCAN visits at least, so that a small database is returned in one call.
 const STEPS_MIN: u64 = 128;
-/// How many random keys may be expired before RANDOMKEY scans the database instead.
+/// How many expired keys RANDOMKEY may draw before it scans the database instead.
 const DRAWS: usize = 100;
 
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -106,7 +106,7 @@ impl<'a> SortOptions<'a> {
         Ok(request)
     }
 
-    /// Whether the client may read the keys that BY and GET name. The elements decide which ones these are, so the
+    /// Checks that the client may read the keys that BY and GET name. These keys depend on the elements, so the
     /// client must be allowed to read all keys.
     fn check_rights(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(), CmdError> {
         let option = match (self.by.is_some() && !self.keeps_order(), &self.gets[..]) {
@@ -122,7 +122,7 @@ impl<'a> SortOptions<'a> {
         }
     }
 
-    /// Whether a node of a cluster has all keys that BY and GET may name: they are in the slot of the sorted key.
+    /// In a cluster, checks that all keys that BY and GET can name are in the slot of the sorted key.
     fn check_slots(&self, ctx: &mut Ctx<'_>, key: &[u8]) -> Result<(), CmdError> {
         let leaves =
             |pattern: &&[u8]| *pattern != b"#" && slot_of_all(pattern) != Some(slot_of(key));
@@ -176,7 +176,7 @@ fn sort_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     run(ctx, args, &SortOptions::read(args, false)?)
 }
 
-/// The slot of all keys that a pattern of SORT can name; `None` if the elements decide it.
+/// The slot of all keys that a pattern of SORT can name; `None` if the slot depends on the elements.
 fn slot_of_all(pattern: &[u8]) -> Option<u16> {
     let place = |byte| pattern.iter().position(|it| *it == byte);
     let Some(star) = place(b'*') else {
@@ -194,8 +194,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let sorted = match entry {
         Some(entry) => {
-            // A set has no order. Its elements need one if others get to see it: replicas, which must store the
-            // same list, and scripts, which must do the same on every server.
+            // A set has no order, but the result must be the same on every server if it is stored or if a script
+            // reads it.
             let orders_sets = request.store.is_some() || ctx.scripts.is_running;
             let elements = elements_of(entry, request, orders_sets)?;
             let count = elements.len();
@@ -213,7 +213,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     match request.store {
         None => answer(ctx, wanted, request),
         Some(target) => {
-            // The log and the replicas would still find expired elements.
+            // Propagate the result if SORT may have skipped expired elements: the log and the replicas still have
+            // them.
             let is_result_recorded = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
             let found = found_for(ctx, wanted, request)?;

@@ -107,8 +107,9 @@ fn other_db(ctx: &mut Ctx<'_>, word: &[u8], refusal: &'static str) -> Result<DbI
     Ok(db)
 }
 
-/// Removes a destination in another database if all its elements have expired. Else the log and the replicas, which
-/// still have it, would refuse the command. Keys in the client's database were looked at before the command.
+/// Removes a destination key in another database if all its elements have expired. Otherwise the log and the
+/// replicas would still have the key, and refuse the command. Keys in the client's own database were checked before
+/// the command.
 fn expire_destination(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
     if to_db != ctx.db && ctx.keyspace.has_expired_elements() {
         let words = &mut std::iter::empty();
@@ -166,8 +167,8 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Propagates MOVE without the option REPLACE, which older servers do not know. `is_there`: a key must be removed in
-/// the other database first.
+/// Propagates MOVE without the option REPLACE, which older servers do not know. If `is_there`, the key exists in the
+/// other database, and its removal is propagated first.
 fn propagate_move(ctx: &mut Ctx<'_>, args: &Args<'_>, is_there: bool) {
     let (key, to_db) = (args.get(1), args.get(2));
     if is_there {

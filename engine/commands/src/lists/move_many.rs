@@ -63,7 +63,8 @@ struct BatchMove {
     count: usize,
     /// EXACTLY: nothing moves if the source has fewer elements.
     at_least: usize,
-    /// OBO and not BULK: they move one by one. If both ends are the same side, their order is reversed.
+    /// OBO instead of BULK: the elements move one by one. That reverses their order if both ends are LEFT, or both
+    /// RIGHT.
     one_by_one: bool,
 }
 
@@ -252,8 +253,8 @@ fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove, batch: &Bat
     propagate_push(ctx, &[push, to], pushed(batch, request));
 }
 
-/// Propagates that the elements of a whole list have the opposite order now. A replica that first removed all of them
-/// would remove the key.
+/// Propagates the reversal of a whole list. It must not remove all elements first, because a replica would then
+/// remove the key.
 fn propagate_reversal(ctx: &mut Ctx<'_>, key: &[u8], batch: &Batch) {
     propagate_push(ctx, &[b"RPUSH", key], batch.elements(true));
     let count = Digits::of_u64(batch.ends.len() as u64);

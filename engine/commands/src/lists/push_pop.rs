@@ -155,8 +155,8 @@ enum Missing {
     Ignore,
 }
 
-/// Replies: the length of the list; 0 if there is none and none is created. Effects: notifies `lpush`
-/// or `rpush`.
+/// Replies: the length of the list; 0 if the list does not exist and is not created.
+/// Effects: notifies `lpush` or `rpush`.
 #[inline]
 fn push_words(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End, missing: Missing) -> Outcome {
     let key = ctx.key(args.get(1));
@@ -337,8 +337,8 @@ fn move_element_or(
         false
     });
     if from.bytes == to.bytes && len == 1 {
-        // The only element of a list moves within that list: a pop would remove the key in between.
-        // Nothing moves, only the notifications are sent.
+        // The only element of a list moves within that list. Only send the notifications, because a pop would remove
+        // the key.
         ctx.keyspace.db(ctx.db).changed(from.bytes);
         ctx.notify(EventClasses::LIST, push_event(to_end), to.bytes);
         ctx.notify(EventClasses::LIST, pop_event(from_end), from.bytes);

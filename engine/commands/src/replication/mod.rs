@@ -114,7 +114,7 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             )));
         }
         if let PrimaryConn::Down(again) = &mut primary.conn {
-            // After several failures the next attempt may be far away.
+            // Reconnect now: after several failures, the next attempt could be far in the future.
             *again = ctx.now.monotonic;
         }
         ctx.reply.simple("OK Already connected to specified master");
@@ -238,9 +238,9 @@ fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
     Ok(parts)
 }
 
-/// REPLCONF keeps-data replicationid:offset
+/// Handles `REPLCONF keeps-data replicationid:offset`.
 ///
-/// A replica has data that this server has lost in a restart.
+/// With it, a replica offers data that this server has lost in a restart.
 fn take_offer(ctx: &mut Ctx<'_>, position: &[u8]) -> Outcome {
     let mut words = position.splitn(2, |byte| *byte == b':');
     let id = words.next().and_then(ReplicationId::parse);
@@ -391,7 +391,8 @@ fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
     let (conn, now) = (ctx.conn, ctx.now.monotonic);
     let row = ctx.replication.replicas.get_or_insert(conn, now);
     if row.parts != SnapshotParts::ALL && !row.supports_eof {
-        // A file always has the whole dataset, and the length of anything else is not known in advance.
+        // Only a streamed snapshot can be filtered, because a file always has the whole dataset. Its length is not
+        // known in advance, so it needs the EOF marker.
         let text = "ERR Filtered replica requires EOF capability";
         return Err(CmdError::fixed(text));
     }

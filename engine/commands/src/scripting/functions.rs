@@ -1,6 +1,7 @@
 //! FCALL and FCALL_RO, and FUNCTION.
 //!
-//! The log and the replicas get the commands that change libraries as they are, and the changes that functions make.
+//! Commands that change libraries are propagated unchanged. For a function call, the log and the replicas get the
+//! changes that the function makes.
 
 use super::{Access, Kind, RUNS, error_line, key_count, kill_running};
 use crate::common::compression;
@@ -144,7 +145,7 @@ fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The memory is always freed at once: it is one VM, and not many values.
+/// FUNCTION FLUSH always frees the memory at once, because it drops one VM and not many values.
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match (args.len(), args.try_get(2)) {
         (2, _) => {}
@@ -214,7 +215,8 @@ fn describe(function: &Function, reply: &mut Reply<'_>) {
     }
 }
 
-/// Calls `change` with the libraries and what they need to load others, and records the command if that succeeds.
+/// Calls `change` with the function libraries and a loader for new ones. Propagates the command if `change`
+/// succeeds.
 fn change<T>(
     ctx: &mut Ctx<'_>,
     change: impl FnOnce(&mut Functions, &mut Loader<'_>) -> Result<T, Vec<u8>>,

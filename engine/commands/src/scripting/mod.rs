@@ -136,7 +136,7 @@ fn evaluate(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
         && flags.intersects(SessionFlags::DEBUGGER)
         && !flags.intersects(SessionFlags::EXECUTING)
     {
-        // The debugger of the client waits for the end of the session.
+        // The client's debugger (`redis-cli --ldb`) waits for this end-of-session message.
         ctx.reply.raw(b"*1\r\n+<endsession>\r\n");
         ctx.clients.close_after_reply(ctx.conn);
     }
@@ -147,7 +147,7 @@ fn find_or_compile(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcom
     let keys = key_count(args, CmdError::NotInteger)?;
     let script = match ctx.replays_records() {
         false => ctx.scripts.find_or_compile(args.get(1)),
-        // The log or the primary may call it again by its digest, however many others come between.
+        // Keep the script in the cache: the log or the primary may call it by its digest at any later time.
         true => ctx.scripts.load(args.get(1)),
     };
     let script = script.map_err(error_line)?;
@@ -241,7 +241,7 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .get(ctx.conn)
         .is_some_and(|conn| conn.unsent > 0);
     if has_unsent || !ctx.reply.buf.is_empty() {
-        // The client could take an earlier reply for one of the debugger.
+        // The client could mistake a pending reply for output of the debugger.
         let text = "ERR SCRIPT DEBUG must be called outside a pipeline";
         return Err(CmdError::fixed(text));
     }

@@ -177,8 +177,8 @@ pub(super) fn rewrite_quietly(ctx: &mut Ctx<'_>, rewrite: Rewrite) -> Result<(),
         .rewrite_config(&mut |old| rewrite(config, old, Some(&users)))
 }
 
-/// Directives that say where the dataset is stored. They may not change while it is being loaded from there,
-/// or while another one is about to take its place.
+/// Directives that say where the dataset is stored. They may not change while the dataset is being loaded, or is
+/// about to be replaced by another dataset.
 const REFUSED_WHILE_LOADING: &[&str] = &["appendonly", "dir"];
 
 /// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
@@ -243,7 +243,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Names the changed directives that have no effect yet.
+/// Logs the changed directives that have no effect yet.
 fn log_ignored(ctx: &mut Ctx<'_>, changes: &Changes) {
     for (name, row) in changes.iter() {
         if let Effect::Later(why) = row.effect {

@@ -64,7 +64,7 @@ fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         "FLUSHALL leaves no key"
     );
     finish(ctx, mode);
-    // A running snapshot would still have the removed keys, so stop it, for replicas as well: they ask again.
+    // Stop a running snapshot, because it still has the removed keys. Replicas that wait for it will ask again.
     let (persist, mut context) = ctx.save_context();
     persist.kill_snapshot(&mut context);
     // Save an empty snapshot over the old one, but not while the append-only file is being loaded: the
@@ -139,7 +139,7 @@ fn flush_mode(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<FlushMode, CmdError> {
 /// was nothing to remove here: operators use it to make all servers equal.
 fn finish(ctx: &mut Ctx<'_>, mode: FlushMode) {
     ctx.propagation.force();
-    // Keys that were arriving from other nodes are gone. The moves of slots to other nodes notice it themselves.
+    // The imported keys are gone, so the imports of slots fail. Exports detect the flush themselves.
     ctx.migrations
         .fail_imports("a client has removed all keys", ctx.now.unix_ms());
     if mode == FlushMode::Sync {

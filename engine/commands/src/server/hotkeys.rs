@@ -191,7 +191,7 @@ fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) 
     reply
         .field("sample-ratio")
         .unsigned(session.options.sample_ratio);
-    // Without a cluster, these are all slots.
+    // Outside of a cluster, all slots are selected.
     reply.field("selected-slots").array(1);
     reply.array(2);
     reply.integer(0);

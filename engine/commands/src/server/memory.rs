@@ -71,7 +71,7 @@ pub(super) struct Usage {
     deadlines: u64,
     /// The Lua VM and the script cache.
     scripts: u64,
-    /// The table of keys of which clients keep copies.
+    /// The tracking table for client-side caching.
     pub(super) tracked_keys: u64,
     keys: u64,
     /// Free room in the pages of the keyspace.
@@ -181,7 +181,7 @@ fn doctor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// With less memory in use there is no diagnosis.
+/// MEMORY DOCTOR gives no diagnosis if less memory than this is in use.
 const SMALL_BYTES: u64 = 5 << 20;
 /// MEMORY DOCTOR reports a peak that exceeds the current use by this factor.
 const PEAK_RATIO: f64 = 1.5;

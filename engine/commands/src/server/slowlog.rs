@@ -104,7 +104,8 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// This is not in the entries of SLOWLOG GET, because some clients accept exactly six fields there.
+/// Replies: where slow requests spent their time: queue, execution, disk and replicas. SLOWLOG GET omits these
+/// times, because some clients accept exactly six fields per entry.
 fn times(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
     let entries = newest(&ctx.observed.late.log, count);

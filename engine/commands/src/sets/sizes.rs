@@ -108,7 +108,7 @@ impl Counter {
     }
 }
 
-/// Replies: what `count` counts in the sets.
+/// Replies: the number of members that the function `count` finds in the sets.
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

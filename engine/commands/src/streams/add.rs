@@ -88,7 +88,7 @@ pub(crate) const SPECS: &[Spec] = &[
 enum NewId {
     /// `*`: the present time.
     Auto,
-    /// `ms-*`: the next one in this millisecond.
+    /// `ms-*`: the next sequence number in this millisecond.
     AutoSeq(u64),
     Given(StreamId),
 }
@@ -126,8 +126,8 @@ impl NewId {
     }
 }
 
-/// Records XADD with the id that the entry has got, an exact threshold, and no other options. `fields`: the word where the
-/// fields begin.
+/// Propagates XADD with the entry's actual id, an exact trim threshold, and no other options. `fields` is the index
+/// of the word where the fields begin.
 fn record(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -275,7 +275,8 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The arguments of XDELEX and XACKDEL from word `from` on: what happens to references, and which words are ids.
+/// Parses the arguments of XDELEX and XACKDEL from word `from` on. Returns the policy for the references of consumer
+/// groups, and which words are ids.
 pub(super) fn references_and_ids(
     args: &Args<'_>,
     from: usize,

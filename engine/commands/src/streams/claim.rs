@@ -40,7 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("7.0.0", "The third element of the reply: deleted entries.")]),
 ];
 
-/// How many times an entry counts as delivered when it was taken over or released.
+/// The new delivery count of an entry that is claimed or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deliveries {
     /// One delivery more than before.
@@ -97,7 +97,7 @@ pub(super) enum Claim {
 }
 
 impl<'a> Claimer<'a> {
-    /// The consumer at the first words of XCLAIM and XAUTOCLAIM.
+    /// A claimer for the key, group and consumer at words 1 to 3 of XCLAIM or XAUTOCLAIM.
     fn new(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         let now_ms = ctx.now.unix_ms();
         Self {
@@ -113,7 +113,7 @@ impl<'a> Claimer<'a> {
         }
     }
 
-    /// Releases entries of the group at the first words of XNACK.
+    /// A claimer that releases entries, for the key and group that XNACK names.
     pub(super) fn releasing(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         Self {
             consumer: b"",
@@ -211,7 +211,8 @@ impl<'a> Claimer<'a> {
         }
     }
 
-    /// Lets blocked clients with CLAIM look again, if entries are pending for longer now than before.
+    /// Wakes the clients that are blocked in XREADGROUP with CLAIM, if the claimed entries got a delivery time in
+    /// the past.
     pub(super) fn wake_claimers(&self, ctx: &mut Ctx<'_>, taken: usize) {
         if taken > 0 && self.time_ms < self.now_ms {
             ctx.keyspace.db(ctx.db).wake_waiters(self.key.bytes);
@@ -233,7 +234,7 @@ impl<'a> Claimer<'a> {
 
 /// Replies: the entries that were taken over, or their ids.
 ///
-/// The log and replicas also get a release as this command.
+/// A release by XNACK is also propagated as XCLAIM.
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
@@ -258,8 +259,8 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 impl Claimer<'_> {
-    /// Reads the options of XCLAIM from word `from` on. Returns the id of LASTID.
-    /// `keeps_time`: an id may be delivered in the future.
+    /// Reads the options of XCLAIM from word `from` on. Returns the id of LASTID. With `keeps_time`, a delivery time
+    /// in the future is kept.
     fn options(
         &mut self,
         args: &Args<'_>,
@@ -305,10 +306,10 @@ impl Claimer<'_> {
                 ));
             }
         }
-        // Records have all these words, also when a client sends them from the file of a log.
+        // A propagated XCLAIM has all three options. Detect it by them, because a client may also replay a log file.
         let is_record = count.is_some() && self.is_forced && self.only_ids;
         if !is_record {
-            // For the empty consumer, the time 0 means a release.
+            // Avoid the time 0: together with an empty consumer name it means a release.
             self.time_ms = self.time_ms.max(1);
         }
         self.deliveries = match count {
@@ -338,7 +339,7 @@ const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
 const DEFAULT_COUNT: usize = 100;
 
-/// Replies: where to go on, the entries that were taken over, and the ids of deleted ones.
+/// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
@@ -365,7 +366,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pending = group
         .into_iter()
         .flat_map(|group| group.pending().range(start..=StreamId::MAX));
-    // One more than are looked at, to know where to go on.
+    // Fetch one more entry than is examined: its id is the next cursor.
     let looked_at = count.saturating_mul(ATTEMPTS);
     let ids: Vec<StreamId> = pending
         .take(looked_at.saturating_add(1))

@@ -111,8 +111,8 @@ impl GroupOptions {
         Ok(parsed)
     }
 
-    /// How many entries the group has read: at most those that were ever added. A recorded number stays as it is, so
-    /// that a replica has the same.
+    /// The value of ENTRIESREAD, limited to the number of entries ever added. A value from the log or the primary is
+    /// not limited, so that a replica stores the same number.
     fn read_of(&self, ctx: &Ctx<'_>, stream: Option<&Stream>) -> Option<u64> {
         let most = match ctx.replays_records() {
             true => u64::MAX,
@@ -122,8 +122,8 @@ impl GroupOptions {
     }
 }
 
-/// Refuses more words than all options have. Redis accepts an option twice, and looks for the key and the group before it
-/// counts the words.
+/// Refuses a request with more words than all options together need. Redis accepts a repeated option, and looks up
+/// the key and the group before it counts the words.
 fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     match args.len() {
         ..=8 => Ok(()),

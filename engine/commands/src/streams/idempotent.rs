@@ -1,4 +1,4 @@
-//! Idempotent producers: XADD does not add an entry again that a producer sends again, after a timeout for example.
+//! Idempotent producers: XADD ignores an entry that a producer sends a second time, for example after a timeout.
 //!
 //! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The log and the
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
@@ -46,7 +46,7 @@ pub(super) struct OriginWords {
 }
 
 impl OriginWords {
-    /// Reads the option at word `at`; `None` if this is another word, or not all of its words are there.
+    /// Reads IDMP or IDMPAUTO at word `at`; `None` if the word is neither, or arguments are missing.
     pub(super) fn parse(args: &Args<'_>, at: usize) -> Result<Option<Self>, CmdError> {
         let word = args.get(at);
         let has_id = is(word, "idmp");
@@ -91,8 +91,8 @@ impl OriginWords {
     }
 }
 
-/// Whether an entry with an idempotent id can be a new one. A log and a primary name the ids of the entries that were
-/// added, so `*` stands there for an entry that was sent again. A client must ask for `*`.
+/// Whether XADD with an idempotent id may add an entry. `is_auto` means that the entry id is `*`, which clients must
+/// use. The log and the primary give explicit ids for added entries, so their `*` marks a duplicate.
 pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError> {
     match (ctx.replays_records(), is_auto) {
         (true, _) => Ok(!is_auto),
@@ -141,7 +141,7 @@ impl Origin<'_> {
         Some(found)
     }
 
-    /// Remembers that the stream has got the entry.
+    /// Remembers the idempotent id of an entry that was added to the stream.
     pub(super) fn remember(&self, stream: &mut Stream, entry: StreamId, now_ms: u64) {
         let producers = stream.producers_mut(self.retention);
         producers.remember(self.producer, &self.id, entry, now_ms);
@@ -185,7 +185,7 @@ impl Setting {
     }
 }
 
-/// A change forgets the idempotent ids that the stream remembers.
+/// Sets the retention of idempotent ids. If it changes, the stream forgets the ids that it remembers.
 fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let stream = find(ctx, &key)?.ok_or(CmdError::NoSuchKey)?;
@@ -213,11 +213,11 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let set = |stream: &mut Stream| stream.producers_mut(wanted).set_retention(wanted);
     let has_changed = super::edit(ctx, &key, set) == Some(true);
-    // A stream without producers keeps what is set here, even if it is the default of today.
+    // The first XCFGSET of a stream without producers is a change even if it sets the current defaults.
     if has_changed || known.is_none() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
         if ctx.propagation.is_recording() {
-            // With both values: a replica may have other defaults.
+            // Propagate both values, because a replica may have other defaults.
             let [secs, ids] = [wanted.secs, wanted.ids].map(|value| Digits::of_u64(value.into()));
             ctx.propagation.replace_with_optional(&[
                 b"XCFGSET",
@@ -243,7 +243,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed("ERR idempotent ID must be non-empty"));
     }
     let (now_ms, retention) = (ctx.now.unix_ms(), retention(ctx));
-    // A producer may send an entry again that was deleted meanwhile, so the log also names those.
+    // The log may name an entry that was deleted, because a producer can still send that entry again.
     let needs_entry = !ctx.replays_records();
     let db = ctx.keyspace.db(ctx.db);
     let mut found = db.edit(&key).ok_or(CmdError::NoSuchKey)?;

@@ -57,8 +57,8 @@ fn optional(reply: &mut Reply<'_>, value: Option<u64>) {
     }
 }
 
-/// The inner nodes of the tree in which Redis keeps the nodes of a stream. Here it is an estimate that is right for
-/// few nodes.
+/// Estimates the number of inner nodes in the radix tree that Redis would have for this stream. It is exact for
+/// small streams.
 fn inner_nodes(stream: &Stream) -> u64 {
     match stream.nodes() as u64 {
         0 => 1,
@@ -138,7 +138,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// The number of fields that [`reply_producers`] writes.
 const PRODUCER_FIELDS: usize = 6;
 
-/// Writes what a stream remembers of idempotent producers. `retention` is that of a stream without any.
+/// Writes the fields about the idempotent producers of a stream. `retention` applies if the stream has no producers.
 fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention) {
     let none = Producers::new(retention);
     let producers = stream.producers().unwrap_or(&none);

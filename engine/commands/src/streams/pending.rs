@@ -129,7 +129,7 @@ impl<'a> PendingRange<'a> {
                 };
                 pending.filter(is_idle).take(self.count).for_each(write);
             }
-            // Without IDLE, an entry may have a time in the future.
+            // Without IDLE, do not filter by time: the delivery time of an entry may be in the future.
             None if self.min_idle_ms == 0 => {
                 group
                     .pending()

@@ -182,7 +182,8 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Waits for entries after those that are there now. When the command runs again, `$` would mean another id.
+/// Blocks the client until new entries arrive. `$` is resolved now, because it would mean a later id when the
+/// command runs again.
 fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[Start]) {
     if request.block.is_some() && starts.contains(&Start::End) {
         let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();

@@ -31,11 +31,11 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
         ("8.10.0", "`MAXCOUNT` and `MAXSIZE`."),
     ])];
 
-/// How many times CLAIM searches for entries if it only finds deleted ones. The next call goes on.
+/// How many times CLAIM searches for entries if it only finds deleted ones. The next call continues the search.
 const SEARCHES_MAX: usize = 10;
-/// The least number of entries that each repeated search looks at.
+/// The minimum number of entries that each repeated search examines.
 const SEARCHED: usize = 1000;
-/// While no entry is pending, a blocked client with CLAIM looks again after this time at the earliest.
+/// While no entry is pending, a client that is blocked with CLAIM checks again after this time at the earliest.
 const LOOK_AGAIN_MS: u64 = 10;
 
 /// The entries that a consumer asks for.
@@ -74,7 +74,7 @@ struct Reader<'a> {
     count: usize,
     /// New entries do not become pending.
     without_ack: bool,
-    /// Entries that are pending for so long are taken over first.
+    /// CLAIM: entries that have been idle for this long are taken over first.
     min_idle_ms: Option<u64>,
     /// When the next pending entry may be idle for long enough, in unix milliseconds.
     retry_at_ms: u64,
@@ -108,7 +108,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         retry_at_ms: u64::MAX,
     };
     if request.keys.len() > 1 {
-        // The first stream must not change if another one is refused.
+        // Check all streams first, so that no stream changes if one of them causes an error.
         for (word, id) in request.streams(args) {
             reader.check(ctx, &ctx.key(word), id)?;
         }
@@ -174,7 +174,8 @@ impl Reader<'_> {
                     self.read_pending(stream, (consumer, behind), reply, room, &mut reading);
                 }
             }
-            // An empty array means that nothing is pending, and not that there is no room for it.
+            // An empty array tells the client that nothing is pending, so leave the stream out if the reply is just
+            // full.
             let has_no_history = wanted != Wanted::New && !room.is_full(reply);
             (reading.shown > 0 || has_no_history).then_some(reading.shown)
         });
@@ -317,14 +318,14 @@ impl Reader<'_> {
         }
     }
 
-    /// Notes when CLAIM may find another entry of `group`.
+    /// Updates the earliest time at which an entry of `group` may be idle for long enough to claim.
     fn note_oldest(&mut self, group: &stream::Group) {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return;
         };
         let retry_at_ms = match group.pending().oldest_ms() {
             Some(oldest_ms) => oldest_ms.saturating_add(min_idle_ms),
-            // An entry that another consumer gets from now on.
+            // Nothing is pending, but an entry may be delivered to another consumer at any moment.
             None => (self.now_ms).saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
         };
         self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);

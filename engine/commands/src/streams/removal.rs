@@ -1,11 +1,12 @@
-//! Removing entries, and the references that groups have to them. Both are recorded in words that every server knows.
+//! Removes entries, and the references that groups have to them. Both are propagated as commands that every server
+//! knows.
 
 use super::trim::References;
 use dovetail_context::command::Ctx;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use std::collections::BTreeMap;
 
-/// The maximum number of ids in one record.
+/// The maximum number of ids in one propagated command.
 const RECORD_IDS: usize = 10_000;
 
 /// The replies of XDELEX and XACKDEL for an entry.

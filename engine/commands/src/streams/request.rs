@@ -144,7 +144,8 @@ impl<'a> ReadRequest<'a> {
         }
     }
 
-    /// Blocks the client if it has asked for it, or replies null. `wake`: what lets the command run again.
+    /// Blocks the client if it has given BLOCK, or else replies null. `wake` says which event runs the command
+    /// again.
     pub(super) fn wait(self, ctx: &mut Ctx<'_>, wake: WakeOn) {
         match self.block {
             Some(deadline) => ctx.block_on_keys(self.keys, wake, NullReply::NullArray, deadline),
@@ -180,7 +181,7 @@ pub(super) struct Room {
     entries: usize,
     /// The position in the output after which no further entry begins.
     end: usize,
-    /// No entry was added yet. The first entry may exceed the size, or else the client would never get it.
+    /// No entry was added yet. The first entry may exceed MAXSIZE, or else the client would never get it.
     is_unused: bool,
 }
 
@@ -190,7 +191,7 @@ impl Room {
         self.entries == 0 || !self.is_unused && reply.position() >= self.end
     }
 
-    /// Makes room for an entry, which the caller adds to the reply. Returns false if there is none.
+    /// Reserves room for an entry, which the caller adds to the reply. Returns false if the reply is full.
     #[inline]
     pub(super) fn take(&mut self, reply: &mut Reply<'_>) -> bool {
         let has_room = !self.is_full(reply);

@@ -61,8 +61,8 @@ const INCOMPATIBLE: CmdError = CmdError::fixed(
 );
 
 impl TrimOptions {
-    /// Reads options from word 2 on, up to the first word that is none. An option needs a word after it: the last
-    /// word is never an option.
+    /// Reads options from word 2 on, up to the first word that is not an option. The last word is never an option,
+    /// because an option needs a word after it.
     pub(super) fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut options = Self {
             end: 2,
@@ -142,7 +142,7 @@ impl TrimOptions {
                 None => Ok(None),
             };
         };
-        // Redis sends exact thresholds with the LIMIT of the client.
+        // Accept this from a log or a primary: Redis propagates an exact threshold together with the client's LIMIT.
         if self.limit.is_some() && !self.is_approximate && !ctx.replays_records() {
             return Err(CmdError::fixed(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
@@ -171,7 +171,8 @@ impl TrimOptions {
 pub(super) struct Trimmed {
     /// How many entries were removed.
     pub(super) count: u64,
-    /// The exact threshold that removes the same entries on another server. Where nodes end, depends on the server.
+    /// The exact threshold that removes the same entries on another server. An approximate one would not, because
+    /// node boundaries differ between servers.
     threshold: Option<Threshold>,
     /// The removed entries and references that the threshold does not cover. The record names each of them.
     pub(super) removed: Removed,
@@ -233,7 +234,7 @@ impl Trim {
         count
     }
 
-    /// Removes the entries that no group needs. In place of each entry that a group needs, a newer entry is deleted.
+    /// Removes only entries that no group needs. For each entry that must stay, it deletes a newer entry instead.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
         let most = match self.accuracy {
             Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),

@@ -16,7 +16,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The length of a digest in a request and in a reply.
 const DIGEST_DIGITS: usize = 16;
 
-/// The reply tells whether the string is the expected one.
+/// The key flags of a conditional delete. They include read access, because the reply reveals whether the string
+/// matched.
 const COMPARED: KeyFlags = KeyFlags::RM.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -88,7 +89,7 @@ fn delifeq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     delete_if(ctx, args, Some(comparison))
 }
 
-/// Removes the key at word 1 if it exists and `comparison` holds. Without one, the key may have any type.
+/// Removes the key at word 1 if it exists and `comparison` holds. Without a comparison, the key may have any type.
 fn delete_if(ctx: &mut Ctx<'_>, args: &Args<'_>, comparison: Option<Comparison<'_>>) -> Outcome {
     let key = ctx.key(args.get(1));
     let is_removed = match (ctx.keyspace.peek_db(ctx.db).find(&key), comparison) {
@@ -139,10 +140,10 @@ impl<'a> Comparison<'a> {
         }))
     }
 
-    /// Refuses a digest that no string can have.
+    /// Checks the format of the digest.
     ///
     /// # Errors
-    /// When it has other characters, or not as many.
+    /// When it has the wrong length, or characters that are not hexadecimal digits.
     pub(super) fn check(self) -> Result<Self, CmdError> {
         if let Operand::Digest(word) = self.operand {
             parse_digest(word)?;
@@ -150,10 +151,10 @@ impl<'a> Comparison<'a> {
         Ok(self)
     }
 
-    /// Whether the condition holds for what a key has. A missing key differs from every string.
+    /// Whether the condition holds for `entry`. A missing key differs from every string.
     ///
     /// # Errors
-    /// When the key holds another type, or the digest cannot be one.
+    /// When the key holds another type, or the digest is malformed.
     pub(super) fn holds(self, entry: Option<Entry<'_>>) -> Result<bool, CmdError> {
         let Some(entry) = entry else {
             return Ok(!self.wants_equal);

@@ -1,4 +1,4 @@
-//! INCREX: a counter with bounds and an expire time. One command is a rate limiter.
+//! INCREX: a counter with bounds and an expire time, so that a rate limiter needs only one command.
 
 use super::options::Timing;
 use super::{delete, notify_write, propagate_set, text_of};
@@ -270,7 +270,8 @@ impl Counter {
         })
     }
 
-    /// The number after `old`; `None` if it is out of bounds. With `saturates` it is the nearest bound instead.
+    /// Adds the increment to `old`; `None` if the sum is out of bounds. With `saturates`, such a sum becomes the
+    /// nearest bound.
     fn step(self, old: Number, saturates: bool) -> Result<Option<Step>, CmdError> {
         match (self, old) {
             (Self::Int { by, low, high }, Number::Int(old)) => {

@@ -25,8 +25,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
         "Finds the longest subsequence that two strings have in common.",
     )];
 
-/// Bytes that Redis needs for a pair of prefixes. The limit on memory counts those, so that both
-/// servers refuse the same requests.
+/// The bytes that Redis needs for a pair of prefixes. The memory limit uses this size, so that both servers refuse
+/// the same requests.
 const PAIR_BYTES: u64 = 4;
 
 /// The options of LCS.

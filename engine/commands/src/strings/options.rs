@@ -10,9 +10,9 @@ use dovetail_resp::Args;
 /// Which options a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Accepts {
-    /// SET's: conditions, GET, deadlines, KEEPTTL.
+    /// The options of SET: conditions, GET, deadlines, KEEPTTL.
     Everything,
-    /// MSETEX's: NX, XX, deadlines, KEEPTTL.
+    /// The options of MSETEX: NX, XX, deadlines, KEEPTTL.
     Presence,
     /// GETEX's: deadlines, PERSIST.
     Persist,
@@ -49,8 +49,8 @@ pub(super) struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Reads the words from `from` on. SET and GETEX accept repeated options, and of two expire times in the same
-    /// unit the last one counts. MSETEX refuses them.
+    /// Reads the words from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
+    /// the last one counts. MSETEX refuses repeated options.
     pub(super) fn read(args: &Args<'a>, from: usize, accepts: Accepts) -> Result<Self, CmdError> {
         let mut found = Self {
             when: When::Always,

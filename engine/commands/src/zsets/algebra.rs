@@ -133,7 +133,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
     let result = request.combine(ctx, args);
     let target = ctx.key(args.get(1));
     let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
-    // The log and the replicas would still find expired members of a set.
+    // Propagate the result if a source set has expired members: the log and the replicas still have them.
     let reads_less = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
     // Older servers do not know this option.
     let is_unknown = request.aggregate == Aggregate::Count;

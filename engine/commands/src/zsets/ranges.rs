@@ -110,7 +110,7 @@ fn zrevrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_fixed(ctx, args, By::Lex, Direction::Descending)
 }
 
-/// Runs a command whose name says what the bounds are, and the order of the members.
+/// Runs a command such as ZREVRANGEBYSCORE, whose name fixes the kind of bounds and the direction.
 fn reply_fixed(ctx: &mut Ctx<'_>, args: &Args<'_>, by: By, direction: Direction) -> Outcome {
     let form = CommandForm {
         key: 1,
@@ -165,7 +165,7 @@ enum Store {
 /// How the commands of this family differ.
 #[derive(Clone, Copy, Debug)]
 struct CommandForm {
-    /// The word that is the key; the two bounds follow it.
+    /// The index of the word that is the key; the two bounds follow it.
     key: usize,
     /// The meaning of the bounds; `None`: BYSCORE or BYLEX decides.
     by: Option<By>,
@@ -267,7 +267,7 @@ impl<'a> RangeRequest<'a> {
             Bounds::Scores(range) => range.ranks(zset),
             Bounds::Names(range) => range.ranks(zset),
         };
-        // Out-of-range numbers: an offset skips all members, and a count takes all of them.
+        // A negative offset skips all members, and a negative count takes all of them.
         let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX);
         let skipped = skipped.min(ranks.len());
         let taken = usize::try_from(self.count).unwrap_or(usize::MAX);

@@ -152,7 +152,7 @@ fn move_selected(
     Ok(Source::Exists)
 }
 
-/// The sorted set at `from`, and that at `to` if it exists; `None` if there is none at `from`.
+/// The source at `from`, and the destination at `to` if it exists; `None` if the source does not exist.
 fn source_and_target<'c>(
     ctx: &'c Ctx<'_>,
     from: &Key<'_>,
@@ -214,8 +214,8 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     finish_move(ctx, (&from, &to), &moved, len - moved.len())
 }
 
-/// Adds members to the sorted set at `to` that have left the one at `from`, where `left` members remain. Then adds
-/// the notifications, propagates the result, and replies.
+/// Adds the members that were removed from `from` to the sorted set at `to`. `left` members remain in the source.
+/// Then adds the notifications, propagates the result, and replies.
 fn finish_move(
     ctx: &mut Ctx<'_>,
     (from, to): (&Key<'_>, &Key<'_>),

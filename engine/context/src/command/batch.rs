@@ -8,8 +8,7 @@ use std::ops::Range;
 /// How many keys are prefetched together.
 const AHEAD: usize = 16;
 
-/// Calls `each` for the keys among these words, which stand at a distance of `step`, with the index of
-/// each word.
+/// Calls `each` for every key among these words, with the index of its word. The keys are `step` words apart.
 #[inline]
 pub fn each_key<'a>(
     ctx: &mut Ctx<'_>,

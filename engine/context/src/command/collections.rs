@@ -23,8 +23,8 @@ pub fn reply_item(reply: &mut Reply<'_>, item: Item<'_>) {
     }
 }
 
-/// Records what a command has stored at `key` instead of the command: `name` is RPUSH or SADD. Needed if the log and
-/// the replicas would read other elements from the sources than this server.
+/// Records the elements stored at `key` instead of the running command; `name` is RPUSH or SADD. Needed when a
+/// replay of the command could read other elements from its source keys than this server did.
 pub fn propagate_stored(
     ctx: &mut Ctx<'_>,
     name: &str,
@@ -135,8 +135,8 @@ pub fn remove_elements(
     Ok(())
 }
 
-/// Whether the collection at `key` has `count` elements. For 0: whether there is no key, because no key holds an
-/// empty collection. For assertions after a change: it is no access to the key.
+/// Whether the collection at `key` has `count` elements. For 0: whether the key is missing, because no key holds an
+/// empty collection. Meant for assertions after a change; it does not count as an access to the key.
 #[must_use]
 pub fn has_elements(ctx: &Ctx<'_>, key: &Key<'_>, count: usize) -> bool {
     let store = ctx.keyspace.peek_db(ctx.db).store();
@@ -165,8 +165,8 @@ pub fn notify_write(
 
 /// Removes the key of a collection that has become empty. The caller has already counted the change.
 ///
-/// If expired elements are still stored, the key stays until they are removed: the readers of the log would keep
-/// them. Clients do not see it.
+/// If expired elements are still stored, the key stays until they are removed, because the readers of the log would
+/// keep these elements. Clients do not see such a key.
 pub fn remove_emptied(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);

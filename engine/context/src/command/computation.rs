@@ -9,18 +9,18 @@ use dovetail_resp::{Args, OwnedArgs};
 use std::any::Any;
 use std::ops::Range;
 
-/// If the strings are not longer than this, together, the result is computed at once: that takes about 0.1 ms.
+/// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
 pub const AT_ONCE_BYTES: usize = 256 << 10;
-/// A computation begins again if a string has changed: the key has expired, or a script has changed it that did not
-/// name it. After this many attempts the result is computed in one piece.
+/// After this many attempts the result is computed in one piece. A computation restarts when a string changes: its
+/// key expires, or a script writes the key without declaring it.
 const ATTEMPTS_MAX: u8 = 3;
 
 impl Ctx<'_> {
-    /// Computes something from `strings`. The keys at the words `keys` hold the first ones; the others are arguments. Returns
-    /// the steps with the complete result.
+    /// Computes a result from `strings`: first the values of the keys at the words `keys`, then arguments. Returns
+    /// the finished steps, which hold the result.
     ///
-    /// `None` if that takes long: return without a reply, and without having changed anything. The command runs again
-    /// when the result is there.
+    /// Returns `None` if the computation takes long. The handler must then return without a reply and without any
+    /// change. The command runs again when the result is ready.
     pub fn compute<S: Steps>(
         &mut self,
         args: &Args<'_>,

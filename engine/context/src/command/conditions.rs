@@ -1,8 +1,10 @@
-//! What an operator should look at: one list, which the page, `/metrics`, INFO and the log show.
+//! The problems that an operator should look at: one list, shown by the status page, `/metrics`, INFO and the
+//! server's log.
 //!
-//! Shape: [`CHECKS`] has a row for each condition, and [`look`] goes through them once a second. Some count what has
-//! happened in the last minute, so they stay for that long. Whoever shows the list only reads it.
-//! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row for each.
+//! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. Some count the events
+//! of the last minute, so they stay for that long. Code that shows the list only reads it.
+//! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row
+//! for each.
 
 use super::Ctx;
 use super::roles::replica_address;
@@ -15,15 +17,16 @@ use dovetail_seam::log_event;
 
 /// The time between two looks.
 const PERIOD: Micros = Micros::from_secs(1);
-/// Counters are compared with those of so many looks before.
+/// Counters are compared with their values this many checks ago. There is one check per second.
 const RECENT: usize = 60;
 /// A certificate that expires within this time has to be renewed.
 const RENEWAL_SECS: u64 = 14 * 24 * 3600;
 /// A replica that has acknowledged nothing for longer is silent.
 const SILENCE_SECS: u64 = 5;
-/// In percent of the time since the oldest counters: with more, the event loop has no reserve.
+/// The event loop counts as overloaded if it was busy for this percentage of the last minute.
 const BUSY_PERCENT: u64 = 90;
-/// The same for the time in which the event loop was ready to work and had no processor core.
+/// The machine counts as overloaded if the event loop waited for a processor core for this percentage of the last
+/// minute.
 const WITHOUT_CORE_PERCENT: u64 = 10;
 
 /// What the checks see.
@@ -64,7 +67,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     CHECKS.iter().map(|(name, _)| *name)
 }
 
-/// Looks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
+/// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
 pub fn look(ctx: &mut Ctx<'_>, used_memory: u64) {
     let has_tls = ctx.config.tls.tls_port != 0;
     let certificates = has_tls.then(|| ctx.host.tls_certificates());
@@ -129,7 +132,7 @@ impl Look<'_, '_> {
         (growth > 0).then_some(growth)
     }
 
-    /// The part of the last minute that a time has taken, if that is at least `least` percent.
+    /// The percentage of the last minute that the counter `time` accounts for. `None` if it is below `least`.
     fn percent(&self, time: fn(&Counters) -> u64, least: u64) -> Option<u64> {
         let period = self.now.at.minus(self.before.at);
         let percent = self.growth(time)? * 100 / period.0.max(1);
@@ -220,7 +223,8 @@ fn replication_log(view: &Look<'_, '_>) -> Option<String> {
 
 fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
     let primary = view.ctx.replication.primary.as_ref()?;
-    // The first attempt and a full resync take their time. But one that has failed before will probably fail again.
+    // Do not report a first attempt or a full resync: both take time. After a failure, report them too: they will
+    // probably fail again.
     if (primary.is_syncing() || !primary.was_online) && !primary.has_failed() {
         return None;
     }
@@ -310,7 +314,8 @@ fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
     }
 }
 
-/// On a busy machine, commands are slow because they wait for a processor core.
+/// Reports the slow commands of the last minute, unless the machine is busy: then any command may wait for a
+/// processor core.
 fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
     if no_processor(view).is_some() {
         return None;

@@ -68,7 +68,7 @@ pub enum BlockedOn {
     SlotChange {
         /// End of the change, as an offset of [`Propagation`]. The executor fills it in.
         offset: u64,
-        /// The slot that this node owns afterwards, and not before.
+        /// The slot that this node begins to own when the wait ends.
         arrived: Option<u16>,
     },
     /// CLUSTER FLUSHSLOT: until the slot is empty.
@@ -90,7 +90,7 @@ pub enum BlockedOn {
 }
 
 impl BlockedOn {
-    /// Whether the replicas have heard that this node is about to own a slot, and the end of the wait decides about it.
+    /// Whether this wait decides if this node gets a slot. The replicas have already been told that it will.
     #[must_use]
     pub const fn completes_import(&self) -> bool {
         matches!(
@@ -103,7 +103,7 @@ impl BlockedOn {
     }
 }
 
-/// After which change of a key the command of a blocked client runs again.
+/// The kind of change to a key that makes the command of a blocked client run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeOn {
     /// When the key holds a value of this type.
@@ -112,10 +112,11 @@ pub enum WakeOn {
     Elements(Kind, usize),
     /// After any change, also when the key is gone: the command then replies with an error.
     Group {
-        /// Stands for the consumer group and for what the client wants from it: if one of these clients still finds
-        /// nothing, the others need not look.
+        /// Identifies the consumer group and what the client wants from it. If one client with this number finds
+        /// nothing, the others with the same number are skipped.
         readers: u64,
-        /// When the command runs again even if no key has changed: then an entry may be pending for long enough.
+        /// When the command runs again even if no key has changed: by then a pending entry may have been idle for
+        /// long enough.
         retry_at: Option<Micros>,
     },
 }
@@ -200,8 +201,8 @@ pub enum UnblockReason {
     RoleChange,
 }
 
-/// What a command asks the executor to do after the handler has returned. The fields stand in the order
-/// in which `executor::run::effects` carries them out.
+/// The work that a command asks the executor to do after the handler has returned. `executor::run::effects` carries
+/// out the fields in the order of their declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The executor has something to do: a field other than `run_script` is set, or blocked clients wait for a key
@@ -255,7 +256,7 @@ pub struct Effects {
     pub computed_ns: u64,
     /// Block the client, until the deadline if there is one.
     pub block: Option<(BlockedOn, Option<Micros>)>,
-    /// When the command of the blocked client runs again, it is this request and not that of the client.
+    /// The request to run instead of the client's own when the blocked command runs again.
     pub retry_as: Option<OwnedArgs>,
 }
 
@@ -325,7 +326,8 @@ pub struct Ctx<'a> {
     pub own_messages: ReplyBuf,
     /// Measures commands.
     pub stopwatch: Stopwatch,
-    /// The stopwatch when the last command ended. The next command is measured from there, so each costs one reading.
+    /// The stopwatch reading at the end of the last command. The next command is timed from there, so each command
+    /// needs only one reading.
     pub measured_ns: u64,
 }
 
@@ -393,7 +395,7 @@ impl Ctx<'_> {
         [PRIMARY, LOADER, IMPORTER].contains(&self.conn)
     }
 
-    /// What this server demands of the payloads of RESTORE and FUNCTION RESTORE.
+    /// The checks of checksum and version that the payloads of RESTORE and FUNCTION RESTORE must pass.
     #[must_use]
     pub fn footer_check(&self) -> FooterCheck {
         FooterCheck {
@@ -423,8 +425,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Propagates a command that Redis 7.0 does not know to the readers that know it, as [`Self::propagate_as`]. `words`
-    /// are the name, the key and the arguments.
+    /// Like [`Self::propagate_as`], for a command that Redis 7.0 does not know: only readers that know it run it.
+    /// `words` are the name, the key and the arguments.
     pub fn propagate_optional(&mut self, words: &[&[u8]]) {
         if self.propagation.is_recording() {
             self.propagation.replace_with_optional(words);
@@ -443,14 +445,14 @@ impl Ctx<'_> {
         self.keyspace.notify(class, event, self.db, key);
     }
 
-    /// The cluster bus, if this server is a node, for a command that shows or changes its state. The reply waits until
-    /// `nodes.conf` has that.
+    /// The cluster bus, for a command that shows or changes its state; `None` outside a cluster. Also delays the
+    /// reply until that state is saved in `nodes.conf`.
     pub fn cluster_state(&mut self) -> Option<&mut ClusterBus> {
         self.await_cluster();
         self.cluster.as_deref_mut()
     }
 
-    /// Lets the reply wait until `nodes.conf` has what the cluster bus knows at the end of this turn.
+    /// Delays the reply until `nodes.conf` holds the state that the cluster bus has at the end of this turn.
     pub fn await_cluster(&mut self) {
         if let Some(bus) = self.cluster.as_deref()
             && let Some(conn) = self.clients.get_mut(self.conn)
@@ -459,7 +461,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// What decides how the client is told of the nodes of a cluster.
+    /// The facts that decide which addresses of cluster nodes this client is given, such as whether it uses TLS or
+    /// IPv6.
     #[must_use]
     pub fn client_side(&self) -> ClientSide {
         let conn = self.clients.get(self.conn);
@@ -475,8 +478,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Whether a client of a node of a cluster wants to use a second database, and there is only one, as on all nodes of
-    /// Redis. The error then says so.
+    /// Whether the command comes from a client, and this server is a cluster node with only one database, as in
+    /// Redis. The error for another database then says so.
     #[must_use]
     pub fn has_single_database(&self) -> bool {
         self.cluster.is_some() && self.keyspace.count() == 1 && !self.replays_records()

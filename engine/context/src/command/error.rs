@@ -45,7 +45,7 @@ pub enum CmdError {
     NoAuth,
     /// Another text, prefix included.
     Text(Cow<'static, str>),
-    /// Another text that quotes bytes of the request, prefix included.
+    /// Any other error, as bytes because it quotes the request. Includes the prefix.
     Bytes(Box<[u8]>),
 }
 
@@ -99,8 +99,8 @@ pub const UNREADABLE_FOOTER: CmdError =
 /// See [`UNREADABLE_FOOTER`].
 pub const UNREADABLE_VALUE: CmdError = CmdError::fixed("ERR Bad data format");
 
-/// The errors of a recorded change that needs something which only the server that made it has: a database, a type
-/// of value, or memory for a long string.
+/// The errors which mean that this server cannot replay a change because it lacks something: a database, a type of
+/// value, or memory for a long string.
 pub const UNSUPPORTED: [CmdError; 4] = [
     CmdError::DbOutOfRange,
     UNREADABLE_FOOTER,

@@ -54,8 +54,8 @@ pub const fn only_key(spec: &Spec) -> Option<u16> {
     }
 }
 
-/// The word that is a member or field of the first key's collection, if no option stands before it; 0
-/// if there is none.
+/// The index of the word that names a member or field of the first key, assuming that no option precedes it; 0 if
+/// there is none.
 #[must_use]
 pub fn element_word(spec: &Spec) -> u16 {
     let mut word = 0;
@@ -158,7 +158,7 @@ pub fn find_key(
     mut is_wanted: impl FnMut(KeyWord) -> bool,
 ) -> Result<Option<KeyWord>, KeysError> {
     if let (Some(index), [keys]) = (only_key(spec), spec.keys) {
-        // Most requests. The general way below costs several times as much.
+        // Fast path for most requests. The general code below costs several times as much.
         let flags = keys.flags.without(KeyFlags::INCOMPLETE);
         let index = usize::from(index);
         let key = (index < args.len()).then_some(KeyWord { index, flags });
@@ -179,8 +179,8 @@ pub fn find_key(
     Ok(conditions.find(|key| is_wanted(*key)))
 }
 
-/// The keys in the conditions of EXEC. They are in no key specification, because COMMAND would show it: Redis has no
-/// conditions, and its EXEC no keys.
+/// The keys in the conditions of EXEC. They have no key specification, because COMMAND would show it, and EXEC has
+/// no keys in Redis.
 fn condition_keys(spec: &Spec, args: &Args<'_>) -> Vec<KeyWord> {
     let mut found = Vec::new();
     if !spec.traits.intersects(Traits::RUNS_QUEUE) {
@@ -219,7 +219,8 @@ fn variable_flags(spec: &Spec, flags: KeyFlags, request: &Args<'_>) -> KeyFlags 
     let has = |word: &str| request.iter_from(3).any(|argument| is(argument, word));
     let reads_and_writes = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
     match spec.name {
-        // With a condition, the reply tells something about the value.
+        // With GET or a comparison such as IFEQ, the reply reveals something about the old value, so SET also counts
+        // as a read.
         "set"
             if ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
                 .into_iter()
@@ -235,8 +236,7 @@ fn variable_flags(spec: &Spec, flags: KeyFlags, request: &Args<'_>) -> KeyFlags 
     }
 }
 
-/// Whether a BITFIELD has only complete GETs. Like Redis, this takes everything that the command would refuse for a
-/// write.
+/// Whether a BITFIELD request only reads. As in Redis, an unknown or incomplete operation counts as a write.
 fn only_reads(request: &Args<'_>) -> bool {
     let mut next = 2;
     while next < request.len() {
@@ -266,7 +266,7 @@ fn key_words(
     Ok(words.map(move |index| KeyWord { index, flags }))
 }
 
-/// The first word, the last one, and the distance between two.
+/// The index of the first key, the index of the last key, and the step between keys.
 type Span = (usize, usize, usize);
 
 const NO_WORDS: Span = (1, 0, 1);
@@ -288,7 +288,7 @@ fn begin_of(spec: &Spec, keys: &Keys, args: &Args<'_>) -> Option<usize> {
     begin.filter(|begin| *begin < args.len())
 }
 
-/// Which of several equal options counts.
+/// Which occurrence counts if a request repeats an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Occurrence {
     /// The first one, because all words after it are its values.
@@ -297,8 +297,8 @@ pub(super) enum Occurrence {
     Last,
 }
 
-/// Where the option `keyword` is in a request. Finds it as the command does: the value of another option may be the
-/// same word, such as the pattern in `SORT key BY store STORE target`.
+/// The position of the option `keyword` in a request. Skips the values of other options, as the command does,
+/// because a value may be the same word: see the pattern in `SORT key BY store STORE target`.
 pub(super) fn find_option(
     spec: &Spec,
     keyword: &str,

@@ -7,11 +7,12 @@ use crate::persist::Persist;
 use crate::replication::Replication;
 use dovetail_dataset::keyspace::Keyspace;
 
-/// Bytes of connections and their buffers, of changes that are not flushed yet, of the replication
-/// backlog, of the append-only file's buffer, and of a snapshot in slices with the flushed databases that it still needs.
-/// Large values that are being sent do not count: the dataset may share them.
+/// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
+/// the buffer of the append-only file, and a snapshot in slices with the flushed databases that it still needs.
+/// Large values that are being sent are not included, because the dataset may share them.
 ///
-/// An evicted key first goes to the snapshot. If the snapshot counted, evictions would cause further ones.
+/// An evicted key is first written to the snapshot. If the snapshot counted towards `maxmemory`, each eviction would
+/// cause more.
 #[must_use]
 pub fn transient_bytes(
     clients: &Clients,

@@ -109,7 +109,7 @@ pub fn stop_tracking(ctx: &mut Ctx<'_>, conn: ConnId) {
     update_tracking(ctx);
 }
 
-/// Lets the databases note the changes that clients with copies of keys must know, if there are such clients.
+/// Makes the databases note all changed keys while a client uses CLIENT TRACKING, and stops that when none does.
 pub fn update_tracking(ctx: &mut Ctx<'_>) {
     let has_cached_keys = ctx.tracking.is_on();
     ctx.keyspace.note_all_changes(has_cached_keys);

@@ -5,7 +5,7 @@
 
 const NAMES: &[&str] = &["backup", "sentinel"];
 
-/// Commands of later versions that are left out on purpose, each with a type or a mechanism of its own.
+/// Commands of later versions that are left out on purpose: each would need a new data type or mechanism.
 const LEFT_OUT: &[&str] = &[
     "arcount",
     "ardel",

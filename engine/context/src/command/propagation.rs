@@ -85,12 +85,12 @@ pub struct Propagation {
     /// The database of the last `SELECT`; `None`: the next record needs a `SELECT`.
     db: Option<DbIndex>,
     unit: Option<Unit>,
-    /// Whether the log and the replicas get the records of the next commands. Both always get the DEL of a key
-    /// that the server itself removes, because no other record repeats that.
+    /// Whether the log and the replicas get the records of the next commands. Both always get the DEL of a key that
+    /// the server itself removes, because no other record would remove that key.
     pub targets: ChangeTargets,
     /// Where the log gets other bytes than the replicas, in order.
     log_edits: Vec<LogEdit>,
-    /// A script has kept a change from the log or from the replicas, at any time since the start.
+    /// Whether any script since the start has withheld a change from the log or from the replicas.
     has_diverged: bool,
     /// Records that replace the running command, and how many there are.
     replacement: Vec<u8>,
@@ -214,7 +214,7 @@ impl Propagation {
         self.clear();
     }
 
-    /// What the log gets of these complete units.
+    /// The bytes that the log gets for these complete units, after the log edits are applied.
     fn for_log<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
         if self.log_edits.is_empty() {
             return Cow::Borrowed(complete);
@@ -299,8 +299,8 @@ impl Propagation {
         write::exec(&mut self.bytes);
     }
 
-    /// Ends a unit that only has removals of keys which a command such as SCAN has found expired. They need
-    /// not be applied together.
+    /// Ends a unit without MULTI and EXEC. It must hold only removals of expired keys, as SCAN causes them: these
+    /// need not be applied together.
     pub fn end_unit_of_removals(&mut self) {
         if let Some(unit) = &mut self.unit
             && unit.depth == 0
@@ -318,7 +318,7 @@ impl Propagation {
         self.replacement_records += 1;
     }
 
-    /// Records `words`, as [`Self::replace_with`], for the readers that know this command; see [`write::optional`]. They
+    /// Like [`Self::replace_with`], but only readers that know the command run it; see [`write::optional`]. `words`
     /// are the name, the key and the arguments.
     pub fn replace_with_optional(&mut self, words: &[&[u8]]) {
         write::optional(&mut self.replacement, words);
@@ -329,13 +329,13 @@ impl Propagation {
     pub fn replace_with_value(&mut self, key: &[u8], entry: Option<Entry<'_>>) {
         self.replace_with(&[b"DEL", key]);
         if let Some(entry) = entry {
-            // There may be more records than one, which makes no difference.
+            // This may write several records. Counting them as one does no harm.
             write_key(&mut self.replacement, entry);
             self.replacement_records += 1;
         }
     }
 
-    /// Whether the running command is recorded as it came.
+    /// Whether the running command is recorded as the client sent it.
     #[must_use]
     pub const fn is_as_sent(&self) -> bool {
         self.replacement_records == 0
@@ -371,8 +371,7 @@ impl Propagation {
         self.forced.is_some()
     }
 
-    /// Records the running command under `name` and not under the one that the client has used, which readers
-    /// may not know.
+    /// Records the running command under `name`, because readers may not know the name that the client has used.
     pub fn rename_command(&mut self, name: &str, args: &Args<'_>) {
         let words: Vec<&[u8]> = std::iter::once(name.as_bytes())
             .chain(args.iter_from(1))
@@ -401,7 +400,7 @@ impl Propagation {
         }
     }
 
-    /// The same for a command that is replaced, or that not all readers get.
+    /// Records a finished command that is replaced by other records, or that only some readers get.
     fn end_special_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
         let targets = self.forced.unwrap_or(self.targets);
         debug_assert_eq!(
@@ -437,7 +436,8 @@ impl Propagation {
         let replacement = match targets.log {
             true => {
                 let records = self.bytes.split_off(start);
-                // Replies wait for offsets. With a PING for the replicas, this change has one as well.
+                // Replies wait for offsets, which count the bytes for replicas. So send them a PING, to give this
+                // change an offset.
                 write::command(&mut self.bytes, [b"PING"]);
                 records
             }
@@ -459,7 +459,7 @@ impl Propagation {
         self.record(db, &[by.name(), key]);
     }
 
-    /// Records a command that repeats what the server itself has removed.
+    /// Records a command for a removal that the server itself has made.
     pub fn record(&mut self, db: DbIndex, words: &[&[u8]]) {
         debug_assert!(
             self.is_recording,

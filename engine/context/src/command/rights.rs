@@ -25,13 +25,13 @@ pub struct Request<'a> {
     pub db: DbIndex,
 }
 
-/// Why a user may not run a request. If several selectors refuse it, the greatest reason counts: that of the selector
-/// which has allowed the most.
+/// Why a user may not run a request. If several selectors refuse it, the greatest denial is reported: it comes from
+/// the selector that allowed the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
     /// The command, key, channel or database that the rules of the user do not allow.
     pub reason: DeniedFor,
-    /// The word of the request that names it. 0 stands for the command, or for the selected database.
+    /// The index of the word that is denied. 0 stands for the command, or for the selected database.
     word: usize,
 }
 
@@ -74,7 +74,8 @@ impl Request<'_> {
         }
     }
 
-    /// The first key that the selector does not allow. If the request has no valid keys, the command refuses it.
+    /// The index of the first key that the selector does not allow. `None` also if the keys cannot be found: the
+    /// command itself refuses such a request.
     #[inline]
     fn forbidden_key(&self, selector: &Selector) -> Option<usize> {
         let (spec, args) = (self.row.spec, self.args);
@@ -223,8 +224,8 @@ impl Ctx<'_> {
         selectors.is_none_or(|all| all.iter().any(|it| it.allows_command(command, None)))
     }
 
-    /// Call after any change of the users: clients follow the new rules from now on. Closes the clients whose user is
-    /// gone, or may no longer receive what they get without asking.
+    /// Applies changed ACL rules to all clients; call it after any change of the users. Closes clients whose user is
+    /// gone, or may no longer receive their subscriptions, MONITOR output or replication stream.
     pub fn update_users(&mut self) {
         let lost = self.clients.update_users(self.acl);
         if !lost.is_empty() {
@@ -272,7 +273,8 @@ impl Ctx<'_> {
         self.acl.log.note(denied, client, self.now, most);
     }
 
-    /// Whether the client may read all keys with this request, because its data decide which keys it reads.
+    /// Whether the client may read every key with this request. Needed for commands where the stored data decide
+    /// which keys are read.
     #[must_use]
     pub fn may_read_all_keys(&self, args: &Args<'_>) -> bool {
         let request = self.request(args);

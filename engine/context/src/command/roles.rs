@@ -18,8 +18,8 @@ use dovetail_seam::log_event;
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
 
-/// Makes this server a primary. Its replication history continues where it stands, so other replicas
-/// can continue with a partial resync.
+/// Makes this server a primary. Its replication history continues at the current offset, so other replicas need only
+/// a partial resync.
 pub fn become_primary(ctx: &mut Ctx<'_>) {
     ctx.replication.fence.is_active = false;
     ctx.replication.restart_check = None;
@@ -32,7 +32,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
         && ctx.clients.pause.is_some()
         && stream.pending_bytes() > 0
     {
-        // That may be what the operator wants: to keep a mistake from the last good copy.
+        // The operator may want this: the pause keeps a harmful command away from the last good copy.
         let line = format!(
             "CLIENT PAUSE has held back {} bytes of the former master. Their changes are not executed",
             stream.pending_bytes()
@@ -40,7 +40,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
         ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
     }
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
-        // The log may have more than this server has read.
+        // The log between the servers may hold changes that this server has not read yet.
         let (now, changes) = (ctx.now.monotonic, ctx.keyspace.change_count());
         ctx.replication.restart_check = Some(RestartCheck::new(now, changes, true));
         ctx.replication.must_compare = true;
@@ -60,8 +60,8 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     finish_role_change(ctx, Some(primary));
 }
 
-/// Makes this server the replica of another, and says what it may lose for the data of that. It continues with a partial
-/// resync if that is possible.
+/// Makes this server a replica of `host`, with a partial resync if possible. `sacrifice` says how much of its own
+/// data it may lose by that.
 pub fn become_replica_of(ctx: &mut Ctx<'_>, host: Text, port: u16, sacrifice: Sacrifice) {
     ctx.flush_propagation();
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
@@ -140,7 +140,7 @@ pub fn defer_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> bool {
         return false;
     }
     let end = ctx.replication.backlog.end();
-    // One that still loads a snapshot could not take over in time.
+    // A replica that is still loading a snapshot could not take over in time.
     let has_follower = ctx.replication.replicas.servers().any(Replica::is_follower);
     let bus = ctx.cluster.as_mut().filter(|_| has_follower);
     let hands_over = bus.is_some_and(|bus| bus.offer_takeover());

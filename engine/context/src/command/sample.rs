@@ -89,8 +89,8 @@ impl SampleRequest {
         found(entry, sampler)
     }
 
-    /// Whether elements that may repeat can have room in the reply. If they are longer than the shortest ones, the reply
-    /// may still be cut.
+    /// Refuses a count whose reply would be too large even if all elements were empty. With longer elements, the
+    /// reply may still be cut.
     fn check_size(self, reply: &Reply<'_>) -> Outcome {
         let texts = self.count.map_or(1, i64::unsigned_abs) << u32::from(self.is_paired);
         match texts.saturating_mul(ELEMENT_BYTES_MIN) > reply.buf.most() as u64 {

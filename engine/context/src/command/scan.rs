@@ -128,7 +128,7 @@ pub fn reply_scan(reply: &mut Reply<'_>, start: usize, cursor: u64, shown: usize
     reply_scan_at(reply, start, Digits::of_u64(cursor).as_bytes(), shown);
 }
 
-/// The same with a cursor that is no number.
+/// Like [`reply_scan`], for a cursor that is not a number.
 pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], shown: usize) {
     debug_assert!(
         start <= reply.position(),

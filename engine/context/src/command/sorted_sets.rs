@@ -1,4 +1,4 @@
-//! What the commands for sorted sets and the geospatial commands have in common.
+//! Shared code of the sorted set commands and the geospatial commands.
 
 use super::collections::{has_elements, notify_write, remove_if_exists};
 use super::{CmdError, Ctx, Outcome};

@@ -58,7 +58,7 @@ bit_set! {
 }
 
 bit_set! {
-    /// What the executor must know about single commands. COMMAND does not report these.
+    /// Special properties of a few commands, for the executor. COMMAND does not report these.
     Traits: u16 {
         /// Runs the commands that MULTI has queued, so checks apply to them: EXEC.
         RUNS_QUEUE = 0, "runs_queue";
@@ -82,9 +82,10 @@ bit_set! {
         RUNS_FUNCTION = 9, "runs_function";
         /// Is declared as a write, but may only read and reply with data, as GETEX does.
         MAY_ONLY_READ = 10, "may_only_read";
-        /// Is about the connection itself: CLIENT CACHING then applies to the command after it.
+        /// Does not use up CLIENT CACHING, which then applies to the next command. For commands about the connection
+        /// itself.
         KEEPS_CACHING_CHOICE = 11, "keeps_caching_choice";
-        /// Moves keys to another server, and so runs while their hash slot leaves this one: MIGRATE.
+        /// Moves keys to another server, and so may run while their hash slot is leaving this node: MIGRATE.
         MOVES_KEYS = 12, "moves_keys";
         /// Only administrators may send it, but a primary sends it to its replicas as well: CLUSTER SYNCSLOTS.
         CONCERNS_REPLICAS = 13, "concerns_replicas";
@@ -341,15 +342,15 @@ pub enum Channels {
 /// The databases that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Databases {
-    /// The selected one, if the command reads or writes, or names keys.
+    /// The selected database, if the command reads or writes, or names keys.
     Selected,
-    /// The selected one, though the flags do not tell that the command reads it.
+    /// The selected database, although the flags do not show that the command reads it.
     SelectedAlways,
     /// The databases with the numbers at these words, from the first to the last.
     Named(u16, u16),
-    /// The selected one, and the one whose number is at this word.
+    /// The selected database, and the one whose number is at this word.
     SelectedAnd(u16),
-    /// The selected one, and the one whose number follows this keyword.
+    /// The selected database, and the one whose number follows this keyword.
     SelectedAndAfter(&'static str),
     /// All.
     All,
@@ -362,7 +363,7 @@ pub struct Spec {
     pub name: &'static str,
     /// Words including the name (both words of a subcommand); negative: at least that many.
     pub arity: i16,
-    /// The only word that a request may have beyond the least number; empty if it may have any.
+    /// If not empty, a request may have only one word beyond the minimum, and it must be this keyword.
     pub last_word: &'static str,
     /// The handler.
     pub run: Handler,
@@ -441,7 +442,7 @@ impl Spec {
         }
     }
 
-    /// Lets a command have the least number of words, or one more, which must be this.
+    /// Allows only one word beyond the minimum number: the optional keyword `last_word`.
     #[must_use]
     pub const fn may_end_with(self, last_word: &'static str) -> Self {
         debug_assert!(self.arity < 0, "the number of words is fixed");

@@ -1,4 +1,4 @@
-//! What the commands that edit strings in place have in common: those for strings and those for bitmaps.
+//! Shared code of the string and bitmap commands that edit a string in place.
 
 use super::{CmdError, Ctx};
 use bytes::Bytes;
@@ -8,7 +8,8 @@ use dovetail_dataset::value::string::{
 };
 use std::ops::Range;
 
-/// Strings of the log and the primary that are not longer need no test whether there is memory for them.
+/// When a replayed change makes a string longer than this, the server first tests whether it can allocate the
+/// memory.
 const TRIED_BYTES: usize = 64 << 20;
 
 /// The string in `entry`.

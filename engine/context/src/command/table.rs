@@ -33,8 +33,8 @@ pub struct Row {
     pub first_key: u16,
     /// The word that is the key, if the command has exactly one at a fixed position; 0 if not.
     pub only_key: u16,
-    /// The word that is a member or field of the first key's collection, if no option stands before it;
-    /// 0 if there is none.
+    /// The index of the word that names a member or field of the first key, assuming that no option precedes it; 0
+    /// if there is none.
     pub element_word: u16,
     /// The declared flags, and those that follow from the key specifications.
     pub flags: Flags,
@@ -225,9 +225,9 @@ impl CommandTable {
         self.resolve_sub(id, args)
     }
 
-    /// Finds the command of a record that the server's own log or its primary has. `rename-command` limits
-    /// clients only, so the original names are valid here. The new names are valid as well: other servers
-    /// record a command under the name that their client has used.
+    /// Finds the command of a record from the log or from the primary. The original names are valid here, because
+    /// `rename-command` limits only clients. The new names are valid too, because other servers record a command
+    /// under the name that their client used.
     ///
     /// # Errors
     /// As [`Self::resolve`].
@@ -283,7 +283,7 @@ impl CommandTable {
             .filter(|(_, row)| row.container.is_none() && !row.current_name.is_empty())
     }
 
-    /// The commands, as the rules of users name them.
+    /// The list of commands that ACL rules can name.
     #[must_use]
     pub fn catalog(&self) -> Catalog {
         let facts = self.rows.iter().map(|row| CommandFacts {

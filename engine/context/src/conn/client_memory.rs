@@ -29,7 +29,8 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// What does not count towards `maxmemory`, if the connection may be closed because of `maxmemory-clients`.
+    /// The bytes of this connection that `maxmemory` does not count. 0 if the connection is exempt from
+    /// `maxmemory-clients`.
     fn beyond_data(&self) -> usize {
         match self.evictable {
             true => self.kept.saturating_sub(self.shared + self.queued),
@@ -177,7 +178,7 @@ impl Clients {
         self.totals.beyond_data
     }
 
-    /// The bytes that count towards any other `maxmemory-clients`.
+    /// The bytes that count towards `maxmemory-clients` if it is not `auto`.
     #[must_use]
     pub fn limited_memory(&self) -> usize {
         debug_assert!(
@@ -195,8 +196,8 @@ impl Clients {
             .map(|memory| memory.kept)
     }
 
-    /// The connections that may be closed because of `maxmemory-clients`, those with the most memory first, and of equal
-    /// ones the oldest. `beyond_data`: only what `maxmemory` does not count.
+    /// The connections that `maxmemory-clients` may close, largest first; among equals, oldest first. With
+    /// `beyond_data`, only memory that `maxmemory` does not count is compared.
     #[must_use]
     pub fn heaviest(&self, beyond_data: bool) -> Vec<ConnId> {
         let evictable = self.all().filter(|conn| conn.counted_memory.evictable);

@@ -39,7 +39,7 @@ pub struct Computation {
     pub db: DbIndex,
     /// The strings.
     pub strings: Vec<Bytes>,
-    /// The hashes of the keys that hold long ones, sorted.
+    /// The sorted hashes of the keys that hold long strings.
     pub keys: Vec<u64>,
     /// The steps.
     pub steps: Box<dyn Steps>,
@@ -81,12 +81,13 @@ impl Computation {
     }
 }
 
-/// Whether a word is the same. A long one is in the same place.
+/// Whether two words are equal. Compares their addresses first, so that a long word need not be read.
 fn is_same_word((a, b): (&[u8], &[u8])) -> bool {
     std::ptr::eq(a, b) || a == b
 }
 
-/// Whether a string is still the same. A long one that is shared has moved if it was edited.
+/// Whether a string is unchanged. Long strings are compared by address only: editing a shared string copies it to a
+/// new address.
 fn is_same(a: &Bytes, b: &Bytes) -> bool {
     a.len() == b.len() && (a.as_ptr() == b.as_ptr() || (a.len() <= SHORT_BYTES && a == b))
 }
@@ -95,7 +96,7 @@ fn is_same(a: &Bytes, b: &Bytes) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Computations {
     running: Option<Box<Computation>>,
-    /// Other clients wait until they may begin a computation: those that ask later must not overtake them.
+    /// Clients are waiting to begin a computation. Clients that ask later must not overtake them.
     has_queue: bool,
     /// A computation has ended in this turn. Before the next one begins, the waiting changes of the primary are
     /// applied.
@@ -126,7 +127,8 @@ impl Clients {
     pub fn begin_computation(&mut self, computation: Box<Computation>) -> bool {
         let state = &mut self.computations;
         let is_first = !state.has_queue && !state.has_just_ended;
-        // One that begins again has waited already, and all other changes wait for one of the primary.
+        // Two kinds skip the queue: a restarted computation, which has waited already, and one for the primary,
+        // which holds up all later changes.
         let comes_first = computation.attempt > 1 || computation.client == PRIMARY;
         if state.running.is_none() && (is_first || comes_first) {
             state.running = Some(computation);
@@ -137,7 +139,7 @@ impl Clients {
         false
     }
 
-    /// The clients that wait for their turn ask again now, in the order of their arrival.
+    /// Marks the queue as empty, because the waiting clients now ask again in the order of their arrival.
     pub const fn clear_computation_queue(&mut self) {
         self.computations.has_queue = false;
     }

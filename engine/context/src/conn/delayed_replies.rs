@@ -18,8 +18,8 @@ struct Batch {
     write_replies: Vec<Range<usize>>,
 }
 
-/// The delayed replies of one connection, in order. Every turn uses the last fields, which so are beside those of the
-/// connection.
+/// The delayed replies of one connection, in order. Every turn uses the last fields, so they lie next to the
+/// frequently used fields of the connection.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct DelayedReplies {
@@ -92,7 +92,7 @@ impl DelayedReplies {
         self.unrelated_bytes == bytes
     }
 
-    /// Records that the next output shows what `nodes.conf` has from this version on.
+    /// Makes the next output wait until this version of `nodes.conf` is on disk.
     pub const fn await_cluster(&mut self, version: u64) {
         self.cluster_version = version;
     }
@@ -193,8 +193,8 @@ impl DelayedReplies {
         has_writes
     }
 
-    /// Ends the wait of all replies whose own write is not in the log (offset `logged`), which cannot be
-    /// written. Each reply to a write is replaced by `error`.
+    /// Ends the wait of replies whose own write lies after offset `logged`, because the log cannot be written. Each
+    /// reply to a write is replaced by `error`.
     pub fn refuse_unlogged(&mut self, logged: u64, error: &[u8]) {
         let is_logged = |batch: &Batch| batch.own_offset <= logged;
         let first = self.batches.iter().take_while(|batch| is_logged(batch));

@@ -41,7 +41,7 @@ pub const LOADER: ConnId = ConnId {
     generation: u32::MAX,
 };
 
-/// The connection id under which the keys arrive that another node of the cluster gives to this one.
+/// The connection id under which this node stores the keys that another node of the cluster moves to it.
 pub const IMPORTER: ConnId = ConnId {
     slot: u32::MAX - 3,
     generation: u32::MAX,
@@ -72,7 +72,7 @@ pub struct Conn {
     pub unsent_shared: usize,
     /// Since when the output of the client has exceeded the soft limit; `NEVER` if it does not.
     pub over_soft_limit_since: Micros,
-    /// The memory with which the connection is included in the totals.
+    /// The memory that the totals currently count for this connection.
     counted_memory: ClientMemory,
 }
 

@@ -26,7 +26,8 @@ pub struct Pause {
 pub struct HeldSlots {
     /// The slots.
     pub slots: SlotSet,
-    /// Commands wait as well that may write keys which they do not name: no change may come after the last one.
+    /// Also holds back scripts, and writes that name no keys. Set at the end of a move, when the slots must not
+    /// change any more.
     pub with_unnamed_keys: bool,
 }
 
@@ -78,7 +79,7 @@ impl Postponed {
         self.clients.retain(|other| *other != conn);
     }
 
-    /// A reason to wait has ended: the requests run again at the end of this turn.
+    /// Makes the postponed requests run again at the end of this turn. Call it when a reason to wait has ended.
     pub const fn wake(&mut self) {
         self.is_woken = true;
     }

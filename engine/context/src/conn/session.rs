@@ -74,7 +74,7 @@ impl SessionFlags {
     pub const TRACKING: Self = Self(1 << 25);
     /// The client is told of all keys with certain prefixes.
     pub const TRACKING_BROADCAST: Self = Self(1 << 26);
-    /// The connection that gets its messages about changed keys is closed.
+    /// The connection to which this client redirects its invalidation messages is closed.
     pub const TRACKING_REDIRECT_LOST: Self = Self(1 << 27);
     /// Everything that CLIENT TRACKING sets.
     pub const TRACKING_STATE: Self =
@@ -82,7 +82,7 @@ impl SessionFlags {
     /// The rules of the client's user forbid something, so each request is checked.
     pub const RESTRICTED: Self = Self(1 << 28);
 
-    /// SCRIPT DEBUG YES: the client debugs its scripts in a copy of the server.
+    /// SCRIPT DEBUG YES: the client debugs its scripts in a forked copy of the server.
     pub const DEBUGS_COPY: Self = Self(1 << 29);
     /// SCRIPT DEBUG SYNC: the client debugs its scripts while all others wait.
     pub const DEBUGS_SYNC: Self = Self(1 << 30);
@@ -104,17 +104,18 @@ impl SessionFlags {
 
     /// Another node of the cluster sends the keys of its hash slots. `executor::cluster::moves` reads them.
     pub const SLOT_SOURCE: Self = Self(1 << 36);
-    /// A change of the primary runs that is no part of a transaction or script: it may wait for a long computation.
+    /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
+    /// computation.
     pub const LONE_CHANGE: Self = Self(1 << 37);
 
     /// The connection's requests are not run for now.
     pub const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
     /// The connection runs no further requests.
     pub const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
-    /// What the connection sends is not a request of a client.
+    /// The input of the connection is not run as client requests.
     pub const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_SOURCE.0);
-    /// The executor sets these when it begins a transaction or a script, and keeps them until the end: otherwise
-    /// only a part of the commands could be refused.
+    /// The executor sets these flags when a transaction or a script begins, and keeps them until it ends. Otherwise
+    /// some of its commands could run and others be refused.
     pub const UNIT: Self = Self(Self::EXECUTING.0 | Self::MAY_WRITE.0 | Self::DATA_IS_STALE.0);
     /// The current command gets no reply.
     pub const SILENT: Self = Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0);
@@ -134,7 +135,8 @@ impl SessionFlags {
             | Self::REPLICA.0
             | Self::OPERATOR.0,
     );
-    /// A command needs some check if any of these flags is set, or its keys are remembered.
+    /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
+    /// TRACKING.
     pub const SLOW_PATH: Self =
         Self(Self::MODES.0 | Self::RESTRICTED.0 | Self::IN_CLUSTER.0 | Self::TRACKING.0);
 
@@ -303,7 +305,7 @@ impl Session {
         self.follow_rules_of(user);
     }
 
-    /// The client is the default user, as a new one, and may have to log in first.
+    /// Resets the client to the default user, like a new connection. It may then have to log in.
     pub fn log_out(&mut self, default: &Rc<User>) {
         let needs_login = default.needs_login();
         self.flags.put(SessionFlags::UNAUTHENTICATED, needs_login);

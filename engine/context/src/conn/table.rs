@@ -8,7 +8,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
 use std::ops::Range;
 
-/// The list of this turn's replies to writes keeps room for this many.
+/// The capacity that the list of replies to writes keeps between turns.
 const WRITE_REPLIES_KEPT: usize = 4096;
 
 /// All client connections, indexed by the poller's slots.
@@ -19,14 +19,14 @@ pub struct Clients {
     next_client_id: u64,
     /// Connections with new replies, in the order of the first reply.
     pub with_replies: Vec<ConnId>,
-    /// Where the replies to writes of this turn are in the outputs of their connections, in order. They are in
-    /// one list, because most of them are never looked at: the log has taken the writes when the turn ends.
+    /// The positions of this turn's replies to writes in the outputs of their connections, in order. One list serves
+    /// all connections, because it is rarely read: usually the log has the writes when the turn ends.
     write_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the turn, after their replies were collected.
     pub to_close: Vec<ConnId>,
     /// Number of blocked connections, including those that wait for the end of a pause.
     pub blocked: usize,
-    /// The number of blocked connections that wait until a time of their own at most.
+    /// The number of blocked connections that have a timeout.
     pub with_timeout: usize,
     /// The running CLIENT PAUSE.
     pub pause: Option<Pause>,
@@ -79,7 +79,7 @@ impl Clients {
         }
     }
 
-    /// How many usual clients may be connected, if `maxclients` allows so many.
+    /// How many ordinary clients may be connected: `maxclients`, or fewer if the poller does not support that many.
     #[must_use]
     pub fn places(&self, maxclients: u32) -> usize {
         self.supported.min(maxclients as usize)
@@ -162,7 +162,7 @@ impl Clients {
         }
     }
 
-    /// A closed connection cannot be closed again to free memory.
+    /// Exempts a connection from `maxmemory-clients`: once it is closed, closing it again frees no memory.
     fn protect_from_eviction(&mut self, id: ConnId) {
         if let Some(conn) = self.get_mut(id) {
             conn.session.flags.set(SessionFlags::NO_EVICT);
@@ -335,7 +335,7 @@ impl Clients {
         self.held_slots.as_ref()
     }
 
-    /// Holds back writes to these slots, and no others any more.
+    /// Replaces the set of hash slots whose writes are held back.
     pub fn hold_slots(&mut self, slots: Option<HeldSlots>) {
         if self.held_slots.is_some() && self.held_slots != slots {
             self.postponed.wake();
@@ -441,7 +441,7 @@ impl Clients {
         }
     }
 
-    /// Asserts that nothing is left of the turn, and that no CLIENT ID can be given out twice.
+    /// Asserts that no work of the turn is left over, and that no CLIENT ID can be given out twice.
     pub(super) fn check_turn_and_ids(&self) {
         assert!(
             self.write_replies.is_empty(),

@@ -1,6 +1,6 @@
-//! Gives the clients new versions of their users, and ends what these may not receive any more.
+//! Applies changed ACL users to their clients, and finds the clients that must be closed.
 //!
-//! Invariant: what a connection gets without asking, its present user may get.
+//! Invariant: a connection receives messages, MONITOR output or the replication stream only if its current user may.
 
 use super::{Clients, Session, SessionFlags};
 use dovetail_acl::Acl;
@@ -8,8 +8,9 @@ use dovetail_base::{ConnId, DbIndex};
 use std::rc::Rc;
 
 impl Clients {
-    /// Call after any change of the users: their rules apply to the next request of each client. Returns the clients
-    /// that must be closed, because their user is gone or may no longer receive what they get without asking.
+    /// Applies changed ACL rules to all clients; call it after any change of the users. Returns the clients to
+    /// close: their user is gone, or may no longer receive their subscriptions, MONITOR output or replication
+    /// stream.
     #[must_use]
     pub fn update_users(&mut self, acl: &Acl) -> Vec<ConnId> {
         let mut lost = Vec::new();
@@ -71,8 +72,8 @@ impl Clients {
 }
 
 impl Session {
-    /// Whether the rules of the user allow everything that the connection gets without asking: the messages of its
-    /// subscriptions, the commands of others, and the changes of the dataset.
+    /// Whether the user's rules still allow everything that is pushed to the connection: messages of its
+    /// subscriptions, MONITOR output, and the replication stream.
     #[must_use]
     pub fn may_go_on(&self, acl: &Acl) -> bool {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_unrestricted()) else {

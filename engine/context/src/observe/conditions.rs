@@ -1,6 +1,6 @@
-//! What an operator should look at: the list, and the counters that some conditions need.
+//! The list of problems that an operator should look at, and the counters that some checks need.
 //!
-//! `command::conditions` looks once a second which conditions hold. Whoever shows the list only reads it.
+//! `command::conditions` checks once a second which conditions hold. Code that shows the list only reads it.
 
 use dovetail_base::Micros;
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ pub struct Condition {
 pub struct Conditions {
     pub(crate) present: Vec<Condition>,
     pub(crate) next_look: Micros,
-    /// One for each look of the last minute.
+    /// The counters at each check of the last minute.
     pub(crate) history: VecDeque<Counters>,
 }
 

@@ -1,9 +1,9 @@
-//! The keys that clients use most: those of the last seconds, which are always known, and those of a session of
-//! HOTKEYS, which counts exactly what keys cost.
+//! Finds the keys that clients use most: always for the last seconds, by sampling, and with exact costs during a
+//! HOTKEYS session.
 //!
-//! Cost: of the commands between two ticks, the first ones are all counted, and then ever fewer, down to one in
-//! [`LONGEST_GAP`]. So a server with few clients knows its keys exactly, and a busy one does not notice. All other commands
-//! pay for one comparison. A running session counts every command.
+//! Cost: after each tick, every command is counted at first, then fewer and fewer, down to one in [`LONGEST_GAP`].
+//! So a quiet server gets exact counts, and a busy one is not slowed down. A command that is not counted costs one
+//! comparison. A running session counts every command.
 
 use super::slowlog::RunCost;
 use super::top_keys::{TopKey, TopKeys};
@@ -18,7 +18,7 @@ const LONGEST_GAP: u64 = 1024;
 const REQUEST: u64 = 256;
 /// A key with less weight is not shown any more.
 const REQUEST_FORGOTTEN: u64 = REQUEST / 2;
-/// The number of keys that are watched. A key with more than this part of all requests is always found.
+/// The number of keys that are watched. A key that gets more than one in this many requests is always found.
 const WATCHED_KEYS: usize = 128;
 /// A key is hot if it gets at least one in this many requests.
 const HOT_SHARE: u64 = 100;
@@ -26,10 +26,10 @@ const HOT_SHARE: u64 = 100;
 const SESSION_KEYS: usize = 1024;
 /// Each second, old requests lose an eighth of their weight.
 const FADE_PERIOD: Micros = Micros::from_secs(1);
-/// After this many periods, nothing is left of them.
+/// After this many periods, old requests have no weight left.
 const FADES_MAX: u64 = 256;
 
-/// What one command has cost each of its keys.
+/// The cost of one command, as charged to each of its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyCost {
     /// The weight of the request.
@@ -54,18 +54,18 @@ pub struct HotKey<'a> {
 pub struct HotKeys {
     /// The number of the command that is counted next; 0 while a session counts all of them.
     next: u64,
-    /// Whether the caller sees every command, because it counts something else.
+    /// Whether [`Self::is_counted`] is true for every command, because other statistics need to see them all.
     shows_all: bool,
     /// The number of the command that is counted next without a session.
     next_sampled: u64,
-    /// How many commands that one stands for.
+    /// How many commands the next sampled command stands for.
     gap: u64,
     /// How many commands were counted since the last tick.
     counted: u32,
     recent: TopKeys,
     /// When old requests last lost a part of their weight.
     faded: Option<Micros>,
-    /// How long the weights were collected. The time fades as they do.
+    /// The time over which the weights were collected. It fades at the same rate as the weights.
     span: Micros,
     /// The session of HOTKEYS, also when it has ended.
     pub session: Option<Box<Session>>,
@@ -101,7 +101,7 @@ impl HotKeys {
         self.schedule();
     }
 
-    /// Counts no commands until [`Self::resume`] gets the result.
+    /// Stops counting commands. Pass the returned value to [`Self::resume`] to continue.
     #[must_use]
     pub const fn pause(&mut self) -> u64 {
         std::mem::replace(&mut self.next, u64::MAX)
@@ -219,7 +219,7 @@ impl HotKeys {
         })
     }
 
-    /// CONFIG RESETSTAT has reset the number of commands to 0.
+    /// Restarts the numbering of commands, after CONFIG RESETSTAT has reset their count to 0.
     pub(super) fn restart_count(&mut self) {
         self.next_sampled = 0;
         self.schedule();
@@ -249,7 +249,7 @@ pub struct SessionOptions {
     pub sample_ratio: u64,
 }
 
-/// What the process has used since a session began.
+/// The resources that the process has used since a session began.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SessionUsage {
     /// How long the session has run.
@@ -310,7 +310,7 @@ impl Session {
     }
 
     fn add(&mut self, name: &[u8], hash: u64, nanos: u64, bytes: u64) {
-        // As in Redis, keys with the same name are one, whatever their databases.
+        // As in Redis, keys with the same name in different databases count as one key.
         let db = DbIndex(0);
         if let Some(top) = &mut self.by_cpu {
             top.add(db, name, hash, nanos);
@@ -320,7 +320,7 @@ impl Session {
         }
     }
 
-    /// What the process has used during the session. `cpu` is what it has used since it started.
+    /// The resources that the process has used during the session. `cpu` is its processor time since it started.
     #[must_use]
     pub fn usage(&self, now: Micros, cpu: [f64; 2]) -> SessionUsage {
         self.end.unwrap_or_else(|| SessionUsage {

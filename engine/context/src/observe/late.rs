@@ -1,7 +1,7 @@
-//! Requests whose clients had to wait long for the reply, and what they have waited for.
+//! Records requests whose replies were late, and what they waited for.
 //!
-//! Shape: a slow command is watched until its reply is sent. If commands are fast and only their replies are late,
-//! one of those that wait at the same time is watched. So a slow disk makes one entry, and not one for each client.
+//! Shape: a slow command is watched until its reply is sent. Of the fast commands whose replies are delayed at the
+//! same time, only one is watched. So a slow disk makes one entry, not one for each client.
 
 use super::slowlog::{RequestTimes, SlowEntry, SlowLog};
 use dovetail_base::{ConnId, Micros};
@@ -17,9 +17,9 @@ pub struct Watched {
     pub times: RequestTimes,
     /// The end of the changes that the reply waits for, once the reply was delayed.
     until: Option<u64>,
-    /// When the request was last looked at.
+    /// When `times` was last updated.
     since: Micros,
-    /// Whether these changes were on disk then, so that it has only waited for replicas since.
+    /// Whether the changes were on disk at `since`. If so, the time after that counts as waiting for replicas.
     was_logged: bool,
 }
 
@@ -84,16 +84,16 @@ impl LateReplies {
         }
     }
 
-    /// The event loop has written to disk for this many microseconds before it could send the replies of this turn.
+    /// Adds the time that the event loop spent writing to disk before it could send the replies of this turn.
     pub fn add_disk_time(&mut self, micros: u64) {
         for watched in self.watched.iter_mut().filter(|it| it.until.is_none()) {
             watched.times.disk += micros;
         }
     }
 
-    /// Returns the requests whose replies were sent in the turn that has ended `now`, if their clients had to wait long.
-    /// `end` is the end of all changes, `logged` is how many of them are on disk, and `released` how many replies may
-    /// show. `is_delayed` says whether a client has delayed replies.
+    /// Returns the watched requests that were answered late in the turn that ends `now`. The changes end at offset
+    /// `end`, are on disk up to `logged`, and may be shown in replies up to `released`. `is_delayed` says whether a
+    /// client has delayed replies.
     pub fn take_answered(
         &mut self,
         now: Micros,

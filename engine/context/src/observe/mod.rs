@@ -42,9 +42,9 @@ pub struct Observed {
     pub latency: LatencyMonitor,
     /// The keys that are used most.
     pub hot_keys: HotKeys,
-    /// What the requests for each hash slot cost, if that is counted.
+    /// The cost of the requests for each hash slot, if that is counted.
     pub slot_usages: Option<SlotUsages>,
-    /// The percentage of commands that are compared with what a cluster allows.
+    /// The percentage of commands that are checked for whether a cluster would refuse them.
     compatibility_samples: u64,
     /// A command is logged if it reaches any of these limits.
     thresholds: RunCost,
@@ -127,7 +127,7 @@ impl Observed {
         );
     }
 
-    /// Whether the present command is compared with what a cluster allows.
+    /// Whether the current command is sampled, to check if a cluster would refuse it.
     #[must_use]
     pub const fn samples_compatibility(&self) -> bool {
         // 61 and 100 have no common divisor, so the samples are spread evenly.

@@ -1,5 +1,5 @@
-//! What the requests for each hash slot cost, for CLUSTER SLOT-STATS. Without `cluster-slot-stats-enabled` there are no
-//! such figures, and no command pays for them.
+//! Counts the cost of the requests for each hash slot, for CLUSTER SLOT-STATS. Without `cluster-slot-stats-enabled`
+//! nothing is counted, and commands have no overhead.
 
 use dovetail_base::hash_slot::SLOTS;
 

@@ -61,18 +61,18 @@ pub struct RunCost {
 /// Where the time of a request went, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTimes {
-    /// Before it ran: a pause, or other requests came first.
+    /// The wait before the request ran: for the end of a pause, or for other requests.
     pub queue: u64,
     /// While it ran.
     pub execution: u64,
-    /// Until the changes were written to disk that its reply shows.
+    /// The wait until the changes that the reply depends on were on disk.
     pub disk: u64,
-    /// Until enough replicas had acknowledged these changes.
+    /// The wait until enough replicas had acknowledged the changes that the reply depends on.
     pub replicas: u64,
 }
 
 impl RequestTimes {
-    /// All of them together: how long the client has waited for the reply, without the time on the network.
+    /// The sum of all times: how long the client has waited for the reply, without the time on the network.
     #[must_use]
     pub const fn total(&self) -> u64 {
         self.queue + self.execution + self.disk + self.replicas

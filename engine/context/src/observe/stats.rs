@@ -158,7 +158,7 @@ pub struct ServerStats {
     pub startup_memory: u64,
     /// Counters of the event loop.
     pub counters: LoopCounters,
-    /// What each thread does that receives and sends; empty if only the event loop may.
+    /// The load of each I/O thread; empty if only the event loop may receive and send.
     pub thread_loads: Vec<ThreadLoad>,
     /// Name of the poller.
     pub poller: &'static str,
@@ -227,7 +227,8 @@ impl ServerStats {
         self.counted_nanos = self.command_nanos;
     }
 
-    /// A part of a command's time, in nanoseconds, belongs to earlier turns.
+    /// Excludes `nanos` from the command time of this turn, because that part of a command was computed in earlier
+    /// turns.
     pub const fn count_earlier(&mut self, nanos: u64) {
         self.counted_nanos += nanos;
     }

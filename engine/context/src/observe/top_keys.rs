@@ -11,14 +11,14 @@ use std::cmp::Reverse;
 /// Longer names are cut, so that clients cannot fill the memory with them.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Weights of keys. What is searched for each request stands in lists of its own.
+/// The weights of the heaviest keys. Hashes and weights have their own vectors, because each request searches them.
 #[derive(Debug)]
 pub struct TopKeys {
     /// The number of keys that are kept.
     most: usize,
     /// The hash of each key and its database.
     ids: Vec<u64>,
-    /// At least the true weight of each key.
+    /// An upper bound for the true weight of each key.
     weights: Vec<u64>,
     keys: Vec<KeptKey>,
     /// The weight of all keys together, also of those that are not kept.
@@ -111,7 +111,7 @@ impl TopKeys {
         self.total
     }
 
-    /// The keys with the most weight: those that have at least `least`, and up to `most` of them.
+    /// Up to `most` of the heaviest keys, among those whose weight is at least `least`.
     #[must_use]
     pub fn top(&self, least: u64, most: usize) -> Vec<TopKey<'_>> {
         let keys = self.weights.iter().zip(&self.keys);

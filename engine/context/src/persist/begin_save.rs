@@ -16,11 +16,12 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use dovetail_seam::save_file::Pieces;
 
-/// With no more processor time than this, in percent of one core, a child process and the server hinder each other.
+/// If the process may use at most this much processor time, in percent of one core, a child would slow the server
+/// down.
 const ONE_CORE_PERCENT: u64 = 100;
 
 impl SaveContext<'_> {
-    /// Why it is better not to fork, as far as that is known.
+    /// A reason not to fork: too little free memory, or no second processor core. `None` if no reason is known.
     fn obstacle_to_fork(&mut self) -> Option<String> {
         let stats = self.host.process_stats();
         let (needed, all) = (stats.used_memory, stats.available_memory);
@@ -81,7 +82,7 @@ impl Persist {
         started.map(drop)
     }
 
-    /// Returns the name of the writer, for the log.
+    /// Starts the save. Returns the name of its writer, for the server's log.
     fn try_start(
         &mut self,
         purpose: SaveKind,
@@ -263,8 +264,8 @@ fn fork(
             return send_snapshot(keyspace, functions, options, reporter).map(drop);
         };
         match save.purpose {
-            // If the server is killed now, the next start needs this snapshot. A base is useless then,
-            // because only the server can add it to the log.
+            // The child finishes a snapshot even if the server is killed, because the next start needs it. A base
+            // file would be useless: only the server can add it to the log.
             SaveKind::Snapshot => reporter.outlive_parent(),
             SaveKind::Base => reporter.begin_rewrite(),
         }

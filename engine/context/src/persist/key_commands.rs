@@ -1,4 +1,5 @@
-//! Writes a key as the commands that create it: for the append-only file, and for a node of a cluster that gets its slot.
+//! Writes a key as the commands that create it: for the append-only file, and for the target node when its slot
+//! moves.
 
 use dovetail_aof::write as log;
 use dovetail_base::number::Digits;
@@ -58,7 +59,8 @@ pub fn write_key_part<O: CommandOutput>(
         PartStart::Element(parts) => parts,
         PartStart::Stream(_) => 0,
     };
-    // The last part comes first: then the other server allocates the memory once. It would copy a string that grows.
+    // Write the last part first, so that the other server allocates the whole string once instead of copying it as
+    // it grows.
     let begin = (last - written) * STRING_PART_BYTES;
     let part = &text[begin..text.len().min(begin + STRING_PART_BYTES)];
     let offset = Digits::of_u64(begin as u64);
@@ -71,7 +73,8 @@ pub fn write_key_part<O: CommandOutput>(
     (written < last).then_some(PartStart::Element(written + 1))
 }
 
-/// Writes the commands that create a part of one key, and its deadline after the last one. A string is in one piece.
+/// Writes the commands that create a part of one key, and the key's deadline after the last part. Strings are not
+/// split.
 fn write_value_part<O: CommandOutput>(
     out: &mut O,
     entry: Entry<'_>,

@@ -11,13 +11,14 @@ use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
 use std::path::PathBuf;
 
-/// A replication offset in a file counts only if it is below this limit. No stream gets so far, so a higher offset is
-/// damage. The stream would soon pass the signed 64 bits that offsets have in the protocol.
+/// A replication offset read from a file is valid only below this limit. No stream gets that long, so a higher
+/// offset means damage, and could soon overflow the signed 64-bit offsets of the protocol.
 pub const STORED_OFFSET_LIMIT: u64 = 1 << 62;
 /// More than the longest line, which has all ancestors and a file name of 255 bytes.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// The path of the file for a log, and the end of the line that describes this log. `None` if the files are no log.
+/// The path of the position file, and the end of its line, which identifies this log. `None` if the files are not a
+/// log.
 fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
     let name = format!("{}.position", config.persistence.appendfilename.to_text());
@@ -61,7 +62,8 @@ impl Persist {
         Ok(written.map(drop)?)
     }
 
-    /// The position at which these files of a log end, if it is known. The note is removed, because the log goes on.
+    /// Reads the stream position at which this log ends, if it was noted. Removes the position file, because the log
+    /// will grow again.
     pub fn take_log_position(
         &mut self,
         log: &[StoredFile],

@@ -35,8 +35,8 @@ use dovetail_seam::persistence::{
 use slices::Slices;
 use std::path::PathBuf;
 
-/// How long the reply to a write waits for an append-only file that cannot be written. Short troubles are over
-/// by then, and clients do not give up yet.
+/// How long the reply to a write waits for an append-only file that cannot be written. Long enough for a brief disk
+/// problem to pass, and short enough that clients do not time out.
 const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
 /// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -115,7 +115,7 @@ pub struct RunningSave {
     pub keys: u64,
     /// The last known progress.
     pub facts: ChildProgress,
-    /// When everything was written. Since then the store is taking over the file.
+    /// When all data were written. From then on, the persistence implementation puts the file in its final place.
     written_at: Option<Micros>,
 }
 
@@ -162,8 +162,7 @@ pub struct Persist {
     store: Box<dyn Persistence>,
     progress: Progress,
     restriction: PersistRestriction,
-    /// Since when the append-only file cannot be written, and whether that is long enough to tell the clients
-    /// whose writes it lacks.
+    /// When writes to the append-only file began to fail. After a while, clients whose writes it lacks get an error.
     failing_since: Option<Micros>,
     has_log_given_up: bool,
     /// See [`Self::become_debug_child`].
@@ -201,7 +200,7 @@ pub struct Persist {
     pub verify_checksums: VerifyChecksum,
     /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
     pub flush_delay_us: u64,
-    /// The longest sync of the append-only file for which replies have waited since this was reported.
+    /// The longest sync of the append-only file that replies have waited for since the last report.
     pub slowest_sync: Micros,
 }
 

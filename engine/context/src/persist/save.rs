@@ -117,8 +117,8 @@ impl Persist {
     /// Writes a snapshot and blocks the server until it is complete.
     ///
     /// # Errors
-    /// Why the save failed. The error is also logged, and the previous snapshot file remains. Writes are not
-    /// refused because of it, as after a failed save in the background: here the caller gets the error.
+    /// Why the save failed. The error is also logged, and the previous snapshot file remains. Unlike a failed
+    /// background save, this does not make the server refuse writes, because the caller gets the error.
     pub fn save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         debug_assert!(
             !self.is_saving_snapshot(),
@@ -168,7 +168,7 @@ impl Persist {
         let end = self.poll_end(context)?;
         let running = self.running.take()?;
         if running.is_in_slices() {
-            // After an error of the disk, the rest is not needed.
+            // After a disk error, the remaining keys need not be captured.
             context.keyspace.end_capture();
         }
         let failure = match &running.save {
@@ -185,7 +185,7 @@ impl Persist {
         })
     }
 
-    /// How the save has ended, once its file is taken over or removed.
+    /// Returns how the save has ended, once its file is in its final place or removed. `None` until then.
     fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
         let running = self.running.as_mut()?;
         let taken_over = if running.written_at.is_some() {
@@ -314,8 +314,8 @@ impl Persist {
         record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);
     }
 
-    /// Notes that this process is a forked child in which a script is debugged. The files and the running save are the
-    /// server's: the child saves nothing, and ends no save.
+    /// Marks this process as the child forked for SCRIPT DEBUG. The files and the running save belong to the parent,
+    /// so the child neither starts nor ends a save.
     pub fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
         self.is_debug_child = true;
         keyspace.end_capture();
@@ -323,7 +323,7 @@ impl Persist {
         std::mem::forget(self.running.take());
     }
 
-    /// Whether this process is such a child, whose changes are lost.
+    /// Whether this process was forked for SCRIPT DEBUG. Its changes are discarded.
     #[must_use]
     pub const fn is_debug_child(&self) -> bool {
         self.is_debug_child
@@ -359,8 +359,7 @@ impl Persist {
         }
     }
 
-    /// Kills a running snapshot, because its data is obsolete. A snapshot that is streamed to replicas is one
-    /// as well.
+    /// Kills a running snapshot because its data is obsolete, also if it is streamed to replicas.
     pub fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
         if self.is_saving_snapshot() {
             let line = "Cancelling the running snapshot, because its data are obsolete";

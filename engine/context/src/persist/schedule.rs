@@ -11,7 +11,8 @@ use dovetail_seam::persistence::{LogFailure, SaveKind};
 const RETRY: Micros = Micros::from_secs(5);
 /// After this many failed rewrites, automatic rewrites are delayed.
 const FAILURES_WITHOUT_DELAY: u32 = 3;
-/// The first of these delays. It doubles after each failure.
+/// The delay before the next automatic AOF rewrite after `FAILURES_WITHOUT_DELAY` failures in a row. Each further
+/// failure doubles it, up to `DELAY_MAX`.
 const FIRST_DELAY: Micros = Micros::from_secs(60);
 /// The longest delay.
 const DELAY_MAX: Micros = Micros::from_secs(3600);
@@ -72,8 +73,8 @@ impl Persist {
         &config.persistence.save.0
     }
 
-    /// Why a rewrite of the log cannot succeed now, if that is known before a child is forked: changes that the log
-    /// cannot write, usually because the disk is full, must go to its present file first.
+    /// The disk error that would make a rewrite fail now, if any. Changes that the log could not write, usually
+    /// because the disk is full, must reach its current file before a rewrite.
     pub(super) fn obstacle_to_rewrite(&self) -> Option<&DiskError> {
         match &self.progress.failure {
             Some(LogFailure::Write(error)) => Some(error),

@@ -21,10 +21,10 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-/// The disk gets at least so many bytes at once, except for the last ones. Replicas get at most so many, so that one which
-/// is slow does not get more than `client-output-buffer-limit` at once.
+/// The minimum size of a write to the disk, except at the end. Also the maximum size of a piece for replicas, so
+/// that a slow replica does not exceed `client-output-buffer-limit` at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// If more bytes are waiting, only records that change are captured.
+/// While more bytes than this wait to be written or sent, only records that are about to change are captured.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
 /// The records that were captured and not yet taken, as bytes of a snapshot.
@@ -38,7 +38,7 @@ struct Encoded {
     /// How many keys each database has, and how many of them have a deadline.
     sizes: Vec<(u64, u64)>,
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
-    /// A key with a long value of which the first parts are written, and where the next one begins.
+    /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
     keys: u64,
     /// The number of captured records, or parts of long ones.
@@ -156,8 +156,8 @@ impl fmt::Debug for Slices {
 }
 
 impl Slices {
-    /// Begins with the present dataset. `file` is new, and `writer` leaves the second step to its packer. Without a file,
-    /// [`Self::take_piece`] gives the snapshot to replicas.
+    /// Begins a snapshot of the current dataset. `file` is new, and `writer` leaves compression and checksum to its
+    /// packer. Without a file, [`Self::take_piece`] gives the snapshot to replicas.
     pub(super) fn begin(
         purpose: SaveKind,
         keyspace: &mut Keyspace,
@@ -199,7 +199,7 @@ impl Slices {
         self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
     }
 
-    /// Those, and the parts of a long value that is not complete.
+    /// The waiting bytes, plus the encoded parts of an unfinished long value.
     fn encoded_bytes(&self) -> usize {
         self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
     }
@@ -277,7 +277,8 @@ impl Slices {
         (!piece.is_empty()).then_some(piece)
     }
 
-    /// Lets the disk continue. Returns the progress, and how the snapshot has ended, in the same words as a child process.
+    /// Lets the disk continue. Returns the progress and, once the snapshot has ended, its result, in the types used
+    /// for a child process.
     pub(super) fn poll(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         let waiting = self.waiting_bytes();
         let progress = ChildProgress {

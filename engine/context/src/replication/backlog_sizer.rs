@@ -18,7 +18,7 @@ const _: () = assert!(
     BYTES_MIN <= DATASET_BYTES_MIN,
     "the smallest backlog is larger than a small dataset"
 );
-/// A replica is expected to be disconnected for at most this long.
+/// The backlog is sized for a disconnection of at least this length.
 const DISCONNECTED_MIN: Micros = Micros::from_secs(60);
 /// The remembered peak rate falls by 1/128 per second: by half in a minute and a half.
 const RATE_DECAY: u64 = 128;

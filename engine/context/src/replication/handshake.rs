@@ -11,7 +11,7 @@ use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;
 
-/// The reply to an offer of data by a primary that has all its writes on its disk.
+/// A primary's reply when a replica offers its data, but the primary has all its writes on its own disk.
 pub const COMPLETE: &str = "+COMPLETE";
 /// The end of a line.
 const LINE_BREAK: &[u8] = b"\r\n";
@@ -33,9 +33,9 @@ pub struct ReplicaInfo {
     pub address: Vec<u8>,
     /// The version of Redis or Valkey whose snapshots this replica can read.
     pub version: &'static str,
-    /// It asks the primary for its name in the cluster.
+    /// The replica asks the primary for its name in the cluster.
     pub is_in_cluster: bool,
-    /// It wants a snapshot and no changes after it.
+    /// The replica wants a snapshot and no changes after it.
     pub wants_snapshot_only: bool,
 }
 
@@ -88,15 +88,16 @@ pub enum Step {
 pub struct Handshake {
     requests: VecDeque<Request>,
     line: Vec<u8>,
-    /// Bytes of a text that have not arrived, with the line break behind it. 0 outside of texts.
+    /// How many bytes of the current bulk string are still to come, including its line break. 0 outside a bulk
+    /// string.
     missing: usize,
-    /// What the primary says about itself, if this replica may ask.
+    /// The primary's reply to INFO, if this replica is allowed to ask.
     pub report: Option<ServerReport>,
     /// Its name in the cluster.
     pub node_id: Option<Vec<u8>>,
-    /// It was offered the data of this replica.
+    /// This replica has offered its data to the primary.
     pub has_offered: bool,
-    /// It has answered that it lacks nothing.
+    /// The primary has answered the offer: it lacks no data.
     pub is_complete: bool,
 }
 
@@ -135,7 +136,7 @@ impl Handshake {
         }
     }
 
-    /// Tells a primary that has lost data that this replica keeps them, up to this position.
+    /// Writes an offer to a primary that has lost data: this replica still has the stream `id` up to `offset`.
     pub fn send_offer(&mut self, id: ReplicationId, offset: u64, out: &mut Vec<u8>) {
         self.has_offered = true;
         let position = format!("{id}:{offset}");
@@ -143,8 +144,8 @@ impl Handshake {
         self.send(Request::Offer, &words, out);
     }
 
-    /// Writes a PSYNC for the changes after an offset, or for a snapshot without one. With `promotes`, it asks
-    /// the server to promote itself first.
+    /// Writes a PSYNC that asks for the changes after `place`, or for a snapshot if that is `None`. With `promotes`,
+    /// it asks the server to promote itself first.
     pub fn send_psync(
         &mut self,
         place: Option<(ReplicationId, u64)>,

@@ -1,9 +1,9 @@
-//! Whether a replica may give up its data for those of its primary.
+//! Decides whether a replica may replace its data with those of its primary.
 //!
-//! Shape: before it asks for changes, a replica asks its primary about itself, with INFO, which every server knows
-//! ([`ServerReport`]). [`Holdings::objection`] is the only place that decides. The sure sign is the history: a server whose
-//! history contains that of the replica has everything that the replica has. A server that has restarted has a new
-//! history, which names the one that it continues, and where; unless it has loaded a log, or has lost everything.
+//! Shape: before it asks for changes, a replica sends INFO, which every server knows ([`ServerReport`]).
+//! [`Holdings::objection`] alone decides. The best evidence is the replication history: a server whose history
+//! contains the replica's has all the replica's data. A restarted server has a new history that names the previous
+//! one and its offset, unless the server has loaded a log or has lost everything.
 //! Not here: what follows from an objection (`executor::replication::keep_data`).
 
 use super::history::{History, ReplicationId};
@@ -19,7 +19,7 @@ pub struct ServerReport {
     pub is_primary: bool,
     /// The history of its data.
     pub history: History,
-    /// Earlier ones. Only Dovetail names them.
+    /// The server's earlier histories. Only Dovetail reports them.
     pub ancestors: Ancestors,
     /// The number of its keys.
     pub keys: u64,
@@ -74,13 +74,13 @@ impl ServerReport {
 /// The most earlier histories that a server remembers.
 const ANCESTORS_MAX: usize = 8;
 
-/// Earlier histories of some data, and up to which offset the data have their changes. A primary gets a new replication ID
-/// with each start, and its snapshot may be several starts old.
+/// The earlier replication IDs of a dataset, each with the offset up to which the dataset has its changes. A primary
+/// gets a new ID with each start, and its snapshot may be several starts old.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ancestors([Option<(ReplicationId, u64)>; ANCESTORS_MAX]);
 
 impl Ancestors {
-    /// The data have the changes of `id` up to `end`.
+    /// Notes that the dataset has the changes of the stream `id` up to offset `end`.
     pub fn add(&mut self, id: ReplicationId, end: u64) {
         let former = self
             .0
@@ -90,7 +90,7 @@ impl Ancestors {
         self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }
 
-    /// The history begins with data whose own history is unknown: they come from a log, after a crash.
+    /// Notes that the earlier history of the dataset is unknown, because it was loaded from a log after a crash.
     pub fn add_unknown(&mut self) {
         self.add(ReplicationId::NONE, 0);
     }
@@ -136,34 +136,35 @@ impl fmt::Display for Ancestors {
     }
 }
 
-/// What a replica may lose for the data of its primary.
+/// How much of its own data a replica may lose when it syncs with its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sacrifice {
     /// Nothing. It follows the same server as before, or the one that its configuration names.
     #[default]
     Nothing,
-    /// Sentinel has chosen this primary: its predecessor may have had some writes more.
+    /// The last few writes. Sentinel has chosen this primary, and the previous one may have been slightly ahead.
     LastWrites,
     /// Everything. An operator has asked for that, or the nodes of the cluster have agreed on it.
     Everything,
 }
 
-/// The data that a server would give up.
+/// Describes the data that a server would discard if it followed another server.
 #[derive(Clone, Debug)]
 pub struct Holdings {
-    /// The process that it has followed last. Whatever is missing there was deleted by a command.
+    /// The `run_id` of the primary that this server followed last. Keys missing on that process were deleted by
+    /// commands, not lost.
     pub source: Option<Vec<u8>>,
-    /// Their replication ID, and the offset behind their last change. `None` if they have no known place in a stream: they come
-    /// from a log, or the server has never had a replica.
+    /// The replication ID of the data, and the offset after their last change. `None` if unknown: the data come from
+    /// a log, or the server has never had a replica.
     pub place: Option<(ReplicationId, u64)>,
     /// Their earlier histories.
     pub ancestors: Ancestors,
     /// Keys that have not expired.
     pub keys: u64,
-    /// The other server needs at least this percentage of these keys, if its history says nothing.
+    /// If the histories do not decide, the other server must have at least this percentage of `keys`.
     pub keys_min_percent: u64,
-    /// Whether each write was acknowledged only when replicas had it. Then no write may be missing, and a history that
-    /// says nothing is not enough.
+    /// Whether clients got replies to writes only after replicas had them. Then no write may be lost, so a server
+    /// with an unknown history is refused.
     pub are_acknowledged: bool,
 }
 
@@ -194,7 +195,7 @@ impl Holdings {
         known
     }
 
-    /// How many keys other data need to replace these, if nothing else is known about them.
+    /// How many keys another server needs to replace this dataset, if the histories do not decide.
     #[must_use]
     pub const fn keys_min(&self) -> u64 {
         self.keys
@@ -202,8 +203,8 @@ impl Holdings {
             .div_ceil(100)
     }
 
-    /// The history of `other`. If that begins with unknown data and has nothing in common with the one of these data, it may
-    /// continue them or not: then its previous ID says nothing.
+    /// The history of `other`, for comparison. Its previous ID is left out if the history begins with unknown data
+    /// and shares no ID with this server's: then that ID proves nothing.
     fn comparable_history(&self, other: &ServerReport) -> History {
         let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
         let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);
@@ -214,7 +215,7 @@ impl Holdings {
         }
     }
 
-    /// Why these data must not be given up for those of `other`. `None` if they may.
+    /// Why this server must not replace its data with those of `other`. `None` if it may.
     #[must_use]
     pub fn objection(&self, other: &ServerReport, sacrifice: Sacrifice) -> Option<Objection> {
         let is_same = other.is_primary && self.source.as_ref() == Some(&other.run_id);

@@ -39,7 +39,7 @@ use dovetail_seam::replication::{
     ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
 };
 
-/// `stall-guard-ms auto` where writes wait for replicas.
+/// The value of `stall-guard-ms auto` if replies to writes wait for replicas.
 const STALL_GUARD_MS: u32 = 2000;
 
 /// A position in a replication stream.
@@ -51,7 +51,8 @@ pub struct StreamPosition {
     pub offset: u64,
     /// The selected database at this offset.
     pub db: DbIndex,
-    /// The streams that this one continues. Replicas that were away for long know only those.
+    /// The earlier streams that this stream continues. A replica that was disconnected for long knows only their
+    /// IDs.
     pub ancestors: Ancestors,
 }
 
@@ -83,7 +84,8 @@ pub enum ReplicationRestriction {
 pub struct Stall {
     /// When the process resumed.
     pub since: Micros,
-    /// The offset that replicas were asked to acknowledge since then. `None` until the end of that turn.
+    /// The offset that replicas were asked to acknowledge after the stall. `None` until the end of the turn that
+    /// noticed it.
     pub offset: Option<u64>,
 }
 
@@ -127,8 +129,8 @@ pub struct Replication {
     pub replicas: Replicas,
     /// The selected database at the end of the stream.
     pub db: DbIndex,
-    /// The offset behind the last change of the data; PINGs may follow. A primary does not update it. `None` if the data have
-    /// no known place in the stream.
+    /// The offset after the last change of the data; PINGs may follow. A primary does not update it. `None` if the
+    /// position of the data in the stream is unknown.
     pub last_change: Option<u64>,
     /// The primary of this server. `None` if this server is a primary.
     pub primary: Option<Box<Primary>>,
@@ -145,9 +147,9 @@ pub struct Replication {
     pub stalled: Option<Stall>,
     /// Set after a restart, until it is known whether other servers have data that this one has lost.
     pub restart_check: Option<RestartCheck>,
-    /// This primary has loaded every write that it has ever answered.
+    /// This primary has loaded every write that it has ever acknowledged to a client.
     pub is_complete: bool,
-    /// This primary may lack changes that it has written to a log between the servers. The link compares them first.
+    /// This primary may lack changes that are in the log between the servers. The link must first compare the two.
     pub must_compare: bool,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this turn.
     pub replica_only: Vec<u8>,
@@ -161,7 +163,7 @@ pub struct Replication {
     pub resyncs: ResyncCounts,
     /// Further ways by which changes travel to other servers, beside the stream to replicas.
     pub added_links: Vec<Box<dyn ReplicationLink>>,
-    /// The changes since `executor::cluster::moves` has read them, while slots move to other nodes.
+    /// While slots move to other nodes: the changes that `executor::cluster::moves` has not read yet.
     pub slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     ack_policy: Box<dyn AckPolicy>,
@@ -169,7 +171,7 @@ pub struct Replication {
     policy_waits: bool,
     copies: u32,
     restriction: ReplicationRestriction,
-    /// Added to an offset of the recorded changes, it gives the offset in the replication stream. It may wrap
+    /// Add this to an offset of the recorded changes to get the offset in the replication stream. The sum may wrap
     /// around.
     log_to_stream_offset: u64,
 }
@@ -298,7 +300,7 @@ impl Replication {
         check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
     }
 
-    /// Whether this primary refuses commands, so that a server with more data takes its place.
+    /// Whether this primary refuses commands, so that a server with more data is promoted instead.
     #[must_use]
     pub fn gives_way(&self) -> bool {
         let check = self.restart_check.as_ref();
@@ -365,11 +367,11 @@ impl Replication {
         )
     }
 
-    /// How long the process may be suspended. After a longer time a primary refuses writes until it knows that it
-    /// still is the primary. `None`: it never does.
+    /// The longest stall of the process that is tolerated. After a longer one, a primary refuses writes until it
+    /// knows that it is still the primary. `None`: no limit.
     #[must_use]
     pub fn stall_guard(&self, config: &Config) -> Option<Micros> {
-        // Without acknowledgements a write may be lost in any case: there it is not worth an error.
+        // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
         let chosen = if self.waits_for_acks() {
             STALL_GUARD_MS
         } else {
@@ -507,7 +509,8 @@ impl Replication {
         })
     }
 
-    /// The end of the changes that a replica was sent. `None` if they may end within a change, because it lacks the next ones.
+    /// The end of the stream, if the replica `conn` was sent all of it. Otherwise `None`, because what it was sent
+    /// may end in the middle of a change.
     #[must_use]
     pub fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
         let (offset, db) = (self.backlog.end(), self.db);
@@ -553,8 +556,8 @@ impl Replication {
         self.history.change_id(id, end);
     }
 
-    /// If this server has made no changes since its replication ID changed, takes back the former ID. So it can continue the
-    /// stream of a server that still has that one.
+    /// Restores the previous replication ID if this server has made no changes since the ID changed. It can then
+    /// continue the stream of a server that still has that ID.
     pub fn return_to_previous_id(&mut self) {
         if let Some((id, end)) = self.history.previous
             && end == self.backlog.end()

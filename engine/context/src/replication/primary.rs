@@ -32,7 +32,7 @@ pub struct ReceivedFile {
     pub id: FileId,
     /// The path of the file.
     pub path: PathBuf,
-    /// Reads the snapshot while it arrives: the old dataset is only given up for one that can be loaded.
+    /// Parses the snapshot while it arrives, so that the old dataset is discarded only if the new one can be loaded.
     pub check: PushReader,
     /// The number of keys that `check` has found.
     pub keys: u64,
@@ -89,7 +89,7 @@ impl PrimaryConn {
 /// The time until the next attempt to connect. It doubles with each full resync that fails.
 const RETRY: Micros = Micros::from_secs(1);
 
-/// Why the connection to the primary has ended, as far as that decides about the next attempt.
+/// Why the connection to the primary has ended. The kind decides when the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
     /// The connection was lost, or a resync has failed. The next one may succeed.
@@ -137,12 +137,13 @@ impl SyncFailures {
     }
 }
 
-/// Data that this server has lost, and gets back from one of its own replicas. Then it is the primary again.
+/// This server has lost data, and is fetching them from one of its own replicas. Afterwards it becomes the primary
+/// again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loan {
     /// The replication ID of the data.
     pub id: ReplicationId,
-    /// The offset at which this server has all of them.
+    /// The offset at which this server has all the lost data back.
     pub offset: u64,
     /// When it has asked for them.
     pub since: Micros,
@@ -171,8 +172,8 @@ pub struct Primary {
     /// Whether the dataset comes from this primary, since it was configured: the replica still has every
     /// write that it acknowledged.
     pub was_online: bool,
-    /// In a cluster: when the replica has last heard of the primary that this one has replaced, while it still has the data
-    /// of that one.
+    /// In a cluster: when this replica last heard from its previous primary. Set only while it still has the data of
+    /// that primary.
     pub predecessor_contact: Option<Micros>,
     /// When the next acknowledgement (REPLCONF ACK) is due.
     pub next_ack: Micros,
@@ -182,15 +183,15 @@ pub struct Primary {
     pub unapplied: Vec<u8>,
     /// Whether the primary must promote itself first, as part of a FAILOVER.
     pub promotion: Promotion,
-    /// What this replica may lose for the data of the primary.
+    /// How much of its own data this replica may lose when it syncs with the primary.
     pub sacrifice: Sacrifice,
-    /// The process that it has followed last. INFO calls that `run_id`.
+    /// The `run_id` of the primary process that this replica followed last.
     pub run_id: Option<Vec<u8>>,
     /// Earlier histories of the data of the primary.
     pub ancestors: Ancestors,
-    /// Why it does not follow the primary, but keeps its data.
+    /// Why this replica keeps its data and does not follow the primary.
     pub objection: Option<Objection>,
-    /// With fewer keys, a snapshot does not replace the data of this server.
+    /// A snapshot with fewer keys than this does not replace the data of this server.
     pub keys_min: u64,
     /// Set if the primary is one of this server's own replicas, which gives back what this server has lost.
     pub loan: Option<Loan>,
@@ -288,7 +289,7 @@ impl Primary {
             "the log would not say why the connection has ended"
         );
         if self.is_online() {
-            // A replica that has followed for longer than it had waited does not begin to wait longer.
+            // Reset the backoff if the replica stayed online for at least as long as its last wait.
             if now.minus(self.online_since) >= self.failures.last_wait {
                 self.failures = SyncFailures::default();
             }
@@ -302,7 +303,7 @@ impl Primary {
         (RETRY, self.failures.note_error(error))
     }
 
-    /// Whether a connection or an attempt has ended with an error since the replica has last followed for a while.
+    /// Whether a connection or an attempt has failed since the replica was last online for a while.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         !self.failures.last_error.is_empty()

@@ -209,7 +209,8 @@ impl Replicas {
         self.rows.iter_mut().find(|row| row.conn == conn)
     }
 
-    /// The replicas that have requested a sync and are servers: not the links that ask for changes like a replica.
+    /// The replicas that have requested a sync, except for links, which ask for changes like a replica but are not
+    /// servers.
     pub fn servers(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|row| !row.conn.is_link())
     }
@@ -292,8 +293,8 @@ impl Replicas {
         }
     }
 
-    /// The backlog must keep everything after this offset for the slowest replica. What waits in the buffers
-    /// of a connection shares its memory with the backlog, so that it counts once and not as data.
+    /// The backlog must keep everything after this offset for the slowest replica. This includes bytes still in a
+    /// connection's buffers: they share the backlog's memory, so they count once, and not as data.
     #[must_use]
     pub fn oldest_needed_offset(&self) -> Option<u64> {
         let needed = self.iter().filter_map(|row| {

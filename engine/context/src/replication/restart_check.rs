@@ -1,8 +1,8 @@
-//! What a primary that has restarted learns from servers that have followed it.
+//! After a restart, a primary checks whether its former replicas have data that it has lost.
 //!
-//! Shape: the check begins with the start and ends when enough replicas have connected, or after some seconds. A server that
-//! has data which this one has lost offers them meanwhile ([`RestartCheck::add_offer`]). Later offers are refused: this
-//! server may have new data of its own.
+//! Shape: the check begins at startup, and ends when enough replicas have connected, or after some seconds.
+//! Meanwhile a server that has such data offers them ([`RestartCheck::add_offer`]). Later offers are refused,
+//! because this server may have new data of its own by then.
 
 use super::ReplicationId;
 use dovetail_base::Micros;
@@ -11,12 +11,12 @@ use dovetail_config::Text;
 /// The number of offers that are kept.
 const OFFERS_MAX: usize = 64;
 
-/// Data that this server has lost, and where they are.
+/// Another server's report that it has data which this server has lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// The replication ID of the data.
     pub id: ReplicationId,
-    /// The offset up to which the other server has them.
+    /// The offset up to which the other server has the data.
     pub offset: u64,
     /// Its address.
     pub host: Text,
@@ -29,10 +29,10 @@ pub struct Offer {
 pub struct RestartCheck {
     /// When it began.
     pub since: Micros,
-    /// The number of changes of the dataset at that time.
+    /// The change counter of the dataset when the check began.
     pub changes: u64,
-    /// Whether writes wait until the check is over. If the server began without any data, it cannot know that it has ever had
-    /// some, and accepts writes.
+    /// Whether writes wait until the check is over. A server that started empty accepts writes, because it cannot
+    /// know whether it ever had data.
     pub holds_writes: bool,
     /// Since when this server refuses commands, so that another one becomes the primary.
     pub gives_way_since: Option<Micros>,
@@ -54,7 +54,7 @@ impl RestartCheck {
         }
     }
 
-    /// Another server has data that this one has lost.
+    /// Records that another server has data that this one has lost.
     pub fn add_offer(&mut self, now: Micros, offer: Offer) {
         self.first_offer_at.get_or_insert(now);
         let is_same = |known: &Offer| (&known.host, known.port) == (&offer.host, offer.port);
@@ -70,7 +70,7 @@ impl RestartCheck {
         self.offers.len()
     }
 
-    /// Whether the server at `host` is among them.
+    /// Whether the server at `host` has made an offer.
     #[must_use]
     pub fn has_offer_of(&self, host: &str) -> bool {
         let mut offers = self.offers.iter();

@@ -20,9 +20,9 @@ const REPL_AOF: i64 = 1;
 /// The bit of `redis.set_repl` for the replicas.
 const REPL_REPLICA: i64 = 2;
 
-/// How many nested calls a script may have without a closer look. Lua allows 200 calls of C functions.
+/// Up to this depth of nested calls, a script is safely below Lua's limit of 200 C calls and needs no test.
 const SHALLOW_LEVELS: usize = 100;
-/// How many nested calls must be possible where the memory limit is off.
+/// How many more nested calls Lua must still allow before the memory limit is turned off.
 const SPARE_LEVELS: usize = 10;
 
 /// The state that the callbacks of one VM share.
@@ -32,7 +32,7 @@ pub(super) struct Api<'a> {
     /// Set when an error has ended the script: whether the error statistics already include it.
     pub(super) failure: Cell<Option<bool>>,
     random: Random,
-    /// Reading its field `n` takes `n` nested calls.
+    /// A table that tests the remaining call depth: reading its field `n` makes `n` nested calls.
     nest: Table,
     /// More calls may be nested than the stack shows: a script has made a coroutine, or has called `load`.
     hides_calls: Cell<bool>,
@@ -114,9 +114,9 @@ impl<'a> Api<'a> {
 
     /// Turns the memory limit off for Rust code that a script has called.
     ///
-    /// An error of Lua would then skip the rest of this code, with its destructors. The only error that is left is that
-    /// too many calls are nested: wherever memory is allocated, Lua may call the finalizer of garbage. So this returns an
-    /// error if the script is close to that limit.
+    /// A Lua error would skip the rest of that code, including its destructors. Without the limit, only a stack
+    /// overflow can still raise one, because any allocation may call a finalizer. So this returns an error if the
+    /// script is close to Lua's limit of nested calls.
     pub(super) fn remove_memory_limit(&self, lua: &Lua) -> mlua::Result<()> {
         if self.hides_calls.get() || lua.inspect_stack(SHALLOW_LEVELS, |_| ()).is_some() {
             let nested = self.nest.get::<bool>(SPARE_LEVELS);
@@ -125,7 +125,7 @@ impl<'a> Api<'a> {
         lua.set_memory_limit(0).map(drop)
     }
 
-    /// A script does something that nests calls without a trace on the stack.
+    /// Notes that the script may nest calls that the stack does not show, by a coroutine or by `load`.
     pub(super) fn note_hidden_calls(&self) {
         self.hides_calls.set(true);
     }
@@ -241,7 +241,7 @@ impl<'a> Api<'a> {
         Ok(())
     }
 
-    /// Decides who gets the changes of the next commands.
+    /// `redis.set_repl`: sets whether the log and the replicas get the changes of the next commands.
     fn set_change_targets(&self, args: &MultiValue) -> mlua::Result<()> {
         if args.len() != 1 {
             return Err(raise::reply("ERR redis.set_repl() requires one argument."));
@@ -354,7 +354,7 @@ fn sha1hex(lua: &Lua, args: &MultiValue) -> mlua::Result<Value> {
     Ok(Value::String(lua.create_string(text)?))
 }
 
-/// What both scripts and libraries that are being loaded find in the `redis` table.
+/// The part of the `redis` table that both scripts and loading libraries get: logging and the version.
 pub(super) fn log_and_version<'s, 'e>(
     lua: &Lua,
     scope: &'s Scope<'s, 'e>,

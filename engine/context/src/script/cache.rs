@@ -55,8 +55,8 @@ pub struct Scripts {
     pub is_running: bool,
     /// Scripts may call DEBUG: DEBUG SET-DISABLE-DENY-SCRIPTS.
     pub may_call_debug: bool,
-    /// A command that does not exist here, which a script of the log or of the primary has called. The script
-    /// cannot have made the same changes as before.
+    /// An unknown command that a script from the log or the primary has called. That script cannot have repeated its
+    /// original changes.
     pub unknown_command: Option<Box<[u8]>>,
     /// The slow script that blocks the server, if any.
     pub busy: Option<BusyScript>,
@@ -129,7 +129,7 @@ impl Scripts {
         sources + self.len() * (size_of::<Script>() + size_of::<(Sha, ScriptId)>())
     }
 
-    /// The VM that has the code of `callee`. It is not there while something runs in it.
+    /// The VM that has the code of `callee`. `None` while the executor runs something in it.
     pub const fn vm_of(&mut self, callee: &Callee) -> &mut Option<Box<LuaVm>> {
         match callee {
             Callee::Script(_) => &mut self.vm,
@@ -137,7 +137,7 @@ impl Scripts {
         }
     }
 
-    /// What error messages call `callee`: the SHA1 of a script, or the name of a function.
+    /// The name of `callee` in error messages: the SHA1 of a script, or the name of a function.
     #[must_use]
     pub fn name_of(&self, callee: &Callee) -> String {
         match callee {
@@ -270,7 +270,7 @@ impl Scripts {
                 Err([before, &reason].concat())
             }
             None => {
-                // The compiled scripts were lost with the VM: they are compiled again when called.
+                // The compiled scripts were lost with the VM, so the cache is emptied: clients must send them again.
                 self.flush();
                 Err(no_vm())
             }
@@ -354,7 +354,8 @@ impl Scripts {
         Ok(vm)
     }
 
-    /// The VM with the code of `callee` has failed. The code is compiled again when it is called.
+    /// Discards the failed VM of `callee`. For a script this empties the cache; functions are compiled again when
+    /// called.
     pub fn forget_failed_vm(&mut self, callee: &Callee) {
         match callee {
             Callee::Script(_) => self.flush(),

@@ -6,11 +6,12 @@ use super::libraries::{double, format_general};
 use dovetail_resp::{Protocol, Reply};
 use mlua::{Lua, LuaString, Table, Value};
 
-/// How many Lua values the conversion may refer to at a time. It refers to one for each array around the
-/// current value, and to [`PAIR_VALUES`] for each map or set. Lua's stack has room for 8000, and this VM refers to
-/// some dozens all the time.
+/// How many references to Lua values the conversion may hold at a time: one for each enclosing array, and
+/// [`PAIR_VALUES`] for each enclosing map or set. Lua's stack has room for 8000, and the VM always holds a few
+/// dozen.
 const VALUES_HELD_MAX: usize = 7900;
-/// A map or set, the key and the value that are being converted, and the key from which the iteration goes on.
+/// The references held for a map or set: the table, the current key and value, and the key from which the iteration
+/// continues.
 const PAIR_VALUES: usize = 4;
 /// How many values the reply of a script may have.
 const REPLY_VALUES_MAX: usize = 1 << 25;
@@ -411,7 +412,7 @@ fn number_of(value: mlua::Integer) -> f64 {
     }
 }
 
-/// The pairs of a table. Refers to one pair at a time: references to Lua values are few.
+/// Iterates over the pairs of a table. Holds only one pair at a time, because references to Lua values are limited.
 fn pairs_of(table: &Table) -> impl Iterator<Item = (Value, Value)> {
     table.pairs::<Value, Value>().map_while(Result::ok)
 }

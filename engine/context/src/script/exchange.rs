@@ -45,12 +45,12 @@ pub enum ScriptOutcome {
     Replied,
     /// The reply of the script is in `result` and is an error.
     RepliedError {
-        /// A command's error that was counted when the command failed.
+        /// Whether the error statistics already include the error, because a command failed with it.
         counted: bool,
     },
     /// An error ended it; the error line is in `text`.
     Failed {
-        /// A command's error that was counted when the command failed.
+        /// Whether the error statistics already include the error, because a command failed with it.
         counted: bool,
     },
 }
@@ -61,7 +61,7 @@ pub struct NestedErrors {
     /// How many of them are already in the error statistics, because a command of the script failed
     /// with them.
     pub counted: u64,
-    /// The first words of the others, for the error statistics.
+    /// The first word of each error that the error statistics do not include yet.
     pub uncounted: Vec<Box<[u8]>>,
 }
 
@@ -151,8 +151,8 @@ pub struct Registration {
     pub description: Option<Vec<u8>>,
     /// The flags of the function.
     pub flags: Declared,
-    /// The function uses variables of its library and may keep its tables of keys and arguments there, so that they
-    /// cannot be filled again for the next call.
+    /// The function uses variables of its library, and may store its tables of keys and arguments in them. So these
+    /// tables cannot be reused for the next call.
     pub may_keep_arguments: bool,
 }
 

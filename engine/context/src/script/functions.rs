@@ -52,7 +52,7 @@ pub struct Library {
     pub functions: Vec<Rc<Function>>,
 }
 
-/// What happens to the libraries that exist when others are added.
+/// What happens to the existing libraries when others are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePolicy {
     /// The existing libraries stay. A new one may not have the name of one of them.
@@ -117,7 +117,7 @@ impl Functions {
         self.libraries.values()
     }
 
-    /// An empty set that can take the place of this one.
+    /// An empty set of libraries that can replace this one.
     #[must_use]
     pub fn successor(&self) -> Self {
         Self::new(self.seed)
@@ -219,7 +219,7 @@ impl Functions {
             self.by_name.clear();
             self.forget(old.values());
         }
-        // All of them first: a function may move from one library to another.
+        // Delete all replaced libraries before adding any: a function may move from one library to another.
         for name in libraries.keys() {
             self.delete(name);
         }
@@ -236,7 +236,7 @@ impl Functions {
         Ok(())
     }
 
-    /// Whether no other library has the names of these libraries and of their functions.
+    /// Checks that the names of these libraries and of their functions do not conflict with existing ones.
     fn check_names(
         &self,
         libraries: &BTreeMap<Bytes, Library>,

@@ -31,7 +31,8 @@ pub const MEMORY_BYTES_MAX: usize = 1 << 30;
 /// The memory that a hook may use beyond what is in use.
 const SPARE_BYTES: usize = 1 << 20;
 
-/// What a VM runs. Scripts find their keys and arguments in global variables, functions get them from their caller.
+/// Whether a VM runs scripts or functions. Scripts find their keys and arguments in global variables; functions get
+/// them as parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Environment {
     /// The scripts of EVAL.
@@ -156,7 +157,8 @@ impl EngineLink<'_> {
             return self.hurry(lua);
         }
         match self.interval.get() {
-            // Also if the number stays: each Lua coroutine has its own, and this one may have an older one.
+            // Set the interval even if it is unchanged: each Lua coroutine has its own, and this one may still have
+            // an old value.
             Some(every) => self.tick_every(lua, pace::INSTRUCTIONS_MAX.min(every * 2)),
             None => Ok(()),
         }
@@ -203,8 +205,8 @@ fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<
     })
 }
 
-/// Calls a function of the registry. The limit stays on, so that errors cannot skip the code of the hook, but it leaves
-/// some memory for the call.
+/// Calls a function in the Lua registry from a hook. The memory limit stays on, so that errors cannot skip the
+/// hook's code, but is set to leave spare memory for the call.
 pub(super) fn call_from_hook(lua: &Lua, name: &str, args: impl IntoLuaMulti) -> mlua::Result<()> {
     lua.set_memory_limit(lua.used_memory() + SPARE_BYTES)?;
     let function = lua.named_registry_value::<Function>(name);
@@ -328,8 +330,8 @@ fn run_vm(
     })
 }
 
-/// What the loop of the prelude runs next, with the tables of its keys and arguments, and whether it is a library to
-/// load. Nothing: the VM ends. No tables: the previous tables were filled again.
+/// The next work for the loop of the prelude: the function, the tables of its keys and arguments, and whether it is
+/// a library to load. Without a function, the VM ends. Without tables, the previous ones were refilled.
 type NextScript = (Option<Function>, Option<Table>, Option<Table>, bool);
 
 /// Bytes in a form that mlua can push to Lua's stack; UTF-8 text is pushed without an extra copy.

@@ -47,8 +47,8 @@ pub struct BusyScript {
     pub is_killed: bool,
     /// A client debugs the script: the other clients wait until that is over.
     pub is_debugged: bool,
-    /// The current time. Only TIME shows it, because a script may wait for it. For the other commands of the script
-    /// the time stands still.
+    /// The current time. Only TIME returns it, because a script may wait for the clock to advance. The script's
+    /// other commands see a frozen time.
     pub now: Now,
     /// What FUNCTION STATS shows. `None` for a script.
     pub function: Option<BusyFunction>,
@@ -107,7 +107,7 @@ impl ScriptRun {
         matches!(self.callee, Callee::Script(_))
     }
 
-    /// What makes its VM begin. `restarts_random` is that of [`Resume::Run`].
+    /// The message that makes the VM start this run. For `restarts_random`, see [`Resume::Run`].
     #[must_use]
     pub fn begin(&self, protocol: Protocol, restarts_random: bool) -> Resume {
         let (id, may_keep_arguments) = match &self.callee {

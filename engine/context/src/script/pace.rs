@@ -36,7 +36,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// The function has made `done` steps since its beginning. An error if the script is killed.
+    /// Notes that the function has made `done` steps in total, and yields a tick if one is due. An error if the
+    /// script is killed.
     #[inline]
     pub(super) fn reach(&mut self, done: usize) -> mlua::Result<()> {
         if done < self.next_tick {
@@ -47,7 +48,8 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// The script gets a string of `len` bytes from a function. An error if the script is killed.
+/// Notes that a function gives the script a string of `len` bytes; a long one makes ticks more frequent. An error if
+/// the script is killed.
 pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
     match len < LONG_BYTES {
         true => Ok(()),

@@ -136,7 +136,7 @@ fn place_of_caller(lua: &Lua) -> String {
     }
 }
 
-/// The level of the function that the script has called: the running one, or the one of the prelude that uses it.
+/// The stack level of the function that the script has called: the running function, or its wrapper in the prelude.
 fn called_level(lua: &Lua) -> usize {
     let is_prelude = |level: &usize| {
         let is_prelude = lua.inspect_stack(*level, |debug| {
@@ -198,7 +198,8 @@ pub(super) fn with_script_position(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Replaces the name in `bad argument #1 to 'name' (...)`: the prelude has called the function by another one.
+/// Replaces the name in `bad argument #1 to 'name' (...)`, because the prelude has called the function by another
+/// name.
 fn with_function_name(text: &[u8], name: &str) -> Vec<u8> {
     let mut parts: Vec<&[u8]> = text.splitn(3, |byte| *byte == b'\'').collect();
     if text.starts_with(b"bad argument #") && parts.len() == 3 {

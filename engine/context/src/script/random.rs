@@ -31,7 +31,7 @@ const _: () = assert!(
 );
 
 impl Random {
-    /// Begins a script. The seed of another one does not count: it could choose the numbers of this one.
+    /// Undoes the `math.randomseed` of an earlier script, so that no script can choose the numbers of the next one.
     pub(super) fn begin(&self) {
         if let Some(state) = self.shared.take() {
             self.state.set(state);

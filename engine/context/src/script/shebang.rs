@@ -6,7 +6,7 @@ use dovetail_resp::words;
 /// The flags that a script or a function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Declared {
-    /// The script has such a line. Functions always declare their flags, even if there are none.
+    /// The script has a `#!` line. Always true for functions, even without flags.
     pub any: bool,
     /// `no-writes`: it may not write.
     pub no_writes: bool,
@@ -118,7 +118,7 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     let (engine, options) = words
         .split_first()
         .map_or((&b""[..], &[][..]), |(first, rest)| {
-            // The first word has the marks: without an engine it is only them.
+            // The first word is `#!` followed by the name of the engine, which may be empty.
             (first.strip_prefix(b"#!").unwrap_or_default(), rest)
         });
     let mut name = None;

@@ -32,7 +32,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
 use std::collections::VecDeque;
 
-/// How long the target may use the permission to take over, from its request on.
+/// How long the target's permission to take over the slots is valid, counted from when it asked.
 pub const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
 
 /// What this node does in a job.
@@ -110,7 +110,7 @@ impl Stage {
 /// A move of slots from one node to another.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// The name by which clients of this node ask for it.
+    /// The id by which clients of this node refer to the job.
     pub id: NodeId,
     /// The name that both nodes use.
     pub name: NodeId,
@@ -138,7 +138,7 @@ pub struct Job {
     pub pause: Micros,
     /// The connection of the source, if this node is the target.
     pub conn: Option<ConnId>,
-    /// The target only copies what its own primary receives.
+    /// This node is a replica of the target, and only copies the keys that its primary receives.
     pub is_inherited: bool,
 }
 
@@ -191,9 +191,10 @@ pub struct SlotMigrations {
     running: usize,
     /// A command has added or ended jobs: the executor must look at them.
     pub has_news: bool,
-    /// The replicas have heard that this node is about to own a slot, but it is not: they must hear again what is open.
+    /// The replicas were told that this node is about to own a slot, but that did not happen. The open imports must
+    /// be announced to them again.
     pub has_misled_replicas: bool,
-    /// The state of the keys that moves have left here.
+    /// For each slot, the state of the keys that moves have left on this node.
     pub slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub flushes: VecDeque<u16>,
@@ -280,8 +281,9 @@ impl SlotMigrations {
         self.has_news = true;
     }
 
-    /// This node follows another primary than before. That one decides what happens to the keys that were arriving. If this
-    /// node replaces it before, they may exist nowhere else: the former primary may have taken the slots over at the end.
+    /// Ends all imports because this node now follows another primary, which decides about the keys that have
+    /// arrived. The keys are kept: the former primary may have taken the slots over, so this node may have the only
+    /// copy if it is promoted first.
     pub fn leave_imports(&mut self, unix_ms: u64) {
         let arriving = self.running().filter(|job| job.has_keys());
         let arriving: SlotSet = arriving.flat_map(|job| job.slots.iter()).collect();
@@ -289,7 +291,7 @@ impl SlotMigrations {
         self.slots.apply(SlotEvent::Interrupted, arriving.iter());
     }
 
-    /// Keys of a slot begin to arrive. Nothing is left there of a former move.
+    /// Marks `slot` as empty before its keys arrive: no keys of an earlier move remain.
     pub fn expect_keys(&mut self, slot: u16) {
         self.has_news |= self.slots.apply(SlotEvent::Emptied, [slot]);
     }

@@ -8,7 +8,7 @@ use dovetail_cluster::SlotSet;
 /// The state of the keys that this node stores for a hash slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotState {
-    /// Nothing is left of a move that has ended.
+    /// The normal state: no keys are left over from a move.
     Settled,
     /// The keys belong to another node, and are being deleted.
     Emptying,
@@ -115,7 +115,7 @@ impl SlotTable {
         has_changed
     }
 
-    /// Forgets the keys of other nodes: the primary says anew which there are.
+    /// Resets the slots whose keys belong to other nodes, because the primary announces them again.
     pub fn forget_foreign(&mut self) {
         let foreign: Vec<u16> = self.emptying.iter().chain(self.orphaned.iter()).collect();
         self.apply(SlotEvent::Emptied, foreign);

@@ -1,9 +1,11 @@
-//! What the source knows about the keys of the target: which of them it has, and so which changes it must get.
+//! The source's record of which keys the target already has, and so which changes the target must get.
 //!
-//! Shape: the slots are sent one after the other, and the keys of each in the order of a scan. A key is sent as it is at that
-//! moment, and then its changes follow. No change of a key that is still to be sent may follow, because the value already has
-//! it. A large key is sent in parts, and its writers wait meanwhile. If it changes nevertheless, it is sent again.
-//! Invariant: a key that the target lacks, or has in an older state, is in `missing`, is `begun`, or was not read yet.
+//! Shape: the slots are sent one after the other, and the keys of each in scan order. A key is sent with its current
+//! value, and its later changes follow. Changes of a key that is not sent yet are skipped, because its value will
+//! include them. A large key is sent in parts, and its writers wait meanwhile. If it changes nevertheless, it is
+//! sent again.
+//! Invariant: a key that the target lacks, or has in an older state, is in `missing`, is `begun`, or was not read
+//! yet.
 
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
@@ -14,7 +16,7 @@ use std::collections::BTreeMap;
 /// A key and its database.
 type KeyName = (DbIndex, Vec<u8>);
 
-/// A place in the order in which the keys are read.
+/// A position in the scan that reads the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The slot.
@@ -39,18 +41,18 @@ pub struct ChangedKey<'a> {
 enum Presence {
     /// The key is not in a slot that moves.
     Foreign,
-    /// It will be found when its place is read.
+    /// The scan has not reached the key yet.
     Unread,
     /// It was read, and must be sent.
     Missing,
-    /// The target has it, and all its changes.
+    /// The target has the key, and all its changes.
     Sent,
 }
 
 /// What the source does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send the keys from this place on, then call [`Transfer::advance`].
+    /// Send the keys from this scan position on, then call [`Transfer::advance`].
     Read(Place),
     /// Send this key as it is now.
     Send {
@@ -71,11 +73,11 @@ pub struct Transfer {
     slots: SlotSet,
     /// The slots that were not read completely, the next one last.
     unread: Vec<u16>,
-    /// The place in that slot that is read next.
+    /// The database and the cursor at which the scan of the current slot continues.
     next: (DbIndex, u64),
     /// Keys that the target lacks, and whether it may have an older value of them.
     missing: BTreeMap<KeyName, bool>,
-    /// The key of which the target has a part, and where the next part begins.
+    /// The key that is partly sent, and where its next part begins.
     begun: Option<(KeyName, PartStart)>,
 }
 
@@ -106,7 +108,7 @@ impl Transfer {
         self.missing.is_empty() && self.unread.is_empty() && self.begun.is_none()
     }
 
-    /// The slot of the key of which the target has only a part. Clients must not write to it.
+    /// The slot of the key that is partly sent. Clients must not write to that slot.
     #[must_use]
     pub fn begun_slot(&self) -> Option<u16> {
         self.begun.as_ref().map(|((_, key), _)| slot_of(key))
@@ -133,8 +135,8 @@ impl Transfer {
         Some(Place { slot, db, cursor })
     }
 
-    /// The target has all keys before `cursor` that were not given to [`Self::send_later`]. 0 is the end of the database, of
-    /// which there are `databases`.
+    /// Moves the scan to `cursor`: all keys before it were sent or given to [`Self::send_later`]. Cursor 0 moves on
+    /// to the next of the `databases`, and after the last one to the next slot.
     pub fn advance(&mut self, cursor: u64, databases: usize) {
         self.next.1 = cursor;
         if cursor == 0 {
@@ -146,12 +148,12 @@ impl Transfer {
         }
     }
 
-    /// This key was read, and the target does not have it yet.
+    /// Queues a key that the scan has passed, but that was not sent yet.
     pub fn send_later(&mut self, key: KeyName) {
         self.missing.insert(key, false);
     }
 
-    /// The target has this key up to `from`.
+    /// Notes that the key is partly sent, and that its next part begins at `from`.
     pub fn continue_later(&mut self, key: KeyName, from: PartStart) {
         debug_assert!(
             self.begun.is_none(),
@@ -167,14 +169,15 @@ impl Transfer {
             keys.any(|key| key.place.db == *db && key.name == name)
         };
         if let Some((key, _)) = self.begun.take_if(|begun| is_begun(begun)) {
-            // Its parts would not belong together.
+            // The partly sent key has changed, so send it again from the start.
             self.missing.insert(key, true);
         }
         let presences: Vec<Presence> = keys.iter().map(|key| self.presence(key)).collect();
         if presences.iter().all(|it| *it == Presence::Sent) {
             return !presences.is_empty();
         }
-        // The target cannot repeat a command on keys of which it has only some: it gets their values instead.
+        // The target has only some of the command's keys, so it cannot replay the command. Send those keys again
+        // instead.
         for (key, presence) in keys.iter().zip(&presences) {
             if *presence == Presence::Sent {
                 let name = (key.place.db, key.name.to_vec());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// Changed keys by database, each with its writer.
 pub type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
 
-/// Who has changed a key in this turn.
+/// The client that has changed a key in this turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// Only this client.
@@ -26,7 +26,7 @@ struct Audience {
     changed: ChangedKeys,
 }
 
-/// What the clients of one prefix must be told at the end of a turn.
+/// The changed keys of one prefix, and the clients to tell at the end of the turn.
 #[derive(Debug)]
 pub struct Broadcast {
     /// The clients, in the order of their CLIENT IDs.

@@ -23,7 +23,7 @@ use std::rc::Rc;
 /// The channel of messages for RESP2 connections.
 pub const CHANNEL: &str = "__redis__:invalidate";
 
-/// The memory of a prefix beside its two texts: its places in two trees, and the tree of its clients.
+/// The memory of a prefix besides the two copies of its text: its entries in two trees, and the tree of its clients.
 const PREFIX_BYTES: usize = 320;
 
 /// Of which keys a client is told.
@@ -50,7 +50,7 @@ pub struct Options {
     pub redirect: Option<u64>,
 }
 
-/// Whether the keys that a client reads are an exception from the rule of its mode, because of CLIENT CACHING.
+/// Whether CLIENT CACHING overrides the client's OPTIN or OPTOUT default, and for which request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exception {
     /// No.
@@ -118,7 +118,7 @@ impl CachingClient {
         };
     }
 
-    /// Call when a request that has begun must wait: it begins again later.
+    /// Call when a request is postponed after it has begun, so that CLIENT CACHING still applies when it runs again.
     pub fn postpone_request(&mut self) {
         if self.exception == Exception::Now {
             self.exception = Exception::Next;
@@ -139,7 +139,7 @@ pub struct Tracking {
 }
 
 impl Tracking {
-    /// No client keeps copies. The table of read keys will take its memory from `pages`.
+    /// A state without tracking clients. The table of read keys will take its memory from `pages`.
     #[must_use]
     pub fn new(seed: u64, pages: Rc<dyn PageSource>) -> Self {
         Self {
@@ -156,7 +156,7 @@ impl Tracking {
         !self.clients.is_empty()
     }
 
-    /// The number of clients that keep copies.
+    /// The number of clients that use CLIENT TRACKING.
     #[must_use]
     pub fn clients(&self) -> usize {
         self.clients.len()
@@ -173,8 +173,8 @@ impl Tracking {
         self.clients.get_mut(&conn)
     }
 
-    /// The CLIENT ID of the connection that gets the messages for a client; 0: the client itself, -1: it keeps no
-    /// copies.
+    /// The CLIENT ID of the connection that gets a client's invalidation messages; 0 for the client itself, -1 if
+    /// tracking is off.
     #[must_use]
     pub fn redirect(&self, conn: ConnId) -> i64 {
         self.get(conn).map_or(-1, |client| {
@@ -253,13 +253,13 @@ impl Tracking {
         let staying = staying.map(|client| client.number);
         let readers = self.read_keys.take(db, key, staying);
         let conns = readers.iter().filter_map(|it| self.by_number.get(it));
-        // A client that has changed to broadcast mode has given up what it has read before.
+        // A client that has switched to broadcast mode is no longer told about the keys that it read before.
         let reads = |conn: &ConnId| self.get(*conn).is_some_and(|it| !it.is_broadcast());
         conns.copied().filter(reads).collect()
     }
 
-    /// Forgets all keys of these databases, and returns the clients that may have copies of some, by CLIENT ID. A
-    /// client that has read keys of other databases only is not returned, because it would lose those.
+    /// Forgets all keys of these databases, and returns the clients that may have cached some, by CLIENT ID. Clients
+    /// that have read only other databases are left out, because they would drop their cache for nothing.
     pub fn take_readers_of_dbs(&mut self, dbs: &[DbIndex]) -> Vec<ConnId> {
         for db in dbs {
             self.read_keys.clear_db(*db);
@@ -300,7 +300,8 @@ impl Tracking {
     }
 }
 
-/// Gives a client its number. Another one may have it already if four billion clients have connected since.
+/// Assigns a free reader number to a client: the lower half of its CLIENT ID, or the next free number if that is
+/// taken.
 fn take_number(
     taken: &mut Map<ReaderNumber, ConnId>,
     client_id: u64,

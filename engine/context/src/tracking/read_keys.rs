@@ -15,7 +15,7 @@ use std::rc::Rc;
 pub type ReaderNumber = u32;
 
 const NUMBER_BYTES: usize = size_of::<ReaderNumber>();
-/// From this number of readers on, those that have disconnected are removed whenever the list has doubled.
+/// Once a key has this many readers, disconnected ones are removed each time its list has doubled.
 const READERS_CHECKED_MIN: usize = 16;
 /// [`ReadKeys::check`] looks at every key only up to this number: tests call it after each turn.
 const CHECKED_KEYS_MAX: usize = 256;
@@ -91,7 +91,7 @@ impl ReadKeys {
         self.all().map(|db| db.store.memory()).sum()
     }
 
-    /// Loads the place of a key into the processor's cache.
+    /// Prefetches the key's entry in the table into the processor's cache.
     #[inline]
     pub fn prefetch(&self, db: DbIndex, key: &Key<'_>) {
         if let Some(Some(db)) = self.dbs.get(db.index()) {
@@ -140,7 +140,7 @@ impl ReadKeys {
         }
     }
 
-    /// Forgets a key for all its readers except `staying`. Returns those that have forgotten it.
+    /// Removes all readers of a key except `staying`, and returns the removed ones.
     pub fn take(
         &mut self,
         db: DbIndex,
@@ -172,7 +172,7 @@ impl ReadKeys {
     #[must_use]
     pub fn sample(&self, random: u64) -> Option<KeyName> {
         let len = u64::try_from(self.len()).ok().filter(|len| *len > 0)?;
-        // Each database is chosen as often as its share of the keys asks for.
+        // Choose a database with a probability proportional to its number of keys.
         let mut place = random % len;
         for (index, db) in (0..).map(DbIndex).zip(&self.dbs) {
             let Some(db) = db else { continue };

@@ -16,13 +16,13 @@ const MASK: u64 = HOURS as u64 - 1;
 const SECS_PER_HOUR: u64 = 3600;
 /// A clock that has been idle for longer than this is converted to hours.
 pub(super) const RECENT_SECS: u64 = 4 * SECS_PER_HOUR;
-/// Bits for fractions of a second in fine clocks.
+/// The number of bits for fractions of a second, in times that are finer than seconds.
 const FRACTION_BITS: u32 = 16;
 /// The initial LFU counter, as in Redis: it protects a new key from immediate eviction.
 const FREQUENCY_INITIAL: u16 = 5;
 const COUNTER_MASK: u16 = 0xff;
-/// The low bits of a mark that count hits, under policies that also store an age. The other bits are part
-/// of the clock.
+/// The low bits of a mark that count hits, under policies that also store an age. The other bits of the mark add
+/// fractions of a second to the access clock.
 const HITS_MASK: u16 = 0x3f;
 /// The hit counter rises by this many steps when the number of hits doubles.
 const STEPS_PER_DOUBLING: f64 = 4.0;
@@ -55,8 +55,8 @@ pub(super) fn idle_secs(clock: u16, now_secs: u64) -> u64 {
     }
 }
 
-/// The second of the last use. The result does not change with `now_secs` until [`refreshed_clock`]
-/// converts the clock.
+/// The time of the key's last use, in seconds. The result does not change with `now_secs` until [`refreshed_clock`]
+/// converts the clock to hours.
 fn last_used_secs(clock: u16, now_secs: u64) -> u64 {
     let idle = idle_secs(clock, now_secs);
     let now = match clock & HOURS {
@@ -204,7 +204,7 @@ impl AccessTracker {
         }
     }
 
-    /// The hits that the mark counts for policies with [`Touch::Count`].
+    /// The number of hits stored in `mark` if the policy uses [`Touch::Count`]; else 0.
     pub(super) fn policy_hits(&self, mark: u16) -> u16 {
         match self.touch.get() {
             Touch::Count { most } => mark & most,

@@ -1,9 +1,9 @@
 //! Captures the whole dataset as it is at one instant, while commands go on changing it.
 //!
-//! Shape: the store of each database shows its records in steps, or before they change (`dovetail_memory::Capture`). The
-//! contents of a flushed database stay until they are captured. Swapped databases keep the numbers that they had at the
-//! instant.
-//! Invariant: at most one value of all databases is captured in part.
+//! Shape: the store of each database passes its records to the receiver in steps, or just before they change
+//! (`dovetail_memory::Capture`). The contents of a flushed database stay until they are captured. Swapped databases
+//! keep the numbers that they had when the capture began.
+//! Invariant: across all databases, at most one value is partly captured at a time.
 
 use super::Entry;
 use super::common::Common;
@@ -12,21 +12,21 @@ use dovetail_base::DbIndex;
 use dovetail_memory::{Body, Capture};
 use std::rc::Rc;
 
-/// Gets the records of all databases, each once.
+/// The receiver of a capture: it gets each record of all databases once.
 pub trait DatasetCapture {
-    /// Takes a record that the database `db` had at the instant. Expired ones are included.
+    /// Takes a record that the database `db` had when the capture began, even an expired one.
     fn take(&self, db: DbIndex, entry: Entry<'_>);
     /// Takes the next part of a record with a long value, and returns whether it was the last one. Until then, `take` may get
     /// other records.
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
 }
 
-/// Passes on the records of one database.
+/// Forwards the captured records of one database to the [`DatasetCapture`].
 pub(super) struct DbCapture {
     db: DbIndex,
     to: Rc<dyn DatasetCapture>,
     common: Rc<Common>,
-    /// The time of the instant, in unix milliseconds: what has expired since is still there.
+    /// When the capture began, in unix milliseconds. Data that expires later is still captured.
     at_ms: u64,
 }
 
@@ -42,7 +42,7 @@ impl DbCapture {
         }
     }
 
-    /// Calls `take` while the clock shows the instant.
+    /// Calls `take` with the clock set back to the time when the capture began.
     fn at_instant<R>(&self, take: impl FnOnce() -> R) -> R {
         let now_ms = self.common.clock.replace(self.at_ms);
         let taken = take();

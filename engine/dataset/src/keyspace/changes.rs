@@ -23,7 +23,7 @@ use std::rc::Rc;
 /// A key with its database.
 pub type KeyName = (DbIndex, Box<[u8]>);
 
-/// Something that has happened to a key, with what its reader needs.
+/// One thing that has happened to a key, with the data that the executor needs to pass it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A key that this client watches has changed: its next EXEC must fail.
@@ -34,9 +34,9 @@ pub enum Change {
     ElementsExpired(ExpiredElements),
     /// The server itself has removed a key together with its hash slot. The log and the replicas must remove it as well.
     Dropped(KeyName),
-    /// A key has changed of which a client may have a copy.
+    /// A key has changed that a client may have cached (client-side caching).
     Changed(KeyName),
-    /// All keys of a database are gone, or others have taken their place.
+    /// The whole contents of a database were removed or replaced.
     Replaced(DbIndex),
 }
 
@@ -54,7 +54,7 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
-    /// Whether the server itself has removed the key. No recorded command repeats that, so the log and the
+    /// Whether the server itself has removed the key. No recorded command causes that removal, so the log and the
     /// replicas need a DEL.
     #[must_use]
     pub fn is_removal(&self) -> bool {
@@ -71,8 +71,8 @@ pub(super) struct Changes {
     /// Expired keys that lookups found. A lookup cannot change the store: the keyspace removes them when
     /// the executor reads the changes.
     expired_found: RefCell<Vec<KeyName>>,
-    /// Changed keys that blocked clients wait for, with the order of their first changes. They are read
-    /// later than the list: when the whole transaction or script has ended.
+    /// Changed keys that blocked clients wait for, each with a number that orders them by first change. The executor
+    /// reads them later than the other changes: when the whole transaction or script has ended.
     ready: RefCell<BTreeMap<KeyName, usize>>,
     /// See [`super::Keyspace::collect_until_end_of_turn`].
     is_collecting: Cell<bool>,
@@ -100,7 +100,7 @@ impl Changes {
         !self.expired_found.borrow().is_empty()
     }
 
-    /// The expired keys that lookups found. A key that was found several times is there several times.
+    /// Takes the expired keys that lookups found. A key appears once for each time it was found.
     pub(super) fn take_expired_found(&self) -> Vec<KeyName> {
         let keys = self.expired_found.take();
         self.update_flag();
@@ -160,9 +160,9 @@ pub(super) struct Observers {
     pub(super) watch: Watch,
     /// Blocked clients, by the keys that they wait for.
     pub(super) waiters: Waiters,
-    /// Clients keep copies of keys and want to know every change.
+    /// Whether clients cache keys (client-side caching), so that every change must be noted.
     has_copies: bool,
-    /// Whether any of the above wants to know about changes: the only test that most writes make.
+    /// Whether a client watches, waits for or caches any key. Most writes test only this flag.
     any: bool,
 }
 
@@ -178,13 +178,13 @@ impl Observers {
         }
     }
 
-    /// Whether a client watches a key, waits for one, or keeps copies of keys.
+    /// Whether a client watches a key, waits for one, or caches keys.
     #[inline]
     pub(super) fn has_any(&self) -> bool {
         self.any
     }
 
-    /// Call after each change of the clients.
+    /// Recomputes the flag `any`. Call it whenever a client begins or stops to watch, wait or cache.
     pub(super) fn note_clients(&mut self) {
         self.any = self.watch.len() + self.waiters.len() > 0 || self.has_copies;
     }
@@ -194,7 +194,7 @@ impl Observers {
         self.note_clients();
     }
 
-    /// A key was created, changed or removed.
+    /// Notes that `key` was created, changed or removed, for the clients that watch, wait for or cache it.
     #[inline]
     pub(super) fn key_changed(&self, key: &[u8]) {
         if self.has_any() {
@@ -202,7 +202,7 @@ impl Observers {
         }
     }
 
-    /// A command has given a key a deadline.
+    /// Notes that a command has given `key` a deadline. Only a writable replica keeps such notes.
     #[inline]
     pub(super) fn deadline_set(&self, key: &[u8], at: u64) {
         self.common.note_deadline(self.db, key, at);
@@ -219,7 +219,7 @@ impl Observers {
         self.copies_changed(key);
     }
 
-    /// A key has changed in a way that concerns only clients with copies of it.
+    /// Notes a change of `key` only for the clients that may have cached it.
     pub(super) fn copies_changed(&self, key: &[u8]) {
         if self.has_copies {
             let name = (self.db, key.into());
@@ -227,7 +227,8 @@ impl Observers {
         }
     }
 
-    /// A command has replaced the whole value of a key. The tags name the types of both values.
+    /// Adds the enabled notifications for a command that has replaced the whole value of `key`. The tags name the
+    /// types of the old and the new value.
     #[cold]
     pub(super) fn overwritten(&self, key: &[u8], old_tag: u8, tag: u8) {
         let has_changed = kind_of_tag(old_tag) != kind_of_tag(tag);
@@ -246,15 +247,15 @@ impl Observers {
         }
     }
 
-    /// All keys of the database are gone, or others take their place.
+    /// Notes for client-side caching that the whole contents of the database are removed or replaced.
     pub(super) fn all_replaced(&self) {
         if self.has_copies {
             self.common.changes.add(Change::Replaced(self.db));
         }
     }
 
-    /// Expired elements of a key were removed, the last of which expired at `latest`. Clients that have watched the key
-    /// only since then see no difference.
+    /// Notes that expired elements of `key` were removed; the last of them expired at `latest`. Clients that began
+    /// to watch the key after that see no difference, so their EXEC does not fail.
     pub(super) fn elements_expired(&self, key: &[u8], latest: u64) {
         for conn in self.watch.watchers_before(key, latest) {
             self.common.changes.add(Change::Watched(conn));
@@ -264,7 +265,7 @@ impl Observers {
         }
     }
 
-    /// Many keys have changed at once: those for which `has_changed` returns true.
+    /// Notes a change of each watched or awaited key for which `has_changed` returns true.
     pub(super) fn keys_changed(&self, has_changed: &dyn Fn(&[u8]) -> bool) {
         for conn in self.watch.watchers_where(has_changed) {
             self.common.changes.add(Change::Watched(conn));
@@ -276,7 +277,7 @@ impl Observers {
         }
     }
 
-    /// Notes a key that blocked clients wait for.
+    /// Notes that `key` has changed, so that the clients blocked on it are tried again.
     pub(super) fn key_ready(&self, key: &[u8]) {
         debug_assert!(self.waiters.has(key), "no client waits for the key");
         let changes = &self.common.changes;
@@ -286,7 +287,7 @@ impl Observers {
         changes.is_unread.set(true);
     }
 
-    /// Asserts that no queue is left behind without clients.
+    /// Asserts that every queue of a key has at least one client.
     pub(super) fn check(&self) {
         self.watch.check();
         self.waiters.check();
@@ -294,7 +295,7 @@ impl Observers {
         assert_eq!(self.any, any, "whether changes are noted");
     }
 
-    /// A lookup found that the key has expired.
+    /// Notes that a lookup found `key` expired, so that the keyspace removes it later.
     #[cold]
     pub(super) fn expired_found(&self, key: &[u8]) {
         let changes = &self.common.changes;

@@ -1,4 +1,4 @@
-//! What must be true of the databases between two turns. Only tests call these functions.
+//! Checks the invariants that the databases must meet between two turns. Only tests call these functions.
 
 use super::{Db, Keyspace, Watched};
 use dovetail_base::{ConnId, DbIndex};
@@ -28,8 +28,8 @@ impl Keyspace {
         }
     }
 
-    /// Asserts that no work of a command is left, and that the clients which watch and wait for keys are
-    /// those that say so: `watched` and `waiters`.
+    /// Asserts that no command has left unfinished work, and that the databases list the same watching and blocked
+    /// clients as `watched` and `waiters`, which come from the clients' own state.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// Values with more allocations than this are destroyed in slices.
 const ALLOCATIONS_AT_ONCE: usize = 64;
 
-/// How long it took to destroy the largest value of an expired key, and of an evicted one, in nanoseconds.
+/// The longest times that destroying the value of an expired key and of an evicted key took, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlowestRemovals {
     /// Of the keys that have expired.
@@ -25,7 +25,7 @@ pub struct SlowestRemovals {
 pub(super) struct Common {
     /// Unix milliseconds.
     pub(super) now_ms: Cell<u64>,
-    /// The present time, for values: readers of an entry must know which of its elements have expired.
+    /// The current time, shared with the stores: code that reads a value needs it to hide expired elements.
     pub(super) clock: Rc<Cell<u64>>,
     /// See [`super::Keyspace::has_expired_elements`].
     pub(super) has_expired_elements: Cell<bool>,
@@ -76,7 +76,7 @@ impl Common {
         self.access.set_now(now.monotonic.0);
     }
 
-    /// Sets the time that decides what has expired; 0: nothing has.
+    /// Sets the time against which deadlines are compared. With 0, nothing counts as expired.
     pub(super) fn set_now_ms(&self, now_ms: u64) {
         self.now_ms.set(now_ms);
         self.clock.set(now_ms);
@@ -103,7 +103,7 @@ impl Common {
         }));
     }
 
-    /// A command has given `key` a deadline.
+    /// Notes that a command has given `key` a deadline, if this server is a writable replica.
     #[inline]
     pub(super) fn note_deadline(&self, db: DbIndex, key: &[u8], at: u64) {
         if let Some(noted) = &mut *self.own_deadlines.borrow_mut()

@@ -37,8 +37,8 @@ impl Contents {
 }
 
 impl Db {
-    /// Removes a key and returns its value and deadline. Watching clients are signalled. The change is
-    /// counted by [`Self::place`].
+    /// Removes a key, signals the clients that watch it, and returns its value and deadline. Does not count the
+    /// change: [`Self::place`] does.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
         let (tag, deadline) = (entry.tag(), entry.deadline());

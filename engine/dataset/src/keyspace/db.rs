@@ -24,7 +24,7 @@ use std::rc::Rc;
 /// [`Db::check_data`] looks at every key of a database only up to this size: tests call it after each turn.
 const CHECKED_KEYS_MAX: usize = 256;
 
-/// The message for a new key with a wrong hash.
+/// The assertion message for a new key whose hash is wrong.
 const LOST: &str = "no command would find the key again: its hash comes from another hasher";
 
 /// A key's record, read-only.
@@ -52,7 +52,7 @@ pub enum Stored {
     Replaced,
 }
 
-/// An empty store whose entries know the time. In a cluster it has an index by hash slot.
+/// Creates an empty store that shares the keyspace's clock. In a cluster it has an index by hash slot.
 fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> Store<Value> {
     let mut store = Store::new(pages);
     if hasher.knows_slots() {
@@ -224,7 +224,7 @@ impl Db {
         counter.set(counter.get() + 1);
     }
 
-    /// Takes back what [`Self::read`] has counted, for a command that will read the key again.
+    /// Undoes the hit or miss that [`Self::read`] has counted, for a command that will read the key again.
     pub fn uncount_lookup(&self, found: bool) {
         let counter = if found { &self.hits } else { &self.misses };
         counter.set(counter.get().saturating_sub(1));
@@ -249,7 +249,7 @@ impl Db {
                 self.observers.expired_found(key.bytes);
                 None
             }
-            // The expiry of elements removes the key soon.
+            // All elements have expired, so the key counts as missing. Active expiry removes it soon.
             _ if is_hollow(entry) => None,
             _ => Some(entry),
         }
@@ -291,7 +291,7 @@ impl Db {
         self.common.access.restore_access(&entry, usage);
     }
 
-    /// Removes `key` if it has expired, so that a write finds its place free.
+    /// Removes `key` if it has expired, so that a write treats it as a new key.
     #[inline]
     pub(super) fn clear_expired(&mut self, key: &Key<'_>) {
         if self.store.with_deadline() == 0 {
@@ -310,7 +310,7 @@ impl Db {
         }
     }
 
-    /// Removes a key without counting a change. Returns its value if that is not in the record.
+    /// Removes a key without counting a change. Returns its value if that is boxed, not stored in the record.
     fn remove_uncounted(&mut self, key: &Key<'_>) -> Option<Box<Value>> {
         let object = self.store.find_mut(key.hash, key.bytes)?.remove();
         self.observers.key_changed(key.bytes);
@@ -382,14 +382,14 @@ impl Db {
         self.observers.key_changed(key);
     }
 
-    /// Counts a change that concerns no client which watches or waits for the key, such as an acknowledgement in a
-    /// consumer group. A client may have a copy of it.
+    /// Counts a change that does not affect clients which watch or wait for the key, such as an acknowledgement in a
+    /// consumer group. The change is still noted for client-side caching.
     pub fn count_change(&mut self, key: &[u8]) {
         self.common.count_changes(1);
         self.observers.copies_changed(key);
     }
 
-    /// Lets the clients that wait for `key` look again.
+    /// Marks `key` as ready, so that the clients blocked on it are tried again.
     pub fn wake_waiters(&self, key: &[u8]) {
         if self.observers.waiters.has(key) {
             self.observers.key_ready(key);
@@ -458,7 +458,8 @@ impl Db {
         stored
     }
 
-    /// A whole value was stored, and its elements have deadlines.
+    /// Adds `key` to the index of element deadlines. Call it after storing a whole value whose elements have
+    /// deadlines.
     #[cold]
     fn note_elements(&mut self, key: &Key<'_>) {
         if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {

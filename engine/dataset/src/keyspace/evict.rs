@@ -13,8 +13,8 @@ use dovetail_seam::eviction::{
 };
 use std::rc::Rc;
 
-/// At least 1/128 of the waiting new keys is registered in each turn, so that the queue cannot grow
-/// without end.
+/// Each turn registers at least 1/128 of the queued new keys with the policy, so that the queue cannot grow without
+/// end.
 const NEWCOMERS_SHARE: usize = 128;
 
 /// A replaced policy with more bytes than this is not destroyed at once.
@@ -41,7 +41,7 @@ impl Policy {
             && (self.entry.enters || self.settings == other.settings)
     }
 
-    /// Whether this policy works with the marks that accesses wrote under `other`, and needs no others.
+    /// Whether this policy can use the marks written under `other` as they are, and needs no other marks.
     fn can_reuse_marks(&self, other: &Self) -> bool {
         self.entry.touch == other.entry.touch && !self.entry.enters && !other.entry.enters
     }
@@ -52,13 +52,13 @@ impl Policy {
 pub enum Evicted {
     /// A key of this database was evicted.
     Key(DbIndex),
-    /// The steps were used up before a key was chosen.
+    /// The budget of steps ran out before a key was chosen.
     OutOfSteps,
     /// There is no key that may be evicted.
     Nothing,
 }
 
-/// The scope of a policy and the name of its row. `None` for `noeviction`.
+/// Splits `policy` into its scope and its name in the table of policies. `None` for `noeviction`.
 pub(super) fn parse_policy(policy: MaxmemoryPolicy) -> Option<(Scope, &'static str)> {
     let (scope, name) = policy.word().split_once('-')?;
     let scope = match scope {
@@ -83,7 +83,7 @@ pub(super) struct Eviction {
     has_unregistered_keys: bool,
     /// The database and the position in it where the next `refresh_clocks` begins.
     refresh_cursor: (usize, u32),
-    /// The database that the next eviction asks first. `next_tidy_db` is the same for `tidy`.
+    /// The database that the next eviction tries first. `next_tidy_db` is the one that `tidy` tries first.
     next_evict_db: usize,
     next_tidy_db: usize,
     /// Large policies that were replaced, waiting to be destroyed.
@@ -158,7 +158,7 @@ impl Eviction {
         self.common.access.set_touch(touch, factor, minutes);
     }
 
-    /// Gives each of `dbs` this policy instead of the present one.
+    /// Replaces the current policy of each of `dbs` with the given one.
     pub(super) fn change_policy<'a>(
         &mut self,
         policy: Option<Policy>,
@@ -186,7 +186,7 @@ impl Eviction {
         self.retire(db.set_policy(None));
     }
 
-    /// Destroys a policy that was replaced: a large one later.
+    /// Destroys a policy that was replaced. A large one is queued and destroyed later.
     fn retire(&mut self, old: Option<Box<dyn EvictionPolicy>>) {
         let large = old.filter(|old| old.memory().sum() > POLICY_LARGE_BYTES);
         self.retired.extend(large);
@@ -206,7 +206,8 @@ impl Eviction {
         self.has_unregistered_keys = true;
     }
 
-    /// Registers waiting keys of `dbs` with their policies. Returns whether existing keys are left.
+    /// Registers the unregistered keys of `dbs` with their policies. Returns whether keys that are older than the
+    /// policy still have to be registered.
     #[inline]
     pub(super) fn register_keys<'a>(
         &mut self,
@@ -240,7 +241,7 @@ impl Eviction {
         self.has_unregistered_keys
     }
 
-    /// Converts the access clocks in the next of `parts` parts of the databases.
+    /// Converts the access clocks of idle keys from seconds to hours, in the next 1/`parts` of the databases.
     pub(super) fn refresh_clocks(&mut self, dbs: &[Db], parts: u32) {
         let now_secs = self.common.access.now_secs();
         let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
@@ -308,8 +309,8 @@ impl Eviction {
         Evicted::Key(db)
     }
 
-    /// Asserts that each database has the policy in force, and that the next turns will tell the policy all
-    /// keys that it does not know.
+    /// Asserts that each database has the policy in force, and that all unregistered keys will be registered in
+    /// later turns.
     pub(super) fn check(&self, dbs: &[Db]) {
         let count = dbs.len();
         assert!(

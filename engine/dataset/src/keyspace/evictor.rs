@@ -210,7 +210,7 @@ impl Db {
     ) -> bool {
         let (store, evictor, common) = self.eviction_parts();
         let Some(evictor) = evictor else {
-            // No policy any more: only remove the marks.
+            // There is no policy any more, so only the marks have to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
         let scope = policy.map_or(Scope::AllKeys, |policy| policy.scope);

@@ -94,8 +94,8 @@ impl Keyspace {
         }
     }
 
-    /// Sets whether the deadlines that commands set from now on are noted: on a writable replica. Those of
-    /// the primary's commands never are, because they run while expiry is suspended.
+    /// Turns the noting of deadlines that commands set on or off. A writable replica turns it on. Deadlines from the
+    /// primary's commands are never noted, because those commands run while expiry is suspended.
     pub fn note_own_deadlines(&mut self, is_on: bool) {
         let noted = &mut *self.common.own_deadlines.borrow_mut();
         if is_on != noted.is_some() {
@@ -103,7 +103,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes the keys whose noted deadline has passed.
+    /// On a writable replica, removes the keys whose deadline was set by a local client and has passed.
     pub fn expire_own_keys(&mut self) {
         let now_ms = self.now().unix_ms();
         loop {

@@ -1,8 +1,9 @@
 //! Removes expired elements from values: fields of hashes and members of sets.
 //!
-//! Readers do not see them (`value::expiring`). They are removed in the order of their deadlines and in small steps,
-//! like expired keys. Some commands cannot wait for that: a log and a replica repeat them without hiding anything,
-//! so an expired element that would make a difference must be removed, and recorded as removed, before.
+//! Expired elements are hidden from readers (`value::expiring`). They are removed in the order of their deadlines
+//! and in small steps, like expired keys. Some commands cannot wait for that, because a replica, or a server that
+//! loads the log, repeats them without hiding anything. So an expired element that would change the result is
+//! removed, and its removal recorded, before the command runs.
 
 use super::{Change, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::rdb::Format;
@@ -12,12 +13,13 @@ use crate::value::expiring::{
 use crate::value::{Kind, kind_of};
 use dovetail_memory::DueInside;
 
-/// The steps that removing an element counts for.
+/// The cost of removing one element, in steps.
 const STEPS_PER_ELEMENT: u32 = 16;
-/// A value of which all elements have expired is removed as a whole if it has more elements than this.
+/// If all elements of a value have expired and there are more than this, the key is removed as a whole.
 const NAMED_MAX: usize = 64;
-/// At most this many expired elements of a key are removed before a command. If there are more, only those go that the
-/// command names, and a command that uses all of them as a source records its result.
+/// At most this many expired elements of a key are removed before a command. If there are more, only those that the
+/// command names are removed. A command that reads the whole value as a source then records its result instead of
+/// itself.
 const REMOVED_BEFORE_MAX: usize = 256;
 
 /// Expired elements that the server itself has removed from a value.
@@ -42,7 +44,7 @@ pub enum ElementUse {
     Any,
 }
 
-/// How many elements of a value are removed.
+/// Which expired elements of a value to remove.
 enum Wanted<'w, 'a> {
     /// At most this many expired ones, the earliest first.
     Earliest(usize),
@@ -68,8 +70,8 @@ impl Keyspace {
         stores.any(|store| store.has_deadlines_inside(earliest))
     }
 
-    /// The format for a snapshot of all databases: `preferred` if it can store the deadlines of all elements, and
-    /// else the oldest one of Redis that has.
+    /// The format for a snapshot of all databases: `preferred` if it can store the deadlines of all elements, else
+    /// the oldest Redis format that can.
     #[must_use]
     pub fn snapshot_format(&self, preferred: Format) -> Format {
         if !self.has_element_deadlines() {
@@ -88,14 +90,14 @@ impl Keyspace {
         }
     }
 
-    /// Whether an element of any value has expired and is still stored. May be true without need.
+    /// Whether an element of any value has expired and is still stored. May return true when there is none.
     #[must_use]
     #[inline]
     pub fn has_expired_elements(&self) -> bool {
         self.common.has_expired_elements.get()
     }
 
-    /// Looks again whether an element has expired.
+    /// Recomputes the flag that [`Self::has_expired_elements`] returns.
     pub(super) fn update_expired_elements(&self) {
         let now_ms = self.common.now_ms.get();
         let is_due = |db: &super::Db| {
@@ -125,14 +127,14 @@ impl Keyspace {
             has_removed |= removed > 0;
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
-            // The index has given up its item for this value.
+            // `due_inside` has taken this value out of the index by deadline, so add it again.
             let hashed = Key::new(&key, &self.hasher);
             let store = self.dbs[index.index()].store_mut();
             if let Some(mut entry) = store.find_mut(hashed.hash, &key) {
                 note_stored(&mut entry);
             }
         }
-        // This looks at all databases, so not for each one without expired elements.
+        // The update checks all databases, so skip it if nothing was removed.
         if has_removed {
             self.update_expired_elements();
         }
@@ -148,11 +150,12 @@ impl Keyspace {
         }
     }
 
-    /// Removes the expired elements of `key` that matter to a command, before it runs. `words` are those of its
-    /// request. Nothing is removed from a source with many of them; see [`Self::hides_elements`].
+    /// Before a command runs, removes the expired elements of `key` that could affect it. `words` are the words of
+    /// its request. Nothing is removed from a source key with many expired elements; see [`Self::hides_elements`].
     ///
-    /// While others decide when keys expire, only those go that the command names, or all if clients do not see the
-    /// key any more: then the command finds its place free.
+    /// While the server keeps expired keys, as a replica does, source keys stay unchanged too. Other keys lose only
+    /// the expired elements that the command names, or all elements if all have expired, so that the command finds
+    /// no key.
     pub fn expire_elements_before(
         &mut self,
         index: DbIndex,
@@ -232,7 +235,7 @@ impl Keyspace {
         removed
     }
 
-    /// Notes removed elements for the log and the replicas, and the notifications.
+    /// Notes removed elements for the log and the replicas, and adds the keyspace notifications.
     fn announce_elements(&mut self, removed: ExpiredElements, is_emptied: bool) {
         let (db, key) = (removed.db, removed.key.clone());
         let (class, event) = match removed.kind {

@@ -9,9 +9,9 @@ use dovetail_memory::{Body, Store};
 /// The records that a database had when it was flushed.
 struct Flushed {
     store: Store<Value>,
-    /// Bytes of the large values that were weighed. They are not in the memory of the store.
+    /// Bytes of the large values measured so far. The store's own memory count does not include them.
     weighed_bytes: u64,
-    /// The cursor of the next records to weigh. `None` if no large value is left.
+    /// The cursor at which measuring continues. `None` if no large value is left to measure.
     next: Option<u64>,
 }
 
@@ -21,7 +21,7 @@ impl Flushed {
         self.store.is_capturing()
     }
 
-    /// Weighs large values for up to `steps` steps, and subtracts those that were used.
+    /// Measures the memory of large values for up to `steps` steps, and subtracts the steps used.
     fn weigh(&mut self, steps: &mut u32) {
         while *steps > 0
             && let Some(cursor) = self.next
@@ -39,7 +39,7 @@ impl Flushed {
     }
 }
 
-/// The stores of all flushed databases. None of them is empty.
+/// The former contents of flushed databases, which wait to be freed. Each store still holds records.
 #[derive(Default)]
 pub(super) struct FlushedStores(Vec<Flushed>);
 
@@ -63,7 +63,8 @@ impl FlushedStores {
         needed.map(bytes).sum()
     }
 
-    /// Weighs large values of these stores in up to `steps` steps. Returns whether there was something to weigh.
+    /// Measures large values in the stores that a snapshot needs, in up to `steps` steps. Returns whether there was
+    /// something to measure.
     pub(super) fn weigh_needed(&mut self, steps: &mut u32) -> bool {
         let is_unweighed = |flushed: &&mut Flushed| flushed.is_needed() && flushed.next.is_some();
         let found = self.0.iter_mut().find(is_unweighed);
@@ -76,7 +77,8 @@ impl FlushedStores {
         unneeded.map(|flushed| flushed.store.len()).sum()
     }
 
-    /// Frees up to `budget` of these records, and gives their objects to `discard`. Returns the number of freed records.
+    /// Frees up to `budget` records that no snapshot needs, and gives their boxed values to `discard`. Returns the
+    /// number of freed records.
     pub(super) fn free_unneeded(
         &mut self,
         budget: &mut u32,

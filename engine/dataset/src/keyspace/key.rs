@@ -64,7 +64,7 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// The hash slot. Only for keys of a node in a cluster: others do not know it.
+    /// The key's hash slot. Valid only on a cluster node: elsewhere the hash does not contain the slot.
     #[must_use]
     #[inline]
     pub fn slot(&self) -> u16 {
@@ -83,8 +83,8 @@ impl<'a> Key<'a> {
         group_in(hash)
     }
 
-    /// The place in the order in which [`super::Db::scan_slot`] visits the keys of the slot: it has visited the key when it
-    /// returns a higher cursor.
+    /// The key's position in the order in which [`super::Db::scan_slot`] visits its slot. The scan has visited the
+    /// key once it returns a higher cursor.
     #[must_use]
     pub fn place_in_slot(&self) -> u64 {
         place_in_group(self.hash)

@@ -127,7 +127,8 @@ impl Keyspace {
             }
         }
         if has_deadlines_inside && self.common.now_ms.get() > 0 {
-            // Some elements may have expired since the snapshot. While expiry is suspended, none has.
+            // Some elements may have expired since the snapshot was written. While expiry is suspended, none counts
+            // as expired.
             self.common.has_expired_elements.set(true);
         }
         debug_assert_eq!(
@@ -148,7 +149,7 @@ impl Keyspace {
         let new = indexes.map(|index| {
             let (pages, common) = (Rc::clone(&self.pages), Rc::clone(&self.common));
             let mut db = Db::new(index, pages, self.hasher.clone(), common);
-            // With the policy, the keys get the access frequencies that the snapshot has.
+            // Set the policy before loading, so that the keys get the access frequencies stored in the snapshot.
             db.set_policy(self.eviction.policy());
             db
         });
@@ -200,8 +201,8 @@ impl Keyspace {
 }
 
 impl Db {
-    /// Sets the recorded usage of a key, at most some years back. Does nothing if the current policy does
-    /// not track this kind of usage.
+    /// Sets the idle time or access frequency of a key; the idle time is capped at some years. Does nothing if the
+    /// current policy does not track this kind of usage.
     pub fn set_usage(&self, key: &Key<'_>, usage: Usage) {
         if let Some(entry) = self.peek(key) {
             self.restore_access(entry, usage);

@@ -25,7 +25,7 @@ impl Keyspace {
             .configure(memory, self.dbs.iter_mut().chain(&mut self.async_load));
     }
 
-    /// Whether the configured policy is in the table. `noeviction` needs no row.
+    /// Whether the configured policy is in the table of available policies. `noeviction` is always available.
     #[must_use]
     pub fn is_policy_available(&self, memory: &Memory) -> bool {
         self.eviction.is_available(memory)
@@ -143,8 +143,8 @@ impl Keyspace {
         self.flushed.needed_memory()
     }
 
-    /// Finds out how much memory the large values of these databases take, in up to `steps` steps. Returns whether there
-    /// was something to weigh.
+    /// Measures the memory of large values in flushed databases that a snapshot still needs, in up to `steps` steps.
+    /// Returns whether there was something to measure.
     pub fn weigh_flushed(&mut self, steps: &mut u32) -> bool {
         self.flushed.weigh_needed(steps)
     }
@@ -155,8 +155,8 @@ impl Keyspace {
         self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired_len()
     }
 
-    /// Frees up to `budget` discarded records and allocations of large values. Returns whether any are left that can be
-    /// freed now: those of a running capture stay until they are captured.
+    /// Frees up to `budget` discarded records and allocations of large values. Returns whether more can be freed
+    /// now. Records that a running capture needs stay until they are captured.
     pub fn free_some(&mut self, mut budget: u32) -> bool {
         if self.eviction.take_retired().is_some() {
             return true;

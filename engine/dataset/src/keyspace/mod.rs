@@ -98,8 +98,8 @@ pub struct Keyspace {
     pub active_expire: bool,
     /// The contents of flushed databases, destroyed in slices.
     flushed: FlushedStores,
-    /// Whether the append-only file, replicas, or clients with copies of keys need to know which keys and elements
-    /// the server itself removes.
+    /// Whether keys and elements that the server itself removes must be noted: for the log, replicas or client-side
+    /// caching.
     pub records_removed: bool,
     eviction: Eviction,
     hidden_slots: HiddenSlots,
@@ -288,7 +288,7 @@ impl Keyspace {
         self.now
     }
 
-    /// Sets the event classes that `notify-keyspace-events` enables. Returns those before.
+    /// Sets the event classes that `notify-keyspace-events` enables. Returns the previous classes.
     pub fn set_notify(&mut self, classes: EventClasses) -> EventClasses {
         self.common.notify.set(classes);
         std::mem::replace(&mut self.notify, classes)
@@ -315,7 +315,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether a reader wants to know the keys that the server itself removes, with an event of `class`.
+    /// Whether keys that the server itself removes must be noted: removals are being recorded, or notifications of
+    /// `class` are enabled.
     fn needs_removals(&self, class: EventClasses) -> bool {
         self.records_removed || self.notify.contains(class)
     }
@@ -367,9 +368,8 @@ impl Keyspace {
         db.watch(key, conn)
     }
 
-    /// Whether something has happened to a key that must be passed on: [`Self::take_changes`] or
-    /// [`Self::take_ready`] has an element, or a reader waits for the end of the turn. The executor tests this after
-    /// each command.
+    /// Whether there are changes to pass on: [`Self::take_changes`] or [`Self::take_ready`] would return something,
+    /// or [`Self::collect_until_end_of_turn`] is on. The executor tests this after each command.
     #[inline]
     #[must_use]
     pub fn has_changes(&self) -> bool {
@@ -383,15 +383,15 @@ impl Keyspace {
         self.common.changes.take_list()
     }
 
-    /// Sets whether clients keep copies of keys: then every change of a key is noted.
+    /// Sets whether clients cache keys (client-side caching). If they do, every change of a key is noted.
     pub fn note_all_changes(&mut self, is_on: bool) {
         for db in &mut self.dbs {
             db.observers.set_copies(is_on);
         }
     }
 
-    /// Lets [`Self::has_changes`] return true until this is called with false. A reader that collects changes has its
-    /// turn again when the event loop's turn ends.
+    /// Makes [`Self::has_changes`] return true until this is called with false. Code that collects changes during a
+    /// turn uses this to be called again when the turn ends.
     pub fn collect_until_end_of_turn(&self, is_collecting: bool) {
         self.common.changes.set_collecting(is_collecting);
     }
@@ -415,7 +415,7 @@ impl Keyspace {
         (self.stats.hits, self.stats.misses) = (0, 0);
     }
 
-    /// Counts a change of the dataset that is not one of a key, such as a new library of functions.
+    /// Counts a change of the dataset that affects no key, such as a new library of functions.
     pub fn count_change(&self) {
         self.common.count_changes(1);
     }
@@ -445,7 +445,7 @@ impl Keyspace {
         removed
     }
 
-    /// Begins to capture the present dataset for `to`.
+    /// Begins to capture the dataset as it is now. `to` receives the records.
     pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
         self.end_capture();
         for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
@@ -464,7 +464,7 @@ impl Keyspace {
             }
         }
         drop(stores);
-        // Begin with the contents of flushed databases: they use memory that is not needed for anything else.
+        // Begin with the contents of flushed databases: their memory can be freed once they are captured.
         for store in self.stores() {
             store.capture_some(goes_on);
             if store.is_capturing() {
@@ -479,7 +479,7 @@ impl Keyspace {
         self.stores().for_each(Store::end_capture);
     }
 
-    /// The stores of flushed databases, and of all others.
+    /// All stores: those of flushed databases, and those of the live ones.
     fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
         self.flushed
             .stores()
@@ -512,7 +512,7 @@ impl Keyspace {
         let count = names.len();
         for name in names {
             let key = self.key(&name);
-            // The removal of a key that had expired is noted like all others of its kind.
+            // A key that had already expired is noted as expired, not as dropped.
             if self.db(index).remove(&key) {
                 self.notify(EventClasses::GENERIC, "del", index, &name);
                 if self.records_removed {

@@ -50,8 +50,8 @@ impl OwnDeadlines {
         Some(due)
     }
 
-    /// Drops the notes for which `is_current` is false, if there are many more notes than `keys` with a deadline. Clients may
-    /// delete keys long before their deadline, and write others.
+    /// Drops the notes for which `is_current` is false, if there are many more notes than `keys`, the number of keys
+    /// with a deadline. Stale notes pile up when clients delete keys long before their deadline.
     pub(super) fn forget_stale(
         &mut self,
         keys: usize,

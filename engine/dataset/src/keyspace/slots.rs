@@ -27,7 +27,7 @@ impl Db {
                 break;
             }
         }
-        // Two keys in one place of the table are visited together.
+        // The scan can return a few keys too many: it visits keys at the same table position together.
         keys.truncate(most);
         keys
     }
@@ -49,7 +49,8 @@ impl Db {
     }
 }
 
-/// Hash slots whose keys clients cannot see in lists, as bits. The keys arrive from another node, or are being removed.
+/// A bitmap of the hash slots whose keys are hidden from commands that list or count keys. These keys are arriving
+/// from another node, or are being removed.
 #[derive(Debug, Default)]
 pub(super) struct HiddenSlots(Option<Box<[u8; SLOTS as usize / 8]>>);
 

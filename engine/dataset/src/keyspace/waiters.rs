@@ -83,7 +83,7 @@ impl Waiters {
         }
     }
 
-    /// Asserts that only keys with blocked clients have a queue. Others would make every change slower.
+    /// Asserts that only keys with blocked clients have a queue. Empty queues would make every change slower.
     pub(super) fn check(&self) {
         assert!(
             self.queues.values().all(|queue| !queue.clients.is_empty()),

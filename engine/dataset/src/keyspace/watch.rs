@@ -19,8 +19,8 @@ pub struct Watched {
 #[derive(Clone, Copy, Debug)]
 struct Watcher {
     conn: ConnId,
-    /// When the client began to watch, in unix milliseconds. It has never seen elements of the key that had expired
-    /// by then.
+    /// When the client began to watch, in unix milliseconds. Removing elements that had expired by then is no change
+    /// for this client.
     since_ms: u64,
 }
 

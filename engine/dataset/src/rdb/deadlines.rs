@@ -36,17 +36,17 @@ fn limits_of(kind: Kind, limits: &Limits) -> hash::Limits {
 pub(super) struct ElementReader {
     loader: ElementLoader,
     limits: hash::Limits,
-    /// The earliest deadline, to which the others are relative.
+    /// The earliest deadline of the collection. The other deadlines are stored relative to it.
     earliest: u64,
 }
 
 impl ElementReader {
-    /// Reads what stands before the number of elements.
+    /// Reads the header that precedes the number of elements, and returns the earliest deadline.
     pub(super) fn begin<S: Source>(kind: u8, input: &mut Input<S>) -> StepResult<u64, S::Error> {
         if kind == value_types::HASH_DEADLINES_VALKEY {
             return Ok(0);
         }
-        // A negative number stands for none. Then no element has a deadline.
+        // A negative number means that no element has a deadline.
         Ok(u64::try_from(i64::from_le_bytes(input.array()?)).unwrap_or(0))
     }
 
@@ -86,7 +86,7 @@ impl ElementReader {
                 loader.add(field, input.bytes(&value), deadline, limits)?;
                 return Ok(());
             }
-            // The deadline follows, and reading it overwrites the value.
+            // Copy the value: reading the deadline that follows overwrites the input buffer.
             let value = input.bytes(&value).to_vec();
             let at = i64::from_le_bytes(input.array()?);
             let deadline = match at {
@@ -104,8 +104,8 @@ impl ElementReader {
     }
 }
 
-/// Builds a collection from a listpack in which a deadline follows each field with its value, or each member; 0
-/// stands for none.
+/// Builds a collection from a listpack in which a deadline follows each field-value pair or each member; 0 means no
+/// deadline.
 pub(super) fn from_listpack(
     kind: u8,
     pack: &[u8],

@@ -1,5 +1,5 @@
-//! The payload of DUMP and RESTORE: the type and the data of one value, then RDB version and checksum. That of FUNCTION
-//! DUMP and FUNCTION RESTORE has the sources of libraries in front.
+//! The payload of DUMP and RESTORE: the type and the data of one value, then RDB version and checksum. The payload
+//! of FUNCTION DUMP and FUNCTION RESTORE has the sources of libraries instead of a value.
 
 use super::error::StepResult;
 use super::values::{PartialValue, Progress, begin_value};
@@ -21,13 +21,13 @@ use std::fmt;
 
 /// Bytes of the version and the checksum at the end of a payload.
 const FOOTER_BYTES: usize = 10;
-/// Bytes of the checksum, which is the last part of it.
+/// Bytes of the checksum, which is the last part of a payload.
 const CHECKSUM_BYTES: usize = size_of::<u64>();
-/// Bytes of the type at the beginning.
+/// Bytes of the type at the beginning of a payload.
 const TYPE_BYTES: usize = 1;
 /// Bytes of the type and the length of a very long string.
 const LONG_HEAD_BYTES: usize = TYPE_BYTES + 1 + size_of::<u64>();
-/// About so many bytes are written in a step of a [`PartialDump`].
+/// One step of a [`PartialDump`] writes about this many bytes.
 const STEP_BYTES: u64 = 64 << 10;
 
 const _: () = assert!(FOOTER_BYTES == size_of::<u16>() + CHECKSUM_BYTES);
@@ -45,8 +45,8 @@ pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
     }
 }
 
-/// `payload`, which this server has accepted, for servers that are as old as Redis 7.0. `None` if they do not know the
-/// type of its value.
+/// Converts `payload`, which this server has accepted, to a version that Redis 7.0 accepts. `None` if Redis 7.0 does
+/// not know the type of its value.
 #[must_use]
 pub fn for_older_servers(payload: &[u8]) -> Option<Cow<'_, [u8]>> {
     let (content, footer) = payload.split_at(payload.len() - FOOTER_BYTES);
@@ -84,8 +84,8 @@ impl PartialDump {
         Self { writer, from }
     }
 
-    /// Writes the next part of the value of `entry`, which must not change until the payload is complete. Returns whether it
-    /// is.
+    /// Writes the next part of the value of `entry`, and returns whether the payload is complete. The value must not
+    /// change until then.
     pub fn advance(&mut self, entry: EntryRef<'_, Value>) -> bool {
         let until = self.writer.written() + STEP_BYTES;
         while self.writer.written() < until {
@@ -204,14 +204,14 @@ pub struct FooterCheck {
 }
 
 impl FooterCheck {
-    /// The payload must be whole, and no newer than this server.
+    /// Requires a correct checksum, and a version that is not newer than this server.
     pub const STRICT: Self = Self {
         checksum: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
     };
 }
 
-/// Decodes `payload` and checks it completely, or all but its checksum.
+/// Decodes and validates `payload`. `check` says how strictly its checksum and version are verified.
 ///
 /// # Errors
 /// When the payload or its value is invalid.
@@ -235,7 +235,7 @@ pub fn restore(
 #[derive(Debug)]
 pub struct PartialRestore {
     payload: Bytes,
-    /// The checksum of its first `summed` bytes.
+    /// The checksum of the first `summed` bytes of the payload.
     crc: Crc64,
     summed: usize,
     reader: ValueReader<Bytes>,
@@ -264,8 +264,8 @@ impl PartialRestore {
         })
     }
 
-    /// Does the next step, which reads about `bytes` bytes for the checksum, or some elements. Returns whether it was the
-    /// last one.
+    /// Does one step: adds about `bytes` bytes to the checksum, or decodes some elements. Returns whether it was the
+    /// last step.
     pub fn advance(&mut self, bytes: usize) -> bool {
         let (summed, stored) = self.payload.split_at(self.payload.len() - CHECKSUM_BYTES);
         if self.summed < summed.len() {
@@ -313,7 +313,7 @@ fn plain_string(payload: &Bytes) -> Option<Bytes> {
 pub enum FunctionPayloadError {
     /// The payload is too short, has an unsupported version, or has a wrong checksum.
     Footer,
-    /// The payload has something else than libraries.
+    /// The payload contains something other than libraries.
     OtherType,
     /// The source of a library is damaged.
     Damaged,

@@ -1,4 +1,5 @@
-//! Types and opcodes that only other servers have: what they stand for, and how the other data can still be loaded.
+//! Types and opcodes that only other servers write. Their errors say what they mean, and how the rest of the data
+//! can still be loaded.
 
 use super::error::RdbErrorKind;
 use super::opcodes;

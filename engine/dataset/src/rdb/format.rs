@@ -40,7 +40,8 @@ impl From<RdbFormat> for Format {
 }
 
 impl Format {
-    /// The oldest format of Redis that can store these deadlines.
+    /// The oldest Redis format that can store deadlines of hash fields (if `of_fields`) and of set members (if
+    /// `of_members`).
     #[must_use]
     pub const fn oldest_for(of_fields: bool, of_members: bool) -> Self {
         match (of_fields, of_members) {
@@ -114,7 +115,7 @@ impl Format {
         !matches!(self, Self::Redis6)
     }
 
-    /// The data of a value that this format cannot store, and the number of elements that lose data.
+    /// Which data of `entry` this format cannot store, and how many elements lose data. `None` if nothing is lost.
     #[must_use]
     pub fn omission(self, entry: EntryRef<'_, Value>) -> Option<(Omission, u64)> {
         if let Body::Object(Value::Stream(stream)) = entry.body() {
@@ -126,7 +127,8 @@ impl Format {
             }
             let groups = stream.groups().iter();
             let consumers = groups.flat_map(|(_, group)| group.consumers());
-            // A snapshot without this time says that it is the one when the consumer was last seen.
+            // If a snapshot lacks the active time, a reader uses the seen time. So data is lost only where the two
+            // differ.
             let changed = consumers.filter(|(_, it)| it.active_ms != Some(it.seen_ms));
             let changed = changed.count() as u64;
             let is_left_out = changed > 0 && !self.has_consumer_activity();

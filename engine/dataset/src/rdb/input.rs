@@ -49,7 +49,7 @@ impl Source for Bytes {
 const BUFFER_BYTES: usize = 64 << 10;
 /// Size of the buffer for very short data.
 const BUFFER_BYTES_MIN: usize = 16;
-/// First allocation for a long string, and the most memory that an unused scratch buffer keeps.
+/// The size of the first allocation for a long string. An unused scratch buffer keeps at most this much memory.
 const ROOM_BYTES: usize = 1 << 20;
 
 const _: () = assert!(

@@ -154,8 +154,8 @@ fn zipmap_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((field, value, after))
 }
 
-/// Reads a score that is written as text. A single byte stands for NaN, which is refused, and for the
-/// infinities.
+/// Reads a score that is written as text. NaN and the two infinities are each encoded as a single byte; NaN is
+/// refused.
 pub(super) fn text_score<S: Source>(input: &mut Input<S>) -> Result<f64, StepError<S::Error>> {
     let mut text = [0; 252];
     let len = match input.byte()? {

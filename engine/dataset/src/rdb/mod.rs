@@ -54,7 +54,8 @@ pub const VALKEY_VERSION: u16 = *VALKEY_VERSIONS.start();
 /// The RDB versions of Valkey that this server reads.
 pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
-/// The field in front of a stream that has its idempotent ids. Other servers skip fields that they do not know.
+/// The name of the auxiliary field that precedes a stream and holds its idempotent ids. Other servers skip fields
+/// that they do not know.
 const PRODUCERS_FIELD: &[u8] = b"stream-idmp";
 
 const _: () = assert!(
@@ -114,15 +115,15 @@ pub mod value_types {
     pub const STREAM_3: u8 = 21;
     /// A stream that remembers idempotent ids.
     pub const STREAM_4: u8 = 26;
-    /// A stream that may have released entries as well.
+    /// A stream that may also have pending entries released with XNACK.
     pub const STREAM_5: u8 = 27;
-    /// A hash in a payload: the names of its fields, and a listpack with the values.
+    /// A hash in a DUMP payload: the names of its fields, then a listpack with the values.
     pub const HASH_WITH_NAMES_LISTPACK: u8 = 29;
-    /// A hash in a file: the number of a list of names, and the values, in a listpack.
+    /// A hash in a file, as a listpack: the id of a template (a shared list of field names), then the values.
     pub const HASH_BY_TEMPLATE_LISTPACK: u8 = 30;
-    /// A hash in a payload: the names of its fields, and the values.
+    /// A hash in a DUMP payload: the names of its fields, then the values.
     pub const HASH_WITH_NAMES: u8 = 31;
-    /// A hash in a file: the number of a list of names, and the values.
+    /// A hash in a file: the id of a template (a shared list of field names), then the values.
     pub const HASH_BY_TEMPLATE: u8 = 32;
     /// A hash whose fields have deadlines, as Valkey writes it.
     pub const HASH_DEADLINES_VALKEY: u8 = 22;
@@ -170,7 +171,7 @@ pub mod value_types {
         }
     }
 
-    /// The type of a value that this server has; `None` for other types.
+    /// The [`Kind`] of a value with this type byte; `None` if this server does not support the type.
     #[must_use]
     pub const fn kind(value_type: u8) -> Option<Kind> {
         match value_type {
@@ -206,7 +207,7 @@ pub mod opcodes {
     pub const FUNCTION_OLD: u8 = 246;
     /// The next key is never evicted (Redis). This is the lowest opcode.
     pub const KEPT_KEY: u8 = 241;
-    /// The names of the fields of several hashes (Redis).
+    /// A template: a list of field names that several hashes share (Redis).
     pub const TEMPLATE: u8 = 242;
     /// The number of keys in a cluster slot.
     pub const SLOT_INFO: u8 = 244;

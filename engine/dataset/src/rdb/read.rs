@@ -16,7 +16,7 @@ use dovetail_config::RdbVersionCheck;
 use dovetail_memory::NewBody;
 use std::ops::Range;
 
-/// In the data of a module, a number follows.
+/// In the data of a module, the marker that says that a number follows.
 const MODULE_NUMBER: u64 = 2;
 /// The reader returns a batch with this many bytes even if it has few keys.
 const BATCH_BYTES: usize = 64 << 10;
@@ -271,7 +271,7 @@ pub struct Reader<S> {
     value: Vec<u8>,
 }
 
-/// Further names of skipped keys are not kept.
+/// The maximum number of skipped keys whose names are kept.
 const SKIPPED_NAMES_MAX: usize = 64;
 
 /// Keys that were left out because their collections were empty.
@@ -534,7 +534,7 @@ impl<S: Source> Reader<S> {
                 Ok(Step::Continue)
             }
             Ok(Progress::Parts(partial)) => {
-                // Only the length has been read, which is no reason to return to the caller.
+                // Only the length has been read so far, so go on without reporting progress to the caller.
                 let is_new = partial.has_no_elements_yet();
                 self.partial = Some(partial);
                 Ok(if is_new {
@@ -580,7 +580,7 @@ impl<S: Source> Reader<S> {
         });
     }
 
-    /// Gives a stream the idempotent ids that were in front of it.
+    /// Gives a stream the idempotent ids from the auxiliary field that preceded it.
     #[cold]
     fn give_producers(&mut self, made: &mut BuiltValue) {
         let producers = self.producers.take();
@@ -673,17 +673,17 @@ impl<S: Source> Reader<S> {
     }
 }
 
-/// Skips what a module keeps beside the keys, if that is nothing: the search module writes such blocks into every file, also
-/// if the module is not used.
+/// Skips a block of auxiliary module data if it is empty, and fails otherwise. The search module writes such blocks
+/// into every file, even if it is not used.
 fn skip_empty_module_data<S: Source>(input: &mut Input<S>) -> StepResult<(), S::Error> {
     let name = module_name(input.length()?);
-    // Whether the block stands before or after the keys is a number with its kind.
+    // The block begins with a marker and a number, which says whether it comes before or after the keys.
     let mut is_empty = input.length()? == MODULE_NUMBER;
     input.length()?;
     while is_empty {
         match input.length()? {
             0 => return Ok(()),
-            // A number of things, such as indexes.
+            // A count, for example of indexes. It must be 0.
             MODULE_NUMBER => is_empty = input.length()? == 0,
             _ => is_empty = false,
         }

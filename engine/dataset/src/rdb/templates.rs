@@ -1,7 +1,7 @@
 //! Reads hashes that share the names of their fields with others, as Redis 8.10 writes them.
 //!
-//! A file has each list of names once, in front of the databases, and the hashes refer to its number. A payload has
-//! the list itself.
+//! A file stores each list of names (a template) once, before the databases, and hashes refer to it by number. A
+//! DUMP payload contains the list itself.
 
 use super::error::{RdbErrorKind, StepResult};
 use super::input::{Input, Source};
@@ -37,7 +37,7 @@ impl Templates {
     }
 }
 
-/// Whether a hash of this type has no names of its own.
+/// Whether a hash of this type takes its field names from a template.
 pub(super) const fn is_template_hash(kind: u8) -> bool {
     matches!(
         kind,
@@ -65,7 +65,7 @@ pub(super) fn read_hash<S: Source>(
             let pack = foreign::strip(input.bytes(&text)).map_err(InvalidValue::from)?;
             foreign::examine(pack, &|_| false, &mut |_| {}).map_err(InvalidValue::from)?;
             let mut values = Listpack::new(pack).iter();
-            // In a payload, the number is without meaning.
+            // In a DUMP payload, the number of the template has no meaning.
             let number = match values.next() {
                 Some(Item::Int(number)) => number.cast_unsigned(),
                 _ => return Err(InvalidValue::Template.into()),

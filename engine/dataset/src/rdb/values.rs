@@ -36,7 +36,8 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// The server that writes data of this RDB version; `None` if they are newer than this server and `versions` is strict.
+    /// The server family that writes this RDB version; `None` if the version is newer than this server and
+    /// `versions` is strict.
     pub(crate) fn of(version: u16, versions: RdbVersionCheck) -> Option<Self> {
         let (dialect, newest) = match version < VALKEY_VERSION {
             true => (Self::Redis, VERSION_MAX),
@@ -70,7 +71,7 @@ impl DecodeContext {
     }
 }
 
-/// A complete value, or a value of which some elements are missing.
+/// The result of a step of reading: a complete value, or one with elements still to be read.
 #[derive(Debug)]
 pub(super) enum Progress {
     Done(BuiltValue),
@@ -304,7 +305,8 @@ impl PartialValue {
         self.left -= done;
         self.is_started = true;
         if self.left > 0 {
-            // The counters of a stream are compared with all of its entries.
+            // A check discards the elements read so far, except for a stream: its counters must be compared with all
+            // its entries.
             if context.is_check
                 && !matches!(self.parts, Parts::Stream(_))
                 && let Some(parts) = Parts::new(self.kind, self.left, &context.limits)

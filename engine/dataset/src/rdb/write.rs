@@ -54,7 +54,7 @@ pub trait Sink {
     /// Any error of the sink. The writer does not call it again after an error.
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), Self::Error>;
 
-    /// Writes a string that is longer than a chunk, or the next part of it. The last bytes before it are its length.
+    /// Writes a string that is longer than a chunk, or the next part of it. Its length was written just before it.
     ///
     /// # Errors
     /// See [`Self::chunk`].
@@ -129,7 +129,7 @@ impl WriteOptions {
 enum LongTexts {
     Plain,
     Compressed(Compressor),
-    /// A [`FilePacker`] compresses them later.
+    /// The writer only notes their positions; a [`FilePacker`] compresses them later.
     Noted(Vec<LongText>),
 }
 
@@ -182,8 +182,8 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// From now on, hashes and sets are written without their expired elements. Call it if the format may have no
-    /// place for the deadlines, and no other server tells the reader which elements have expired.
+    /// Makes the writer omit expired elements of hashes and sets from now on. Call it if the format may be unable to
+    /// store their deadlines, and no primary will tell the loading server to remove them.
     pub fn leave_out_expired_elements(&mut self) {
         self.expired = Expired::Skipped;
     }
@@ -270,7 +270,7 @@ impl<S: Sink> Writer<S> {
         self.write_body(entry)
     }
 
-    /// Writes what stands before the value of a key.
+    /// Writes everything of a key that precedes its value.
     #[inline]
     fn key_head(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) -> WriteResult<S> {
         if entry.tag() == TAG_STREAM {

@@ -35,7 +35,7 @@ pub enum HashRef<'a> {
     Small(Listpack<'a>),
     /// A hash table.
     Large(&'a Table),
-    /// Either of them, without the fields that have expired.
+    /// A listpack or a hash table, without the fields that have expired.
     Live(LiveView<'a>),
 }
 

@@ -26,7 +26,7 @@ pub(super) fn is_canonical(item: Item<'_>, score: f64) -> bool {
     }
 }
 
-/// Appends a member with its score to `pack`. It must belong after all others.
+/// Appends a member with its score to `pack`. It must sort after all members there.
 pub(super) fn push_pair(pack: &mut Vec<u8>, member: &[u8], score: f64) {
     zset::push_pair(pack, member, score);
 }

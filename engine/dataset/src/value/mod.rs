@@ -1,10 +1,10 @@
 //! The types of values: string, list, hash, set, sorted set and stream.
 //!
-//! Each type has a module with its operations. This file asks it for all that the rest of the server needs
-//! to know about a value of any type. CONTRIBUTING.md has the recipe for a new type.
+//! Each type has a module with its operations. This file dispatches to these modules for operations on a value of
+//! any type. CONTRIBUTING.md has the recipe for a new type.
 //!
-//! Small values are stored in the record of their key: integers, short strings, and compact collections. The
-//! tag of the record says which one it is. A large value is a boxed [`Value`], to which the record points.
+//! Small values are stored in the record of their key: integers, short strings, and compact collections. The tag of
+//! the record says which one it is. A large value is a boxed [`Value`], to which the record points.
 
 pub mod expiring;
 pub mod hash;
@@ -51,9 +51,10 @@ pub const TAG_ZSET: u8 = 6;
 /// The tag of a record with a stream.
 pub const TAG_STREAM: u8 = 7;
 
-/// The tag of a record with a hash whose fields have deadlines, and the one after it; see [`expiring`].
+/// The tag of a record with a hash whose fields have deadlines. The next higher tag means the same; see
+/// [`expiring`].
 pub const TAG_HASH_EXPIRING: u8 = INNER_TAGS;
-/// The tag of a record with a set whose members have deadlines, and the one after it.
+/// The tag of a record with a set whose members have deadlines. The next higher tag means the same.
 pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 
 /// The first number that does not fit into the tag of a record.
@@ -278,8 +279,8 @@ pub const fn kind_of_tag(tag: u8) -> Kind {
     }
 }
 
-/// Whether `tag` names the type of the value in `body`. With another tag, the value would change its type when
-/// it moves into the record.
+/// Whether `tag` names the type of the value in `body`. With a wrong tag, a boxed value would change its type when
+/// it shrinks and is stored in the record.
 #[must_use]
 pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {

@@ -6,13 +6,14 @@
 use super::Value;
 use super::stream::StreamId;
 
-/// A value that takes more memory is written in parts.
+/// A value that takes more bytes of memory than this is written in parts.
 const LONG_BYTES: usize = 32 << 10;
-/// Strings are only copied, so longer ones are in parts.
+/// A string longer than this is written in parts. The limit is higher than for collections, because strings are only
+/// copied.
 pub(crate) const LONG_STRING_BYTES: usize = 1 << 20;
-/// A list with more nodes, each of which usually has 8 KB, is written in parts.
+/// A list with more nodes than this is written in parts. A node usually has 8 KB.
 const LONG_NODES: usize = 4;
-/// A stream with more allocations, such as nodes, groups and consumers, is written in parts.
+/// A stream with more allocations than this (nodes, groups, consumers and so on) is written in parts.
 const LONG_STREAM: usize = 16;
 
 /// Where a part of a value begins. It is valid until the value changes.
@@ -31,7 +32,7 @@ pub enum StreamPart {
     Entries(StreamId),
     /// In the group with this number.
     Group(usize, GroupPart),
-    /// After the groups. The id tells how far the rest is written.
+    /// After the groups. The id is where the remaining work on deleted but pending entries continues.
     Rest(StreamId),
 }
 

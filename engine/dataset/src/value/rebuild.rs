@@ -1,4 +1,5 @@
-//! Values as the commands that build them again. The log is rewritten with them, and digests compare them.
+//! Converts values to the commands that build them again. The rewrite of the log and the digests of values use these
+//! commands.
 
 use super::parts::PartStart;
 use super::table::Table;
@@ -8,9 +9,9 @@ use dovetail_base::double::DoubleText;
 use dovetail_memory::{Body, EntryRef};
 use std::ops::Range;
 
-/// How many elements [`commands_from`] writes at least, if there are so many.
+/// [`commands_from`] writes at least this many elements in a part, unless fewer are left.
 const PART_ELEMENTS: usize = 64;
-/// How many buckets of a hash or a set these are: each has at most nine elements on average.
+/// The number of buckets of a hash or a set in one part. A bucket has at most nine elements on average.
 const PART_BUCKETS: usize = PART_ELEMENTS / 9;
 
 /// Whether the order of the elements is a part of the value.
@@ -64,7 +65,7 @@ pub enum Word<'a> {
     Item(Item<'a>),
     /// A score.
     Score(f64),
-    /// The key. Only [`CommandSink::command`] takes it.
+    /// A placeholder for the key. Only [`CommandSink::command`] accepts it.
     Key,
 }
 
@@ -87,7 +88,7 @@ pub trait CommandSink {
     /// Adds the next element. All elements of a command have the same number of words.
     fn element(&mut self, words: &[Word<'_>]);
 
-    /// Adds a complete command that belongs to no [`Self::begin`].
+    /// Adds a complete command, independent of [`Self::begin`].
     fn command(&mut self, words: &[Word<'_>]);
 
     /// Like [`Self::command`], for a command that only newer servers know. Older servers can do without the command.
@@ -95,7 +96,7 @@ pub trait CommandSink {
         self.command(words);
     }
 
-    /// Gives an element that was added before the deadline `at`, in unix milliseconds.
+    /// Sets the deadline `at`, in unix milliseconds, for an element that was added earlier.
     fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>);
 }
 

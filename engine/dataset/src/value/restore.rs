@@ -92,13 +92,13 @@ pub enum InvalidValue {
     Score,
     /// A damaged node of a stream, or counters that contradict the entries.
     StreamNode,
-    /// A consumer group whose consumers do not have the entries that are pending.
+    /// A consumer group whose consumers do not match its pending entries.
     StreamGroup,
     /// A hash that refers to a list of field names which is not there.
     Template,
-    /// An idempotent producer of a stream without a name, or an id that it has twice.
+    /// An idempotent producer of a stream has an empty name, or an empty or duplicate id.
     StreamProducer,
-    /// The deadline of a field or member is later than any can be.
+    /// The deadline of a field or member exceeds the maximum.
     Deadline,
 }
 
@@ -258,7 +258,8 @@ impl DuplicateFinder {
 pub(super) struct CanonicalListpack<'a> {
     pub(super) pack: Cow<'a, [u8]>,
     pub(super) count: usize,
-    /// Bytes of the longest element. Integers count only if the limit is so low that one may exceed it.
+    /// Bytes of the longest element. Integers are measured only if the limit is so low that their text may exceed
+    /// it.
     longest: usize,
 }
 
@@ -520,7 +521,7 @@ pub struct ZsetLoader {
 
 #[derive(Debug)]
 enum ZsetForm {
-    /// The bytes of all members, and start, end and score of each one. There may be duplicates.
+    /// The bytes of all members in one buffer, and each member's start, end and score. There may be duplicates.
     Small {
         texts: Vec<u8>,
         pairs: Vec<(usize, usize, f64)>,

@@ -116,7 +116,8 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Whether the set has `member`, which is an element of another set and may be an integer in either form.
+    /// Whether the set has `member`, which comes from another set. An integer may be given as `Item::Int` or as
+    /// text.
     #[must_use]
     #[inline]
     pub fn contains_item(self, member: Item<'_>) -> bool {
@@ -249,7 +250,7 @@ impl<'l> SetBuilder<'l> {
         self.len() == 0
     }
 
-    /// Adds an element of another set, which may be an integer in either form. Returns whether it is new.
+    /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
         match member {
             Item::Bytes(text) => self.add(item_of(text)),
@@ -257,7 +258,8 @@ impl<'l> SetBuilder<'l> {
         }
     }
 
-    /// Removes an element of another set, which may be an integer in either form, if it exists.
+    /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as
+    /// text.
     pub fn remove_item(&mut self, member: Item<'_>) {
         match member {
             Item::Bytes(text) => self.remove(item_of(text)),
@@ -443,7 +445,7 @@ pub fn add<'w>(
         .sum()
 }
 
-/// Adds members to a set whose members have deadlines. Those that it has keep theirs.
+/// Adds members to a set whose members have deadlines. Existing members keep their deadlines.
 #[cold]
 fn add_keeping_deadlines<'w>(
     entry: &mut EntryMut<'_, Value>,

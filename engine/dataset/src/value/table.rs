@@ -10,8 +10,8 @@ use dovetail_base::map::Set;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
 use std::ops::Range;
 
-/// [`Table::sample_distinct`] visits all fields once if at least one in this many is wanted. Otherwise it
-/// picks random fields one by one.
+/// [`Table::sample_distinct`] makes one pass over all fields if at least 1/`DRAWS_PER_PASS` of them are wanted.
+/// Otherwise it picks random fields one by one.
 pub(super) const DRAWS_PER_PASS: usize = 4;
 
 const _: () = assert!(

@@ -97,7 +97,7 @@ impl From<CmdError> for Refusal {
     }
 }
 
-/// Whether a command may run that is not the request of a client.
+/// Whether a command may run, for all sources other than the request of a client.
 ///
 /// # Errors
 /// Why it may not.
@@ -201,8 +201,8 @@ fn check_login(ctx: &mut Ctx<'_>, flags: SessionFlags, command: CommandId) -> Re
     }
 }
 
-/// Whether a client may run the command that has connected although `maxclients` was reached. It becomes a usual
-/// client if there is a place for it now. Else it is disconnected, so that an operator can have its place.
+/// Checks a command of a client that was accepted beyond `maxclients`: only server and connection commands may run.
+/// For any other command, the client becomes a usual one if there is room now, and is disconnected otherwise.
 fn check_operator(ctx: &mut Ctx<'_>, command: CommandId) -> Result<(), CmdError> {
     let group = ctx.commands.row(command).spec.group;
     if matches!(group, Group::Server | Group::Connection) {
@@ -461,8 +461,8 @@ fn check_is_change(
     Ok(())
 }
 
-/// Whether a request wants to change a string that a computation uses. If it changed the string now, it would
-/// first have to copy it, and the computation would begin again.
+/// Whether a request would change a string that a long computation uses. The request would first have to copy the
+/// string, and the computation would begin again.
 fn changes_computed_string(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     let Some(computation) = ctx.clients.computation() else {
         return false;

@@ -53,7 +53,7 @@ pub(super) fn denial<'r, 'c: 'r>(
     let conn = ctx.clients.get(ctx.conn)?;
     let user = conn.session.user.as_ref()?;
     let row = ctx.commands.row(command);
-    // A queued SELECT concerns the commands behind it, but not EXEC, which has not run it yet.
+    // A queued SELECT applies to the commands queued after it, but not to EXEC itself: the SELECT has not run yet.
     let is_queued = !row.spec.traits.intersects(Traits::RUNS_INSIDE_MULTI);
     let multi = conn.session.multi.as_ref().filter(|_| is_queued);
     let request = Request {

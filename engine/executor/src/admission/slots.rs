@@ -28,12 +28,13 @@ const TRY_AGAIN: CmdError =
 pub(crate) enum ScriptSlots {
     /// All of this node.
     Any,
-    /// One: that of its first key. `None` until it uses a key.
+    /// Only the slot of the script's first key. `None` until the script uses a key.
     One(Cell<Option<u16>>),
 }
 
 impl ScriptSlots {
-    /// The slot of the first of `keys` keys of EVAL or FCALL; else that of the first key that the script uses.
+    /// Limits a script to one slot: that of its first declared key, or of the first key that it uses. `keys` is the
+    /// number of declared keys.
     pub(crate) fn one_of(args: &Args<'_>, keys: usize) -> Self {
         let first = args.try_get(3).filter(|_| keys > 0);
         Self::One(Cell::new(first.map(slot_of)))
@@ -56,8 +57,8 @@ struct Presence {
     missing: usize,
 }
 
-/// Whether the request has one key, and this node serves its slot without a further look. The hash of the key was
-/// computed with its slot, when the key was prefetched.
+/// Whether the request has one key, and this node serves its slot without further checks. The slot was computed
+/// together with the key's hash, when the key was prefetched.
 #[inline]
 pub(crate) fn serves_only_key(ctx: &Ctx<'_>, flags: SessionFlags, command: CommandId) -> bool {
     let (Some(bus), Some((_, hash))) = (ctx.cluster.as_deref(), ctx.first_key_hash) else {
@@ -118,7 +119,7 @@ pub(super) fn check_slots_in_script(
     }
 }
 
-/// Whether ASKING applies to this request: it stands before it, or before its transaction.
+/// Whether ASKING applies to this request: the client has sent it before the request, or before its transaction.
 fn take_asking(ctx: &mut Ctx<'_>, flags: SessionFlags) -> bool {
     if !flags.intersects(SessionFlags::ASKING_STATE) {
         return false;
@@ -161,7 +162,7 @@ pub(crate) fn judge_slots(
     let follows_owner = view.me().primary == Some(owner.id);
     let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
     if row.flags.intersects(Flags::PUBSUB) {
-        // Its owner keeps a shard channel until it has given the whole slot away.
+        // The owner of the slot serves a shard channel until it has given the whole slot away.
         return match view.is_in_my_shard(slot) {
             true => Ok(()),
             false => Err(redirection(ctx, "MOVED", slot, owner)),

@@ -1,5 +1,5 @@
-//! The keys of hash slots that this node does not serve: it follows each new view in the `SlotTable`, and deletes the keys that
-//! belong to other nodes.
+//! Handles the keys of hash slots that this node does not serve: updates the `SlotTable` for each new view, and
+//! deletes the keys that belong to other nodes.
 
 use super::moves::{TICK, hide_arriving_keys};
 use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
@@ -22,15 +22,16 @@ const KEYS_PER_TURN: u32 = 256;
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     pace: Pace,
-    /// When this node has replaced its primary. Only later claims of the owners of orphaned slots count.
+    /// When this node replaced its primary. For orphaned slots (their keys may be the only copies), only later
+    /// claims of the owners count.
     orphaned_since: Micros,
-    /// When those claims are checked next.
+    /// When the claims for orphaned slots are checked next.
     next_check: Micros,
 }
 
 impl Leftovers {
-    /// Follows a view in which other nodes may have slots of this one, or in which the cluster works no more. `before`: the
-    /// former view, if the node has followed one since its start.
+    /// Applies a new view, in which this node may have lost slots or the cluster may be down. `before` is the
+    /// previous view, if there was one since the start.
     pub(super) fn leave_slots(
         &mut self,
         world: &mut World,
@@ -69,8 +70,8 @@ impl Leftovers {
         }
     }
 
-    /// Deletes the orphaned keys whose owners have claimed the slots since this node has noted them. An owner deletes its keys only
-    /// after it has heard that the slots belong to another node, and then it does not claim them any more.
+    /// Deletes the keys of orphaned slots whose owners have claimed the slots since they became orphaned. Such a
+    /// claim proves that the owner has the keys: an owner stops claiming a slot before it deletes the keys.
     pub(super) fn release_superseded(&mut self, world: &mut World) {
         let orphaned = world.migrations.slots.orphaned();
         if orphaned.is_empty() || is_replica_node(world) || self.next_check > world.now.monotonic {
@@ -90,7 +91,8 @@ impl Leftovers {
         }
     }
 
-    /// When keys of lost slots must be deleted. After a restart, this node must know that it has lost them.
+    /// When keys of lost slots must be deleted next. Not before `nodes.conf` is saved: after a restart, this node
+    /// must know that it has lost the slots.
     pub(super) fn due(&self, world: &World, is_view_current: bool) -> Micros {
         match world.migrations.slots.emptying().is_empty()
             || is_replica_node(world)
@@ -121,8 +123,8 @@ impl Leftovers {
     }
 }
 
-/// Slots whose keys were to be deleted, and that this node gets again: deletes these keys now, before others arrive. A
-/// replica has got the deletions from its primary, also if it has just replaced it.
+/// Empties the slots that this node gets back while their old keys still wait for deletion, before new keys arrive.
+/// A replica has got the deletions from its primary, even if it has just replaced that primary.
 fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterView) {
     let waiting = world.migrations.slots.emptying().iter();
     let returning = |slot: &u16| view.is_in_my_shard(*slot) || view.importing.contains_key(slot);
@@ -143,24 +145,24 @@ fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterVie
     hide_arriving_keys(world);
 }
 
-/// Deletes what is left in a slot that waits for that, because other keys will come.
+/// Deletes the remaining keys of a slot at once, if they wait for deletion, because new keys will arrive.
 pub(super) fn empty_slot_now(world: &mut World, slot: u16) {
     if world.migrations.slots.apply(SlotEvent::Emptied, [slot]) && world.has_keys_in(slot) {
         delete_slot(world, slot, usize::MAX);
     }
 }
 
-/// After a start or a promotion, this node may have keys of a move that was interrupted. `nodes.conf` tells which of
-/// them are copies: their owner has sent them as a whole, or has got them so.
+/// Finds the keys of interrupted moves after a start or a promotion. `nodes.conf` tells which slots hold only copies
+/// of another node's keys.
 ///
-/// After a start they are deleted, because this node would know if it had taken the slots over. A new primary may not
-/// know yet that the former one had done so: then it has the only copies. It keeps them until the owner shows that it
-/// has the keys.
+/// After a start the copies are deleted, because this node would know if it had taken the slots over. A promoted
+/// replica may not know yet that its former primary took them over: then it has the only copies. So it keeps them
+/// (the slots are *orphaned*) until the owner shows that it has the keys.
 fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool) {
     let Some(bus) = world.cluster.as_deref() else {
         return;
     };
-    // The others wait for their deletion already.
+    // Leave out the slots whose keys already wait for deletion.
     let copied = bus
         .copied_slots()
         .without(world.migrations.slots.emptying());
@@ -187,8 +189,8 @@ fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool)
     world.migrations.slots.apply(event, copied.iter());
 }
 
-/// Shows the orphaned keys whose slots this node or its primary owns now. Deletes those whose slots arrive by SETSLOT,
-/// because their owner sends the keys.
+/// Makes the keys of orphaned slots visible if this node or its primary owns the slots now. Deletes the keys of
+/// those that SETSLOT imports, because the owner sends them again.
 fn release_orphaned(world: &mut World, view: &ClusterView) {
     let slots = &mut world.migrations.slots;
     let orphaned = slots.orphaned().clone();
@@ -227,8 +229,8 @@ fn keep_foreign_keys(world: &mut World, view: &ClusterView) {
     world.host.log(log_event::FOREIGN_KEYS, &line);
 }
 
-/// A replica gets the deletions from its primary. Until the last one, it must know that these keys are only copies: it may
-/// replace the primary before.
+/// On a replica, forgets the foreign slots that its primary has emptied. Until a slot is empty, the replica must
+/// know that its keys are only copies: it may replace the primary first.
 fn forget_emptied_slots(world: &mut World) {
     let is_empty = |slot: &u16| !world.has_keys_in(*slot);
     let slots = &world.migrations.slots;

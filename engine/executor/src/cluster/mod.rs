@@ -1,11 +1,11 @@
 //! This server as a node of a cluster.
 //!
-//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its turn ends
-//! before the replies of this turn are sent. When it has a new view of the cluster, the engine follows it: it changes its
-//! role, holds back writes for a replica that takes over, and redirects clients.
-//! Invariant: no reply but that of INFO shows anything of the cluster that `nodes.conf` does not have, except for what other
-//! nodes say about themselves, and repeat. While another thread writes the file, replies to CLUSTER commands wait, and the
-//! engine serves all other clients.
+//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its turn
+//! ends before the replies of this turn are sent. When the bus has a new view of the cluster, the engine applies it:
+//! it changes its role, holds back writes for a replica that takes over, and redirects clients.
+//! Invariant: only INFO can show cluster state that `nodes.conf` does not have yet. The exception is what other
+//! nodes announce about themselves, because they repeat it. While another thread writes the file, replies to CLUSTER
+//! commands wait, and the engine serves all other clients.
 
 mod leftovers;
 mod moves;
@@ -57,7 +57,7 @@ impl Node {
         self.moves.on_event(world, ticket, event);
     }
 
-    /// A node that gives hash slots to this one has sent bytes.
+    /// Takes the bytes from a node that gives hash slots to this one.
     pub(crate) fn on_slot_source_received(
         &mut self,
         world: &mut World,
@@ -82,7 +82,7 @@ impl Node {
         self.moves.next_slot_move(world)
     }
 
-    /// Replicas begin to follow this node: tells them about all moves.
+    /// Tells the replicas about all moves again, because a replica begins to follow this node.
     pub(crate) fn announce_moves_again(&mut self, world: &mut World) {
         self.moves.imports.announce_again(world);
     }
@@ -157,7 +157,7 @@ impl Node {
         self.leftovers.leave_slots(world, before.as_deref(), &view);
     }
 
-    /// Becomes what the cluster says: a primary, or the replica of another node.
+    /// Gives this server the role that the view shows: a primary, or the replica of another node.
     fn follow_role(&mut self, world: &mut World, before: Option<&ClusterView>, view: &ClusterView) {
         let primary = primary_in_cluster(world);
         let present = world.replication.primary.as_deref();
@@ -196,7 +196,7 @@ impl Node {
         }
         as_server(world, |ctx| match primary {
             Some((host, port)) => {
-                // At another address, it may be another process.
+                // If the primary has a new address, it may be another process.
                 let sacrifice = match has_moved {
                     true => Sacrifice::Nothing,
                     false => Sacrifice::Everything,
@@ -240,8 +240,8 @@ pub(crate) fn is_for_bus(world: &World, event: &Event<'_>) -> bool {
     }
 }
 
-/// The bus cannot keep its state. Saves the data if the configuration asks for that and the disk allows it, and ends
-/// the process.
+/// Ends the process, because the bus cannot write `nodes.conf`. Saves the data first, if the configuration asks for
+/// that and the disk allows it.
 fn end_without_bus(world: &mut World, why: String) {
     let options = ShutdownOptions {
         now: true,
@@ -270,7 +270,7 @@ fn replication_status(world: &mut World) -> ReplicationStatus {
     let last_contact = primary.and_then(|primary| primary.last_contact(world.now.monotonic));
 
     ReplicationStatus {
-        // Any replica has more than a primary that has lost data.
+        // A primary that has lost data reports offset 0, so that any replica can take over.
         offset: match replication.gives_way() {
             true => 0,
             false => replication.backlog.end(),
@@ -283,7 +283,7 @@ fn replication_status(world: &mut World) -> ReplicationStatus {
     }
 }
 
-/// Gives a text from another node to the subscribers of this one.
+/// Delivers a message that another node has published to the subscribers on this node.
 fn pass_on(world: &mut World, text: PublishedText) {
     let topic = match text.is_sharded {
         true => Topic::Shard,

@@ -86,8 +86,8 @@ impl Acceptor {
     }
 }
 
-/// The client becomes the first user in its certificate who may log in. If there is none, it stays the default
-/// user, and may send AUTH.
+/// Logs the client in as the first user in its certificate who may log in. If there is none, the client stays the
+/// default user, and may send AUTH.
 fn log_in_by_certificate(world: &mut World, id: ConnId, users: &CertificateUsers) {
     let known = users.names.iter().filter_map(|name| world.acl.find(name));
     let user = known.into_iter().find(|user| user.is_on()).cloned();
@@ -136,7 +136,7 @@ fn refuse_connection(world: &mut World, id: ConnId, text: &str) {
     world.clients.close_after_reply(id);
 }
 
-/// A listener could not accept a connection.
+/// Logs that a listener could not accept a connection.
 pub(crate) fn on_accept_failed(world: &mut World, error: SystemError) {
     let line = format!("Error accepting a client connection: {error}");
     world.host.log(log_event::ACCEPT_FAILED, &line);

@@ -44,14 +44,14 @@ impl Activity {
         }
     }
 
-    /// For how many events the event loop should wait once the first one is there, and how long.
+    /// How many events the event loop should collect after the first one, and how long it may wait for them.
     pub(super) fn gather_options(&self, config: &Config) -> (u32, Micros) {
         let active = self.last.max(self.count);
         let least = config.network.gather_connections;
         if least == 0 || active < least {
             return (0, Micros(0));
         }
-        // Half of the active connections: while these are served, requests of the others arrive.
+        // Wait for half of the active connections: while these are served, requests from the other half arrive.
         (
             active.div_ceil(2).max(2),
             Micros(u64::from(config.network.gather_grace_us)),

@@ -43,8 +43,7 @@ pub(crate) fn remove_client(world: &mut World, id: ConnId) -> Option<SessionFlag
     Some(conn.session.flags)
 }
 
-/// Ends all that the connection waits for: subscriptions, MONITOR, and a blocked command, which gets no
-/// reply.
+/// Cancels the subscriptions of a connection, its MONITOR, and its blocked command, which gets no reply.
 fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     drop_subscriptions(&mut world.clients, &mut world.pubsub, id);
     let waited = world.blocked.forget(id, &mut world.keyspace);
@@ -113,7 +112,7 @@ pub(crate) fn close_marked_connections(world: &mut World) {
             .intersects(SessionFlags::CLOSE_AFTER_REPLY)
         {
             if is_close_delayed(world, id) {
-                // It is marked again when its last delayed reply has been sent.
+                // The connection is marked again when its last delayed reply has been sent.
                 continue;
             }
             Close::Graceful

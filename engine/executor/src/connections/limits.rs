@@ -12,7 +12,7 @@ const INPUT_BYTES_MAX: u64 = 2 << 30;
 /// Unsent output that an unauthenticated client may have.
 const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
 
-/// The poller could send only a part of a connection's output: `unsent` bytes remain.
+/// Notes that the poller could not send `unsent` bytes of a connection's output, and checks the output limit.
 pub(crate) fn on_stalled(world: &mut World, id: ConnId, unsent: usize) {
     debug_assert!(unsent > 0, "all output of {id:?} was sent");
     if let Some(conn) = world.clients.get_mut(id) {
@@ -22,7 +22,7 @@ pub(crate) fn on_stalled(world: &mut World, id: ConnId, unsent: usize) {
     check_output_limit(world, id);
 }
 
-/// The poller has sent the remaining output of a connection.
+/// Notes that the poller has sent the remaining output of a connection.
 pub(crate) fn on_drained(world: &mut World, id: ConnId) {
     if let Some(conn) = world.clients.get_mut(id) {
         conn.unsent = 0;

@@ -1,4 +1,4 @@
-//! The connections of clients: from accepting them, over their requests and replies, to closing them.
+//! The connections of clients: accepting them, running their requests, sending their replies, and closing them.
 
 mod accept;
 mod activity;

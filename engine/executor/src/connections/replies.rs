@@ -79,7 +79,7 @@ fn delay_until(world: &World, id: ConnId) -> Option<u64> {
     until.or_else(|| must_wait.then_some(0))
 }
 
-/// The offset up to which changes must be safe that this turn's replies may show.
+/// The offset up to which changes must be safe before this turn's replies to `conn` may be sent.
 fn required_offset(world: &World, conn: &Conn) -> Option<u64> {
     let end = world.propagation.last_record_end();
     let is_answered = world.persist.has_log_given_up() && !conn.delayed.has_new_write_replies();
@@ -226,7 +226,7 @@ fn send_replies(
             && is_sending_snapshot_to(world, id)
             && let Some(conn) = world.clients.get_mut(id)
         {
-            // It shares no memory with the dataset.
+            // A snapshot shares no memory with the dataset.
             conn.unsent_shared = 0;
         }
         world.clients.update_memory(id);

@@ -143,7 +143,7 @@ impl Requests {
         self.activity.end_turn(now);
     }
 
-    /// For how many events the event loop should wait once the first one is there, and how long.
+    /// How many events the event loop should collect after the first one, and how long it may wait for them.
     pub(crate) fn gather_options(&self, config: &Config) -> (u32, Micros) {
         self.activity.gather_options(config)
     }
@@ -191,12 +191,12 @@ impl Requests {
             end_late_requests(world, conn);
         }
         if let Some(served) = served {
-            // Otherwise one client could begin all long computations.
+            // Be fair: otherwise one client could start every long computation while the others wait.
             world.clients.postponed.move_to_end(served);
         }
     }
 
-    /// A large word of a request has been received completely.
+    /// Continues a request whose large word has been received completely.
     pub(crate) fn on_filled(&mut self, world: &mut World, id: ConnId, buffer: Vec<u8>) {
         world.observed.stats.reads += 1;
         let Some(conn) = world.clients.get_mut(id) else {
@@ -251,7 +251,7 @@ impl Requests {
         check_input_limit(world, id);
     }
 
-    /// Keeps the part of a buffer that was not run with the connection.
+    /// Stores the part of a buffer that has not run yet in the connection.
     fn keep_unfinished(
         &mut self,
         world: &mut World,

@@ -85,7 +85,7 @@ pub(crate) fn begin_background(ctx: &mut Ctx<'_>, what: BackgroundSave) {
     }
 }
 
-/// Ends the save in the background, if there is one: the process ends soon, and saves what there is by then.
+/// Cancels the background save, if there is one. The process ends soon, and then saves the latest data.
 pub(crate) fn cancel_running_save(ctx: &mut Ctx<'_>) {
     let (persist, mut context) = ctx.save_context();
     if let Some(under_way) = persist.running_save() {
@@ -110,7 +110,7 @@ pub(crate) fn begin_due_save(ctx: &mut Ctx<'_>) {
         if let Some(why) = &due.why {
             ctx.host.log(log_event::SAVE_DUE, why);
         }
-        // An error is logged there; the save is tried again when it is due again.
+        // `start_save` logs an error itself. The save is tried again when it is next due.
         drop(start_save(ctx, due.purpose));
     }
 }

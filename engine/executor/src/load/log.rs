@@ -1,8 +1,9 @@
 //! Loading an append-only log: runs its commands in order; an incomplete transaction at the end is not run.
 //!
-//! Invariant: no command of the log is skipped silently. A command that this server cannot execute ends loading
-//! with the file, the offset and the command. One that the data refuse is reported, and loading goes on: it is
-//! there for a good reason if a script has kept earlier changes out of the log, or has failed after a change.
+//! Invariant: no command of the log is skipped silently. If this server cannot execute a command, loading ends, and
+//! the error names the file, the offset and the command. If a command fails because of the data, it is reported, and
+//! loading goes on. That can happen in a valid log: a script may have kept earlier changes out of the log, or failed
+//! after a change.
 
 use super::snapshot::apply_key_load_delay;
 use super::source::FileSource;

@@ -70,11 +70,11 @@ struct Loading {
     skipped: u64,
     commands: u64,
     failed: u64,
-    /// How the last log file ends, which continues there.
+    /// The end of the last log file, where new records are appended.
     end: LogEnd,
     /// The position in a replication stream that the snapshot names.
     place: SnapshotPosition,
-    /// The slots that the snapshot names as open. Only those of Valkey do.
+    /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.
     open_slots: Vec<OpenSlot>,
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.
@@ -297,7 +297,7 @@ impl Loader {
         );
     }
 
-    /// Loads some more of the dataset. Returns the end, if loading is over and the server goes on.
+    /// Loads some more of the dataset. Returns the result if loading is over and the server goes on.
     pub(crate) fn turn(&mut self, world: &mut World) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
         let is_beside = loading.reason == LoadReason::PrimaryStream;

@@ -35,7 +35,7 @@ impl Loader {
         Some(conn)
     }
 
-    /// Loads the whole dataset again, at once. The changes are not recorded, because they were before.
+    /// Loads the whole dataset again, at once. The changes are not recorded: they were recorded when they first ran.
     fn try_reload(&self, world: &mut World, reload: Reload) -> Result<(), String> {
         if self.loading.is_some() {
             return Err("the dataset of the master is being loaded".to_owned());

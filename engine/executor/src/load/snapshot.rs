@@ -255,7 +255,7 @@ fn end_snapshot(
     Ok(SliceEnd::Then(OpenPart::Log(Box::new(tail))))
 }
 
-/// Database `index` of a snapshot, if there is one here, where there are `count`.
+/// Checks the database number `index` from a snapshot against the `count` databases of this server.
 fn database(index: u64, count: usize) -> LoadResult<DbIndex> {
     let db = u32::try_from(index).ok().map(DbIndex);
     db.filter(|db| db.index() < count).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! The limit on the memory of all clients together (`maxmemory-clients`), and that on the replies of a turn.
+//! Limits the memory of all clients together (`maxmemory-clients`), and the size of the replies of a turn.
 
 use crate::world::World;
 use dovetail_base::ConnId;
@@ -9,7 +9,7 @@ use dovetail_seam::log_event::{self, LogLevel};
 
 /// The smallest effective limit: a smaller one would also close the client that comes to raise it.
 const LIMIT_MIN: u64 = 128 << 10;
-/// So many bytes of replies are always written before they are compared with a limit.
+/// Replies up to this many bytes are always written, without a check against a limit.
 const REPLIES_MIN: usize = 1 << 20;
 
 /// Keeps the memory of clients below its limit.
@@ -32,8 +32,8 @@ impl Default for ClientLimit {
 }
 
 impl ClientLimit {
-    /// How many bytes the replies of this turn to a connection may have, and the directive that says so. What other clients
-    /// get in this turn counts, too.
+    /// How many bytes of replies a connection may get in this turn, and the directive that sets this limit. Replies
+    /// to other clients in this turn count, too.
     pub(crate) fn output_room(
         &self,
         id: ConnId,
@@ -113,7 +113,7 @@ fn present_limit(world: &mut World) -> usize {
     }
     let mut limit = bytes.max(LIMIT_MIN);
     if is_chosen(&world.config) {
-        // While the dataset is small, clients may use its part, too.
+        // While the dataset is small, clients may also use the memory that is meant for the dataset.
         let most = match maxmemory {
             0 => bytes.saturating_mul(3),
             _ => maxmemory.saturating_add(bytes),
@@ -125,7 +125,7 @@ fn present_limit(world: &mut World) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Whether the server has chosen `maxmemory-clients`.
+/// Whether the server, and not the operator, has chosen the value of `maxmemory-clients`.
 fn is_chosen(config: &Config) -> bool {
     matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
 }

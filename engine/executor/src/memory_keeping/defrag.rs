@@ -18,7 +18,8 @@ const BATCHES_MAX: u32 = 32;
 /// After a pass that has returned little memory, the next one begins after this time, or earlier if clearly
 /// more memory is idle.
 const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
-/// Clearly more: the idle memory has grown to this many percent.
+/// A new pass begins before the pause ends if the idle memory has grown to this percentage of its size after the
+/// last pass.
 const GROWN_PERCENT: u64 = 110;
 /// A pass has returned little if more than this many percent of the idle memory are left.
 const LITTLE_PERCENT: u64 = 95;
@@ -53,7 +54,7 @@ struct Failure {
 }
 
 impl Failure {
-    /// Whether another pass would end in the same way.
+    /// Whether another pass would probably return little memory, too.
     fn is_current(&self, now: Micros, idle: u64) -> bool {
         now < self.ended.plus(PAUSE_AFTER_FAILURE) && idle < self.idle * GROWN_PERCENT / 100
     }

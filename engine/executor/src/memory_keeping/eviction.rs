@@ -111,7 +111,7 @@ impl Eviction {
             return Room::Enough;
         }
         if ctx.clients.has_result_for(ctx.conn) {
-            // There was room when the command came, and its result takes no more memory than now.
+            // There was room when the command first arrived, and its computed result needs no additional memory.
             return Room::Pending;
         }
         let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
@@ -144,9 +144,8 @@ impl Eviction {
         room
     }
 
-    /// Evicts keys until memory, which is `excess` bytes over the limit, is below it or the steps are used up.
-    /// Beyond the tolerance it continues without steps until the excess is no larger than after the last
-    /// eviction.
+    /// Evicts keys until memory is below the limit or `steps` is used up. `excess` is the number of bytes over the
+    /// limit. Beyond the tolerance, it ignores `steps` until the excess is no larger than after the last eviction.
     fn evict_keys(&mut self, ctx: &mut Ctx<'_>, mut steps: u32, mut excess: u64) -> Room {
         let limit = ctx.config.memory.maxmemory.bytes;
         let tolerance = (limit / TOLERANCE_SHARE).max(TOLERANCE_MIN);
@@ -180,7 +179,8 @@ impl Eviction {
                 continue;
             }
             if ctx.keyspace.weigh_flushed(&mut steps) {
-                // These values stay until a snapshot has them, and do not count: evict no other keys for them.
+                // These values stay in memory until a snapshot has written them. They do not count towards the
+                // limit, so evict no other keys for them.
                 excess = ctx.excess_memory();
                 if steps == 0 && excess > 0 {
                     return self.note_over_limit(ctx, excess);

@@ -12,7 +12,7 @@ use dovetail_config::ExpiryCycle;
 use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::expire::Sampled;
 
-/// The steps of the index that removing a key counts for.
+/// How many steps in the index the removal of one key counts as.
 const STEPS_PER_KEY: u32 = 16;
 /// Keys that are removed between two readings of the stopwatch.
 const BATCH_KEYS: u32 = 16;
@@ -24,7 +24,7 @@ const SLICE_NS_MIN: u64 = 50_000;
 const SLICE_NS_MAX: u64 = 200_000;
 /// A slice may take this many percent of the time since the last one.
 const SHARE_PERCENT: u64 = 10;
-/// For each this many keys that are due, it may take one percent more.
+/// A slice may take one percent more for each group of this many due keys.
 const SHARE_KEYS: usize = 16_384;
 /// The maximum share of the time that a slice may take, in percent.
 const SHARE_PERCENT_MAX: u64 = 35;
@@ -191,8 +191,8 @@ impl Expiry {
         end_sampling(world, looked, stale);
     }
 
-    /// Removes expired elements of values until none is left, or the stopwatch shows `ends`. They have an order even
-    /// if the keys are sampled.
+    /// Removes expired elements of values until none is left, or the stopwatch reaches `ends`. Elements expire in
+    /// the order of their deadlines even if keys are sampled.
     fn expire_elements_in_order(&mut self, world: &mut World, ends: u64) {
         let count = world.keyspace.count();
         let first = self.from % count.max(1);

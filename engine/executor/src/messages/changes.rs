@@ -1,4 +1,4 @@
-//! Reads what has happened to keys, and tells the clients, the log and the replicas.
+//! Reads the events of keys, and passes them on to clients, the log and the replicas.
 
 use super::deliver::publish_event;
 use super::tracking::{announce_change, announce_replaced};

@@ -98,7 +98,7 @@ fn send_to_all(
         if about.is_some_and(|(db, key)| !conn.session.may_read(db, key)) {
             continue;
         }
-        // Not that of the reply: a script may have chosen another one for it.
+        // Use the session's protocol, not that of the running reply: a script may have chosen another one.
         let protocol = conn.session.protocol;
         send_message(ctx, *subscriber, encoded.in_protocol(protocol, &write));
     }
@@ -106,7 +106,8 @@ fn send_to_all(
 
 /// Sends a message to a connection. The running connection gets it after its reply.
 pub(super) fn send_message(ctx: &mut Ctx<'_>, to: ConnId, message: &ReplyBuf) {
-    // On the fast path, own messages are not looked at. There are none, except by CLIENT TRACKING REDIRECT.
+    // The fast path does not check `own_messages`. There, a client gets its own message only through CLIENT TRACKING
+    // REDIRECT.
     if to == ctx.conn && ctx.clients.has_flag(to, SessionFlags::SLOW_PATH) {
         ctx.own_messages.append_copy(message);
     } else if let Some(conn) = ctx.clients.conn_to_write_to(to) {

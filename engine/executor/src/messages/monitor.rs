@@ -31,8 +31,8 @@ pub(crate) fn feed_monitors(
     );
 }
 
-/// Sends a command that runs a script to all MONITOR clients, before the commands of the script, and also if there is no
-/// such script.
+/// Shows a command that runs a script to all MONITOR clients, before the commands of the script. It is shown even if
+/// the script does not exist.
 pub(crate) fn show_script_to_monitors(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     let flags = ctx.commands.row(command).flags;
     if flags.intersects(Flags::SKIP_MONITOR) {

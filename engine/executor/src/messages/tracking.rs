@@ -2,8 +2,8 @@
 //!
 //! `pass_on_changes` reports every change here. Clients that have read the key are told at once, and clients in
 //! broadcast mode at the end of the turn.
-//! Invariant: a message names only keys that its receivers may read. If a client may have cached another key, which it
-//! could read earlier, it hears that all keys have changed.
+//! Invariant: a message names only keys that its receivers may read. If a client may have cached a key that it may
+//! no longer read, it is told that all keys have changed.
 
 use super::deliver::{EncodedMessage, send_message};
 use dovetail_base::{ConnId, DbIndex};
@@ -24,8 +24,8 @@ struct ChangedKey<'k> {
     name: &'k [u8],
 }
 
-/// A client that caches keys has sent a request: CLIENT CACHING concerns only the next one. `command` is
-/// `None` if the request is malformed.
+/// Notes a new request of a client that caches keys, because CLIENT CACHING applies to one request only. `command`
+/// is `None` if the request is malformed.
 pub(crate) fn begin_tracked_request(ctx: &mut Ctx<'_>, command: Option<CommandId>) {
     if ctx.session().flags.intersects(SessionFlags::MULTI) {
         return;
@@ -40,7 +40,7 @@ pub(crate) fn begin_tracked_request(ctx: &mut Ctx<'_>, command: Option<CommandId
     }
 }
 
-/// Loads the place where a key of this command will be remembered into the processor's cache.
+/// Prefetches the entry of the tracking table in which a key of this command will be remembered.
 #[inline]
 pub(crate) fn prefetch_read_key(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) {
     let first_key = usize::from(ctx.commands.row(command).first_key);
@@ -62,7 +62,7 @@ pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<
     let no_loop = client.options.no_loop;
     let row = ctx.commands.row(command);
     if row.flags.intersects(Flags::SKIP_MONITOR) {
-        // It has run a script, whose commands were noted one by one.
+        // The command has run a script, whose commands were noted one by one.
         return;
     }
     let only_reads = row.flags.intersects(Flags::READONLY);
@@ -96,12 +96,12 @@ fn note_read_key(ctx: &mut Ctx<'_>, word: &[u8]) {
     let key = ctx.key(word);
     let (conn, db) = (ctx.conn, ctx.db);
     ctx.tracking.note_read(conn, db, &key);
-    // One more than was added, so that the table also shrinks after its limit was lowered.
+    // Forget one key more than was added, so that the table also shrinks after its limit was lowered.
     limit_read_keys(ctx, 2);
 }
 
-/// Forgets random keys while there are more than `tracking-table-max-keys`, but at most `most`. Clients take a
-/// forgotten key for a changed one.
+/// Forgets up to `most` random keys while there are more than `tracking-table-max-keys`. Clients are told that a
+/// forgotten key has changed.
 pub(crate) fn limit_read_keys(ctx: &mut Ctx<'_>, most: usize) {
     let limit = ctx.config.limits.tracking_table_max_keys;
     for _ in 0..most {
@@ -144,8 +144,8 @@ pub(super) fn announce_replaced(ctx: &mut Ctx<'_>, dbs: &[DbIndex]) {
     send_changed_keys(ctx, &readers, None);
 }
 
-/// A client that caches keys has disconnected. No more changes are reported for it, so the connection that it has
-/// chosen with REDIRECT must empty its cache.
+/// Forgets a disconnected client that caches keys. No more changes are reported for it, so the connection that it
+/// has chosen with REDIRECT must empty its cache.
 pub(crate) fn forget_caching_client(ctx: &mut Ctx<'_>, conn: ConnId) {
     if ctx
         .tracking
@@ -187,7 +187,7 @@ pub(crate) fn send_broadcasts(ctx: &mut Ctx<'_>) {
     ctx.keyspace.collect_until_end_of_turn(false);
 }
 
-/// Whether the rules allow a client to learn these names.
+/// Whether the ACL rules allow a client to learn the names of these keys.
 fn may_be_told(ctx: &Ctx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
     let session = ctx.clients.get(conn).map(|conn| &conn.session);
     let may_read = |key: &ChangedKey<'_>| session.is_some_and(|it| it.may_read(key.db, key.name));
@@ -250,8 +250,8 @@ fn receiver_for(ctx: &mut Ctx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
     None
 }
 
-/// The changed keys for which `is_wanted` returns true, by name. Cached keys do not have a database, so each name stands
-/// there once.
+/// The names of the changed keys for which `is_wanted` returns true. Each name appears once, because caches do not
+/// distinguish databases.
 fn list_changed(
     changed: &ChangedKeys,
     is_wanted: impl Fn(ChangedKey<'_>, Writer) -> bool,
@@ -292,7 +292,7 @@ fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
     }
 }
 
-/// Whether a command reads keys that are no words of the request: those that BY and GET of SORT name.
+/// Whether a command reads keys that the request does not list: those that SORT finds through BY and GET.
 fn reads_unnamed_keys(spec: &Spec, args: &Args<'_>) -> bool {
     let is_pattern = |word: &[u8]| is(word, "by") || is(word, "get");
     let mut keys = spec.keys.iter();

@@ -9,10 +9,10 @@ use dovetail_seam::machine::ConnectTicket;
 
 /// How long a connection stays open without use.
 const IDLE_MAX: Micros = Micros::from_secs(10);
-/// The largest number of such connections.
+/// The maximum number of idle connections.
 const CONNECTIONS_MAX: usize = 64;
 
-/// A connection, and what is set on it.
+/// An idle connection, with its server, login and selected database.
 #[derive(Debug)]
 struct IdleConnection {
     ticket: ConnectTicket,
@@ -23,7 +23,7 @@ struct IdleConnection {
     closes_at: Micros,
 }
 
-/// The idle connections, the one that was used first at the front.
+/// The idle connections, the least recently used one first.
 #[derive(Debug, Default)]
 pub(super) struct IdleConnections(Vec<IdleConnection>);
 
@@ -51,7 +51,7 @@ impl IdleConnections {
         });
     }
 
-    /// Forgets a connection. Returns false if it is not one of these.
+    /// Forgets a connection. Returns false if it is not an idle connection.
     pub(super) fn remove(&mut self, ticket: ConnectTicket) -> bool {
         let before = self.0.len();
         self.0.retain(|idle| idle.ticket != ticket);

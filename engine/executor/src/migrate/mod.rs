@@ -41,7 +41,7 @@ const COPIED_BYTES: usize = 16 << 10;
 /// Longer replies are an error; the expected ones have one line.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 
-/// When the connection to the target server failed. Decides the text of the error.
+/// The step at which the connection to the target server failed. It decides the text of the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ConnectionError {
     /// Before the connection was open.
@@ -75,8 +75,8 @@ struct Migrating {
     may_reconnect: bool,
     /// The number of replies to AUTH and SELECT that are still missing.
     missing_login_replies: usize,
-    /// The target refused AUTH or SELECT, but may have accepted keys. These are in the wrong place, so none is removed
-    /// here.
+    /// The target refused AUTH or SELECT, but may have accepted keys. They may be in the wrong database there, so
+    /// none is removed here.
     is_refused: bool,
     /// The index of the next key to serialize.
     next: usize,
@@ -132,7 +132,8 @@ impl Migrating {
         self.is_over() && self.lost.is_none() && !self.is_refused && self.reader.is_empty()
     }
 
-    /// Asserts that each key was sent before it was accepted, and that no key in the wrong place is removed.
+    /// Asserts that each key was sent before it was accepted, and that no key is removed after AUTH or SELECT was
+    /// refused.
     pub(super) fn check(&self) {
         assert!(
             self.arrived.len() + self.awaited.len() <= self.next,
@@ -412,7 +413,7 @@ impl Migrator {
         }
     }
 
-    /// Removes the keys that have arrived. Returns the offset where that ends in the changes.
+    /// Removes the keys that the target has accepted. Returns the offset at which the recorded removals end.
     fn end_migration(&mut self, world: &mut World, migrating: &Migrating) -> Option<u64> {
         let (ticket, asked) = (migrating.ticket, &migrating.asked);
         if migrating.leaves_clean_connection() && world.outbound.is_open(ticket) {
@@ -538,7 +539,7 @@ fn restore_request(
     ttl: u64,
     payload: Vec<Bytes>,
 ) -> VecDeque<Bytes> {
-    // The target has the slot of the key only when all its keys have arrived.
+    // In a cluster, ASKING is needed: the target owns the slot only after all its keys have arrived.
     let command: &[u8] = match world.cluster.is_some() {
         true => b"RESTORE-ASKING",
         false => b"RESTORE",

@@ -58,12 +58,12 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>,
     {
         let counted_ns = (ctx.stopwatch)();
         session.counting_nanos += counted_ns.saturating_sub(ctx.measured_ns);
-        // The next command does not pay for it.
+        // Do not charge the time for counting to the next command.
         ctx.measured_ns = counted_ns;
     }
 }
 
-/// Lets old requests fade, and ends a session of HOTKEYS whose time has come.
+/// Reduces the weight of old requests, and ends a HOTKEYS session whose time is over.
 pub(crate) fn age_hot_keys(world: &mut World) {
     let (hot_keys, now) = (&mut world.observed.hot_keys, world.now.monotonic);
     hot_keys.tick(world.observed.stats.commands, now);
@@ -72,7 +72,7 @@ pub(crate) fn age_hot_keys(world: &mut World) {
     }
 }
 
-/// Counts a request that a cluster would refuse, because its keys are in several slots, if the request is a sample.
+/// If this request is sampled, counts it when a cluster would refuse it because its keys are in several slots.
 pub(crate) fn count_if_incompatible(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.observed.samples_compatibility() && first_slot(ctx, command, args).1 {
         ctx.observed.count_incompatible();

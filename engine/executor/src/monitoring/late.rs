@@ -9,14 +9,14 @@ use dovetail_context::observe::slowlog::{
 };
 use dovetail_resp::OwnedArgs;
 
-/// A paused client is about to be resumed: its requests have waited since it sent them.
+/// Notes how long the requests of a paused client have waited. Call it just before the client is resumed.
 pub(crate) fn begin_late_requests(world: &mut World, client: ConnId) {
     let conn = world.clients.get(client);
     let since = conn.map_or(world.now.monotonic, |conn| conn.session.last_active);
     world.observed.late.paused = world.now.monotonic.minus(since).0;
 }
 
-/// The requests of a paused client have run, unless the client must wait again.
+/// Counts the requests of a resumed client as late, if they have run and had waited too long.
 pub(crate) fn end_late_requests(world: &mut World, client: ConnId) {
     let queue = std::mem::take(&mut world.observed.late.paused);
     let conn = world.clients.get(client);
@@ -30,8 +30,8 @@ pub(crate) fn end_late_requests(world: &mut World, client: ConnId) {
     }
 }
 
-/// The event loop has written to the append-only file for this many microseconds. The replies of this turn have
-/// waited for that.
+/// Notes that writing the append-only file has taken `micros` microseconds. The replies of this turn have waited for
+/// that.
 pub(crate) fn note_disk_time(world: &mut World, micros: u64) {
     let late = &mut world.observed.late;
     if late.is_late(micros)

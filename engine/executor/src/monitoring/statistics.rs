@@ -88,7 +88,7 @@ pub(crate) fn reply_with_error(ctx: &mut Ctx<'_>, error: &CmdError) {
     ctx.reply.error(&line);
 }
 
-/// Reports a call that has exceeded a threshold: to the slow log and its kin, and to the log of the server if the
+/// Reports a call that has exceeded a threshold: to the slow log and similar logs, and to the server's log if the
 /// watchdog is on.
 #[cold]
 fn report_run(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>, cost: RunCost) {

@@ -198,8 +198,8 @@ fn apply_transaction(
         let command = command.map_err(|why| StreamError::Unsupported { start, why })?;
         changes.push((command, args));
         if let Some(source) = sent_script(&args.args()) {
-            // A later command of the transaction may call it by its digest. If it does not compile, its own
-            // command reports that.
+            // Load the script now: a later command of the transaction may call it by its digest. A compile error is
+            // reported when the script's own command runs.
             let _ignored = runner.ctx.scripts.load(source);
         }
     }
@@ -278,7 +278,7 @@ fn report_failed_command(
 ) -> Result<(), String> {
     let (name, error) = (shown(args.get(0)), error_text(error_line));
     let is_unsupported = |known: &CmdError| error_line.starts_with(&known.line());
-    // FUNCTION LOAD and its relatives. Later changes do not repeat what this server lacks then.
+    // A failed FUNCTION LOAD or similar command stops replication: no later change would bring the missing library.
     let row = runner.ctx.commands.row(command);
     let is_library = row.spec.group == Group::Scripting && row.flags.intersects(Flags::WRITE);
     if is_library || UNSUPPORTED.iter().any(is_unsupported) {

@@ -1,8 +1,8 @@
 //! Deadlines of elements for replicas that cannot read them in a snapshot.
 //!
-//! Redis 7.4 and later and Valkey 9 have different forms for them, and older servers have none. Such a replica gets
-//! the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the server
-//! tells it to remove the elements that expire.
+//! Redis 7.4 and later and Valkey 9 encode these deadlines differently, and older servers have none. Such a replica
+//! gets the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the
+//! server tells the replica to remove the elements that expire.
 
 use crate::world::World;
 use dovetail_base::DbIndex;
@@ -53,7 +53,7 @@ impl Deadlines {
         self.walk.is_some() && (!has_deadline_stream(world) || !must_deadlines_wait(world))
     }
 
-    /// Records some deadlines of elements as commands. The deadlines are those of now, so this can happen at any time
+    /// Records some deadlines of elements as commands. It reads their current values, so it can run at any time
     /// between other changes.
     pub(super) fn send_some(&mut self, world: &mut World) {
         let Some(mut walk) = self.walk.take() else {

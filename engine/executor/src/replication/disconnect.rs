@@ -15,7 +15,7 @@ pub(super) struct PrimaryLost {
 }
 
 impl PrimaryLost {
-    /// A failure that may pass, and after which a partial resync is possible.
+    /// A failure that may be temporary, and after which a partial resync is possible.
     pub(super) fn new(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
@@ -33,7 +33,7 @@ pub(super) fn disconnect_replicas(world: &mut World) {
     }
 }
 
-/// The connection to the primary was lost: logs why, and plans the next attempt.
+/// Handles the loss of the connection to the primary: logs why, and plans the next attempt.
 pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
     let now = world.now;
     let Some(primary) = world.replication.primary.as_deref_mut() else {

@@ -16,7 +16,7 @@ pub(super) struct LoggedOffsets {
 }
 
 impl LoggedOffsets {
-    /// The log up to `end` contains the stream up to `place`.
+    /// Notes that the log up to offset `end` contains the stream up to offset `place`.
     pub(super) fn add(&mut self, end: u64, place: u64) {
         let last = self.marks.back().copied().unwrap_or_default();
         debug_assert!(

@@ -92,7 +92,7 @@ fn fail_over_to(world: &mut World, (address, port): (String, u16)) {
     world.update_restriction();
 }
 
-/// The target replies as a primary: the failover is complete, and clients get READONLY errors here.
+/// Completes a failover, because the target replies as a primary. From now on, writes here get READONLY errors.
 pub(super) fn end_promotion(world: &mut World) {
     if let Some(primary) = &mut world.replication.primary
         && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
@@ -102,19 +102,19 @@ pub(super) fn end_promotion(world: &mut World) {
     }
 }
 
-/// The target has refused to become the primary.
+/// Handles the target's refusal to become the primary.
 pub(super) fn on_promotion_refused(world: &mut World) {
     match &mut world.replication.primary {
         Some(primary) if primary.promotion == Promotion::Requested => {
             primary.promotion = Promotion::Pending;
         }
-        // It was asked before the connection was lost. It refuses because it is the primary already.
+        // The target was asked before the connection was lost. It refuses because it is the primary already.
         _ => end_promotion(world),
     }
 }
 
-/// The connection to the target of a failover was lost. If it was not asked to become the primary yet,
-/// this server stays the primary.
+/// Handles the loss of the connection to the target of a failover. If the target was not yet asked to become the
+/// primary, this server stays the primary.
 pub(super) fn on_failover_target_lost(world: &mut World) {
     let timeout = world.repl_timeout();
     let Some(primary) = &mut world.replication.primary else {
@@ -134,7 +134,7 @@ pub(super) fn on_failover_target_lost(world: &mut World) {
 /// When [`continue_failover`] must run next, if no event comes before.
 pub(super) fn next_failover_step(world: &World) -> Micros {
     match &world.replication.handover {
-        // The last delayed replies may have been sent after the failover has looked.
+        // The last delayed replies may have been sent after the failover last checked for them.
         Some(handover) if synced_failover_target(world).is_some() => handover
             .deadline
             .min(world.now.monotonic.plus(CHECK_PERIOD)),

@@ -25,8 +25,8 @@ use std::path::PathBuf;
 
 /// Bytes of changes that are received while none can be executed; then reading stops.
 const PENDING_BYTES_MAX: usize = 16 << 20;
-/// The server whose snapshots this replica can read. Valkey sends hashes whose fields have deadlines only to replicas of
-/// at least this version, and closes the connection to others.
+/// The server version that this replica announces, to say which snapshots it can read. Valkey sends hashes whose
+/// fields have deadlines only to replicas of at least this version, and disconnects older ones.
 const READABLE_VERSION: &str = "9.0.0";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(20);
@@ -269,7 +269,7 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
     }
 }
 
-/// Follows the log between the servers as if it were the primary.
+/// Follows a replication link (the log between the servers) as if it were the primary.
 fn follow_link(world: &mut World, links: &mut Links) {
     let Some((ticket, conn)) = links.connect_to_link(world) else {
         let line = format!(
@@ -377,7 +377,7 @@ fn apply_handshake_step(
     Ok(())
 }
 
-/// From now on the primary sends changes.
+/// Begins to read the stream of changes from the primary.
 pub(super) fn begin_streaming(world: &mut World, ticket: ConnectTicket) {
     let offset = world.replication.backlog.end();
     let Some(primary) = world.replication.primary.as_deref_mut() else {
@@ -387,7 +387,7 @@ pub(super) fn begin_streaming(world: &mut World, ticket: ConnectTicket) {
         primary.unapplied.is_empty() || matches!(primary.conn, PrimaryConn::Loading(..)),
         "these changes belong to another connection"
     );
-    // The primary decides how long its values are.
+    // Accept values of any length: the primary has applied its own limit.
     let reader = Reader::for_stream(offset).with_word_limit(u64::MAX);
     let mut stream = Stream::new(reader);
     stream.take(&std::mem::take(&mut primary.unapplied));

@@ -40,10 +40,10 @@ fn send_psync(world: &mut World, ticket: ConnectTicket) {
     }
 }
 
-/// The primary has answered the handshake: asks it for its changes, unless this server would lose data.
+/// Ends the handshake: asks the primary for its changes, unless this server would lose data.
 ///
 /// # Errors
-/// Why this server does not follow it.
+/// Why this server does not follow the primary.
 pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<(), PrimaryLost> {
     let holdings = holdings(world);
     let (id, end) = (
@@ -68,7 +68,7 @@ pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<
     }
     let report = handshake.report.as_ref();
     if !handshake.has_offered && primary.promotion == Promotion::NotNeeded {
-        // Without a report, the number of keys in the snapshot decides.
+        // If the primary has not reported on its data, the number of keys in its snapshot decides.
         let is_unknown = report.is_none() && primary.sacrifice != Sacrifice::Everything;
         primary.keys_min = if is_unknown { holdings.keys_min() } else { 0 };
         primary.objection = report.and_then(|report| holdings.objection(report, primary.sacrifice));

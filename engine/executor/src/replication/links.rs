@@ -75,8 +75,8 @@ impl Links {
         true
     }
 
-    /// Takes the requests that concern links out of those for the event loop. They are carried out when the next turn
-    /// ends, after the output of this one was sent.
+    /// Takes the actions that concern links out of the event loop's `actions`. They are carried out when the next
+    /// turn ends, after the output of this turn was sent.
     pub(crate) fn keep_actions(&mut self, actions: &mut Vec<Action>) {
         let is_for_link = |action: &mut Action| match action {
             Action::Pause(conn, _) | Action::Close(conn, _) => conn.is_link(),
@@ -85,7 +85,7 @@ impl Links {
         self.actions.extend(actions.extract_if(.., is_for_link));
     }
 
-    /// Carries out the requests of the last turn. Returns the connections that are closed now.
+    /// Carries out the actions of the last turn. Returns the connections that are closed now.
     pub(crate) fn close_requested(&mut self) -> Vec<ConnId> {
         let mut closed = Vec::new();
         for action in std::mem::take(&mut self.actions) {
@@ -135,7 +135,7 @@ impl Links {
             match event {
                 LinkEvent::Received(bytes) => return Some((id, Some(bytes))),
                 LinkEvent::Alive => return Some((id, None)),
-                // The bytes before it are executed in this turn.
+                // Close later, so that the bytes received before this event are executed in this turn.
                 LinkEvent::Closed => self.actions.push(Action::Close(id, Close::Now)),
             }
         }
@@ -161,7 +161,7 @@ impl Links {
         });
     }
 
-    /// The event for a connection whose unsent output has another length than the engine knows.
+    /// The next event that reports a change in the length of a connection's unsent output.
     pub(crate) fn next_unsent(&mut self) -> Option<Event<'static>> {
         self.open.iter_mut().find_map(|open| {
             let unsent = open.connection.unsent();
@@ -192,7 +192,8 @@ impl Links {
         }
     }
 
-    /// A replica does not send changes to a log from which it may have got them: its links lose their connections.
+    /// Tells the links this server's role. If it is a replica, their connections are closed: it must not send
+    /// changes to a log from which it may have got them.
     fn report_role_to_links(&mut self, world: &mut World) {
         let role = match world.replication.is_replica() {
             true => LinkRole::Replica,

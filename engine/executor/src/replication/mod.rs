@@ -85,7 +85,7 @@ impl Replicator {
         }
     }
 
-    /// A save has ended: replicas may have waited for its snapshot.
+    /// Serves the replicas that have waited for the snapshot of a save that has ended.
     pub(crate) fn on_save_ended(&mut self, world: &mut World, ended: &FinishedSave) {
         self.snapshots.end_snapshot_for_replicas(world, ended);
     }

@@ -28,12 +28,12 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::Reading;
 
-/// The log line when the data in a snapshot begins to become the dataset, and the one when it cannot.
+/// The log lines for when a snapshot begins to load, and for when it cannot be loaded.
 const LOADING_BEGINS: &str = "MASTER <-> REPLICA sync: Loading DB in memory";
 const CANNOT_LOAD: &str = "Failed trying to load the MASTER synchronization DB";
 
 impl Follower {
-    /// Takes the snapshot's part from `bytes`, and loads the snapshot when it is complete.
+    /// Takes the bytes that belong to the snapshot from `bytes`, and loads the snapshot when it is complete.
     pub(super) fn on_snapshot_bytes(
         &mut self,
         world: &mut World,
@@ -86,7 +86,7 @@ impl Follower {
         Ok(())
     }
 
-    /// The snapshot was received completely. It replaces the old dataset at the end of the turn.
+    /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the turn.
     fn end_snapshot_transfer(&mut self, world: &mut World, loader: &mut Loader) {
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
@@ -125,7 +125,8 @@ impl Follower {
         );
         let connection = world.replication.primary.as_deref().map(|it| &it.conn);
         let Some(&PrimaryConn::Loading(_, place)) = connection else {
-            // The connection was lost before the old dataset was deleted: the next one continues from there.
+            // The connection was lost before the old dataset was deleted: the next connection continues from the old
+            // dataset.
             world.persist.disk().borrow_mut().start_removal(&path);
             return;
         };
@@ -151,7 +152,8 @@ impl Follower {
         self.logged = LoggedOffsets::default();
     }
 
-    /// The primary's snapshot was loaded, which names these slots as open. The changes that follow it begin in database `db`.
+    /// Finishes loading the primary's snapshot. `open_slots` are the moving slots that it lists. The changes that
+    /// follow it begin in database `db`.
     pub(super) fn end_loading_from_primary(
         &mut self,
         world: &mut World,
@@ -184,7 +186,7 @@ impl Follower {
     }
 }
 
-/// The primary has announced a snapshot, which belongs to `place` in its stream.
+/// Prepares for a snapshot that the primary has announced. `place` is its position in the primary's stream.
 pub(super) fn expect_snapshot(world: &mut World, place: Option<(ReplicationId, u64)>) {
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
@@ -274,8 +276,8 @@ fn prepare_snapshot_target(
     }))
 }
 
-/// How many keys the announced snapshot must have to replace the data of this server. Any number, if the
-/// snapshot continues the history of these data.
+/// The minimum number of keys that the announced snapshot needs to replace this server's data. There is no minimum
+/// if the snapshot continues the history of these data.
 fn snapshot_keys_min(world: &World) -> u64 {
     let primary = world.replication.primary.as_deref();
     let place = match primary.map(|it| &it.conn) {
@@ -291,8 +293,8 @@ fn snapshot_keys_min(world: &World) -> u64 {
     }
 }
 
-/// The primary's snapshot cannot be loaded. `keeps_place`: the old dataset is still there. Otherwise this server has no data,
-/// and must not wait for long.
+/// Handles a snapshot of the primary that cannot be loaded. `keeps_place`: the old dataset is still there. Otherwise
+/// this server has no data, and must try again soon.
 pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_place: bool) {
     let lost = PrimaryLost {
         line: format!("{CANNOT_LOAD}: {why}"),

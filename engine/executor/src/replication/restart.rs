@@ -1,8 +1,8 @@
 //! A primary after a restart: it may have lost data that other servers still have.
 //!
-//! Shape: for some seconds, the server waits for the servers that have followed it. If one of them has data that this server
-//! has lost, that one offers them ([`super::keep_data`]). In a cluster, the replica then takes over. Elsewhere this server
-//! copies what it lacks from the replica, and is the primary again ([`Loan`]). Meanwhile it refuses commands: if that takes
+//! Shape: for some seconds, the server waits for its former replicas. A replica with data that this server has lost
+//! offers them ([`super::keep_data`]). In a cluster, that replica then takes over. Otherwise this server copies the
+//! missing data from the replica, and is the primary again ([`Loan`]). Meanwhile it refuses commands: if that takes
 //! long, Sentinel makes the replica the primary.
 //! Not here: the errors that clients get, which are in `context::replication`.
 
@@ -23,15 +23,15 @@ use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 
 /// How long the server waits for replicas to connect, and for a connection to one that has more data.
 const WAIT: Micros = Micros::from_secs(5);
-/// After the first offer, the server waits so long for better ones: replicas try to connect every second.
+/// How long the server waits for better offers after the first one: replicas try to connect every second.
 const WAIT_FOR_OTHERS: Micros = Micros::from_millis(1500);
-/// How long the server waits for the log between the servers to say what it has. After a crash, that may still have the
-/// connection of the former process.
+/// How long the server waits for the log between the servers to report its data. After a crash, the log may still
+/// hold the connection of the former process.
 const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
-/// How long Sentinel has to make another server the primary if that does not give the data back.
+/// How long Sentinel has to promote another server, if that server does not give the data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
 
-/// The address of the primary that this node copies, if it is a replica and knows the address.
+/// The address of this node's primary in the cluster, if this node is a replica and knows the address.
 pub(crate) fn primary_in_cluster(world: &World) -> Option<(Text, u16)> {
     let view = world.cluster.as_deref()?.present_view();
     let node = view.my_primary()?;
@@ -75,7 +75,7 @@ pub(super) fn continue_restart_check(world: &mut World) {
     hold_writes(world);
 }
 
-/// Whether the time to wait is over, or enough replicas have said what they have.
+/// Whether the wait is over, or enough replicas have reported their data.
 fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
     let awaits_log = awaits_log(world, check);
     let heard = world.replication.replicas.iter().count() + check.offers();
@@ -90,7 +90,7 @@ fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
             .is_none_or(|at| world.now.monotonic >= at.plus(WAIT_FOR_OTHERS))
 }
 
-/// Whether there is a log between the servers that has not said yet what it has.
+/// Whether there is a log between the servers that has not reported its data yet.
 fn awaits_log(world: &World, check: &RestartCheck) -> bool {
     let links = world.replication.added_links.iter();
     let mut states = links.filter_map(|link| Some(link.status()?.state));
@@ -110,7 +110,7 @@ fn end_restart_check(world: &mut World) {
     world.update_restriction();
 }
 
-/// Another server has data that this one has lost.
+/// Handles the offer of another server that has data which this server has lost.
 fn accept_offer(world: &mut World, offer: Offer) {
     let Some(check) = &mut world.replication.restart_check else {
         return;
@@ -135,13 +135,13 @@ fn accept_offer(world: &mut World, offer: Offer) {
     world.update_restriction();
 }
 
-/// Whether the writes that this server has accepted since its start are not safe in any case: they wait for replicas, or
-/// Sentinel replaces primaries that fail.
+/// Whether writes accepted since the start may be discarded, because they were never guaranteed: they wait for
+/// replicas, or Sentinel may replace this primary.
 fn has_arbiter(world: &World) -> bool {
     world.replication.waits_for_acks() || sentinel_clients(world).next().is_some()
 }
 
-/// Follows another server until this one has its data.
+/// Makes this server a replica of the offering server, until it has copied the lost data.
 fn borrow_data(world: &mut World, offer: &Offer) {
     world.ctx().flush_propagation();
     world.replication.return_to_previous_id();
@@ -190,7 +190,7 @@ fn continue_loan(world: &mut World) {
     world.replication.must_compare = !has_all;
 }
 
-/// In a cluster: asks again, until a replica has taken over or the time is up.
+/// In a cluster: keeps asking a replica to take over, until one has done so or the time is up.
 fn continue_giving_way(world: &mut World, since: Micros) {
     if world.now.monotonic.minus(since) < replacement_wait(world) {
         if let Some(bus) = &mut world.cluster {
@@ -216,7 +216,7 @@ fn replacement_wait(world: &World) -> Micros {
 /// When this work is due if there is no event before.
 pub(super) fn next_restart_check(world: &World) -> Micros {
     let check = world.replication.restart_check.as_ref();
-    // While this server gives way, the turns of the bus are frequent enough.
+    // While this server waits for a replica to take over, the turns of the bus are frequent enough.
     let check = check.filter(|check| check.gives_way_since.is_none());
     let others = check.and_then(|check| Some(check.first_offer_at()?.plus(WAIT_FOR_OTHERS)));
     let loan = world.replication.primary.as_deref().and_then(|it| it.loan);
@@ -231,7 +231,7 @@ pub(super) fn next_restart_check(world: &World) -> Micros {
     ends.min().unwrap_or(NEVER)
 }
 
-/// Among this many servers at least one has every acknowledged write.
+/// The number of servers among which at least one has every acknowledged write.
 fn witnesses(world: &World) -> usize {
     let settings = &world.config.replication;
     match settings.replication_mode {
@@ -256,8 +256,8 @@ pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_l
         world.replication.resume(place);
         world.replication.no_replicas_since = Some(world.now.monotonic);
         if replicaof.is_none() {
-            // Replicas that have everything can continue. New changes get an id of their own, because
-            // the former primary may have made others after this position.
+            // Replicas that have everything can continue. New changes get a new replication id, because the former
+            // primary may have made different changes after this position.
             let id = ReplicationId::draw(&mut world.rng);
             world.replication.change_id(id);
         }

@@ -52,7 +52,7 @@ impl Snapshots {
             .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .collect();
         for (id, stage, supports_psync2) in asking {
-            // Its link has compared the data, or need not.
+            // A link asks for changes only after it has compared its data with this server's, or if it need not.
             world.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut world.ctx());
             let (stage, reason) = match stage {
@@ -101,7 +101,7 @@ impl Snapshots {
         let Some((first, parts)) = first.map(|row| (row.sync_since, row.parts)) else {
             return false;
         };
-        // Those that want other parts get the next snapshot.
+        // Replicas that want other parts of the dataset get the next snapshot.
         waiting.retain(|row| row.parts == parts);
         let settings = &world.config.replication;
         let supports_eof = waiting.iter().all(|row| row.supports_eof);
@@ -251,7 +251,7 @@ impl Snapshots {
             Some(save) if save.is_for_replicas() => {
                 "Diskless rdb transfer, last replica dropped, killing fork child."
             }
-            // With save points, the file is of use in any case.
+            // With save points, the file is useful even without replicas.
             Some(_) if was_for_replicas && world.persist.save_points(&world.config).is_empty() => {
                 "The last replica that waited for this snapshot has gone, killing fork child."
             }
@@ -290,7 +290,8 @@ impl Snapshots {
         }
     }
 
-    /// A child has finished a snapshot: replicas may have waited for it.
+    /// Handles the end of a snapshot: ends a diskless transfer, or begins to send the file to the replicas that wait
+    /// for it.
     pub(super) fn end_snapshot_for_replicas(&mut self, world: &mut World, ended: &FinishedSave) {
         match &ended.save {
             None => self.end_diskless_transfer(world, ended.failure.as_deref()),

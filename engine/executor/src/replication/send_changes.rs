@@ -33,7 +33,7 @@ impl Sender {
         self.needs_ping = true;
     }
 
-    /// Lets the stream ask for acknowledgements if replies wait for them.
+    /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
     pub(super) fn request_acks(&mut self, world: &mut World) {
         // Ask once per change: every acknowledgement ends in a new turn, which would ask again,
         // without end.
@@ -140,8 +140,8 @@ fn update_unsent_bytes(world: &mut World) {
     }
 }
 
-/// Asks for acknowledgements of the changes before those of the suspended script of `client`, which come later
-/// by the length of this request.
+/// Asks for acknowledgements of the changes made before the suspended script of `client`. This shifts the offsets of
+/// the script's own changes by the length of the request.
 fn request_acks_before_script(world: &mut World, client: ConnId) {
     let mut request = Vec::new();
     command(&mut request, GETACK);

@@ -77,7 +77,8 @@ pub(super) fn continue_after_stall(world: &mut World, sender: &mut Sender) {
         "the suspension is not over yet"
     );
     let Some(offset) = stall.offset else {
-        // Old acknowledgements may still be in the sockets. Send a PING, which only a new one can cover.
+        // Old acknowledgements may still be in the sockets. Send a PING: only a new acknowledgement can reach its
+        // offset.
         stall.offset = Some(world.replication.backlog.end() + 1);
         sender.ping_now();
         world.replication.wants_acks = true;
@@ -92,8 +93,8 @@ pub(super) fn continue_after_stall(world: &mut World, sender: &mut Sender) {
     }
 }
 
-/// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count:
-/// it handles what was sent before or during that.
+/// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count: it handles
+/// what was sent before or during the suspension.
 fn has_sentinel_spoken(world: &World, since: Micros) -> bool {
     let has_spoken = |conn: &Conn| conn.session.last_active == world.now.monotonic;
     world.now.monotonic > since && sentinel_clients(world).any(has_spoken)

@@ -6,8 +6,8 @@ use dovetail_resp::ReplyBuf;
 /// Longer replies are not checked: tests would take much longer.
 const CHECKED_REPLY_BYTES: usize = 4096;
 
-/// Whether the replies from position `from` on are complete values of RESP, unless they are cut. If an array has fewer or more elements
-/// than it announces, the client takes a part of one reply for another.
+/// Whether the replies from position `from` on are complete RESP values; replies cut at the output limit pass. If an
+/// array has fewer or more elements than it announces, the client mixes up its replies.
 pub(crate) fn are_replies_whole(replies: &ReplyBuf, from: usize) -> bool {
     let Some(all) = replies.as_contiguous().filter(|_| !replies.is_cut()) else {
         return true;

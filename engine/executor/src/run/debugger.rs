@@ -25,7 +25,7 @@ const RELAY_AGAIN: Micros = Micros::from_millis(1);
 /// How long a script may run without a stop if `busy-reply-threshold` is 0, in milliseconds.
 const DEFAULT_LIMIT_MS: u64 = 5000;
 
-/// How far the debugger of a script is.
+/// The state of the debugger of a script.
 #[derive(Debug, Default)]
 pub(super) struct Debugging {
     /// The script has stopped at a line.
@@ -156,7 +156,7 @@ fn take_debugger_command(ctx: &mut Ctx<'_>, words: &mut Words) -> Result<bool, (
     Ok(is_complete)
 }
 
-/// The script has stopped at a line: sends its client what has happened since the last stop.
+/// Sends the client the debugger's output since the last stop, when the script has stopped at a line.
 pub(super) fn show_stop(ctx: &mut Ctx<'_>, running: &mut RunningScript) {
     if let Some(debugging) = &mut running.debugging {
         debugging.is_stopped = true;
@@ -165,7 +165,7 @@ pub(super) fn show_stop(ctx: &mut Ctx<'_>, running: &mut RunningScript) {
     buffers.transcript.borrow_mut().send(&mut ctx.reply);
 }
 
-/// The script is paused until the next turn.
+/// Adds the time of the slice that has just ended to the running time of a debugged script.
 pub(super) fn note_pause(ctx: &Ctx<'_>, running: &mut RunningScript) {
     let passed = time_of_slice(ctx, running);
     if let Some(debugging) = &mut running.debugging {
@@ -173,7 +173,8 @@ pub(super) fn note_pause(ctx: &Ctx<'_>, running: &mut RunningScript) {
     }
 }
 
-/// The script has ended: its reply follows the last lines of the debugger, and then the connection is closed.
+/// Ends the debugging session: the script's reply follows the last lines of the debugger, and then the connection is
+/// closed.
 pub(super) fn end_debugging(ctx: &mut Ctx<'_>, running: &RunningScript) {
     let mut transcript = running.vm.buffers().transcript.borrow_mut();
     transcript.push("<endsession>");

@@ -131,7 +131,7 @@ impl Runner<'_> {
         }
         let mut flow = self.execute(command, args);
         if is_tracked {
-            // Before the effects: they may run commands of blocked clients, which change the keys again.
+            // Do this before the effects: they may run commands of blocked clients, which change the keys again.
             note_read_keys(&mut self.ctx, command, args);
         }
         if self.ctx.effects.any {

@@ -20,8 +20,8 @@ pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
     Flow::Postponed
 }
 
-/// Begins the computation that the running command needs, or puts it off while others come first. The client waits,
-/// and its request runs again.
+/// Begins the long computation that the running command needs, unless other computations come first. The client
+/// waits, and its request runs again later.
 pub(super) fn wait_for_computation(ctx: &mut Ctx<'_>, computation: Box<Computation>) {
     let has_begun = ctx.clients.begin_computation(computation);
     if ctx.conn == PRIMARY {
@@ -30,7 +30,7 @@ pub(super) fn wait_for_computation(ctx: &mut Ctx<'_>, computation: Box<Computati
         return;
     }
     if !has_begun && ctx.clients.computation().is_none() {
-        // No end of another computation will resume this client.
+        // Wake the client here: no other computation is running whose end would resume it.
         ctx.clients.postponed.wake();
     }
     postpone_request(ctx);

@@ -55,8 +55,8 @@ pub(super) fn end_record(
     }
 }
 
-/// Records a command whose name the readers may not know. If it is newer than Redis 7.0 and has not said what it has done
-/// in older words, they get the values of its keys.
+/// Records a command whose name replicas or readers of the log may not know. If it is newer than Redis 7.0 and has
+/// not recorded itself as older commands, the values of its keys are recorded instead.
 #[cold]
 fn choose_record(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     let row = ctx.commands.row(command);
@@ -85,7 +85,7 @@ pub(super) fn expire_elements_before(ctx: &mut Ctx<'_>, command: CommandId, args
         return;
     };
     for word in keys {
-        // A command that only reads a key stores what it has read somewhere else.
+        // A writing command may copy any element of a key that it only reads, so all expired ones must go.
         let used = match word.flags.intersects(KeyFlags::RO) {
             true => ElementUse::Any,
             false => ElementUse::Named,

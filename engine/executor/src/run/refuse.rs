@@ -15,8 +15,8 @@ use dovetail_seam::log_event;
 /// The error for an unknown command repeats at most this much of its arguments.
 const UNKNOWN_WORDS_BYTES: usize = 128;
 
-/// Disconnects a replica that sent a command with a reply. The reply would stand between the changes
-/// that the replica is sent, and the replica would execute it as one of them.
+/// Disconnects a replica that sent a command with a reply. The reply would be mixed into the replica's stream of
+/// changes, and the replica would execute it as a change.
 pub(super) fn disconnect_replica(
     ctx: &mut Ctx<'_>,
     command: Option<CommandId>,
@@ -130,7 +130,7 @@ pub(super) fn refuse_malformed(
             }
             mark_transaction_failed(ctx);
             let nearest = ctx.commands.nearest(name);
-            // The commands of servers are no typing errors, although a sentinel lacks them.
+            // A sentinel suggests no similar name: the client may have sent a valid command that only servers have.
             let nearest = nearest.filter(|_| ctx.host.sentinel().is_none());
             send_refusal(ctx, None, &CmdError::Bytes(unknown_command(args, nearest)))
         }

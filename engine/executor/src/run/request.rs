@@ -64,7 +64,8 @@ impl Runner<'_> {
         flow
     }
 
-    /// Runs a request of a client that caches keys, or of which only the user's rules and the hash slots must be checked.
+    /// Runs a request that needs few checks: its client caches keys, or only the ACL rules and the hash slots must
+    /// be checked.
     fn handle_with_few_checks(
         &mut self,
         flags: SessionFlags,
@@ -145,7 +146,7 @@ impl Runner<'_> {
         if let Some(start) = &mut reply_start
             && runs_queue(ctx, command)
         {
-            // The conditions of EXEC show what keys contain.
+            // An EXEC with conditions shows data: its result depends on the values of keys.
             start.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
         }
         let flow = self.run_admitted(Source::Client, command, args);

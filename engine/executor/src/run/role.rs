@@ -13,12 +13,13 @@ pub(crate) fn abort_shutdown(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
     }
 }
 
-/// Closes the connections and blocked commands that a change of role ends, after a command has made it.
+/// Closes the connections and ends the blocked commands that cannot continue after a command has changed this
+/// server's role.
 pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
     let is_replica = ctx.replication.is_replica();
     if !is_replica {
-        // Replicas reconnect and learn the new replication id. Those of a server that becomes a replica stay
-        // connected: they have the same data, until that server has received other data.
+        // Replicas reconnect and learn the new replication id. If this server becomes a replica, its replicas stay
+        // connected: they have the same data, until this server receives other data.
         let rows = ctx.replication.replicas.iter().map(|row| row.conn);
         // `PSYNC ... FAILOVER` makes this server the primary. The connection that sent it becomes a replica.
         let replicas: Vec<_> = rows.filter(|conn| *conn != ctx.conn).collect();

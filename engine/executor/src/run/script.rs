@@ -288,8 +288,8 @@ impl Runner<'_> {
         let last_write = session.last_write_offset;
         let is_inside_unit = session.flags.intersects(SessionFlags::EXECUTING);
         if !is_inside_unit {
-            // Whether the script may write is decided before its first write. The flags are empty, because it may make
-            // none.
+            // Whether the script may write is decided before its first write. The flags are empty, because it may
+            // not write at all.
             begin_unit(&mut self.ctx, Flags::none());
         }
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
@@ -388,7 +388,7 @@ impl Runner<'_> {
         };
         let mut nested = self.nested(self.ctx.conn, self.ctx.db, reply);
         nested.ctx.propagation.targets = buffers.change_targets.get();
-        // The request that has called the script is counted with its keys.
+        // Do not count hot keys here: the request that has called the script counts its keys.
         let counting = nested.ctx.observed.hot_keys.pause();
         let called = nested.call_from_script(running.limits(), &words.args());
         if let Err(error) = &called {
@@ -571,8 +571,8 @@ impl Runner<'_> {
             },
         };
         self.ctx.own_messages = std::mem::take(&mut suspended.own_messages);
-        // All commands of the script see the time at which it began. Else a key that is there could have no time
-        // left.
+        // All commands of the script see the time at which it began. Otherwise a key could still exist although its
+        // time to live is over.
         let now = std::mem::replace(&mut self.ctx.now, self.ctx.keyspace.now());
         if let Some(busy) = &mut self.ctx.scripts.busy {
             busy.now = now;

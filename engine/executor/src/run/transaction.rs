@@ -147,8 +147,8 @@ pub(super) fn queue_command(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'
     Flow::Continue
 }
 
-/// After a queued REPLICAOF: the commands after it still run. What they write is not in the stream of the new
-/// primary, so this server must not continue that stream.
+/// Prevents a partial resync if the commands queued after a REPLICAOF write. They still run, but their changes are
+/// not in the stream of the new primary.
 fn forget_history_before(ctx: &mut Ctx<'_>, rest: &[QueuedCommand]) {
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let is_read_only = ctx.config.replication.replica_read_only;

@@ -135,7 +135,7 @@ pub(crate) fn retry_due_clients(world: &mut World) {
     }
 }
 
-/// When a client that waits must be looked at next, if no event comes before.
+/// When the blocked clients must be checked next, if no event comes before.
 pub(crate) fn next_end_of_wait(world: &World) -> Micros {
     let clients = &world.clients;
     if world.blocked.has_work(world.now)

@@ -83,9 +83,9 @@ pub(crate) struct Blocked {
     retry_at: BTreeSet<(Micros, u64, ConnId)>,
     tickets: u64,
     to_unblock: Vec<(ConnId, UnblockReason)>,
-    /// How many of them wait until replicas or the disk have their writes.
+    /// How many blocked clients wait until replicas or the disk have their writes.
     ack_waits: usize,
-    /// How many of them wait for entries of a consumer group.
+    /// How many blocked clients wait for entries of a consumer group.
     group_waits: usize,
     /// Clients that got their reply, and whose next requests may run.
     to_resume: Vec<ConnId>,
@@ -165,7 +165,7 @@ impl Blocked {
         self.group_waits > 0
     }
 
-    /// A client that was removed has its reply: its next requests run at the end of this turn.
+    /// Lets the next requests of an unblocked client run at the end of this turn. The client has its reply already.
     pub(crate) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
         clients.unblock(conn, now.monotonic);
         self.to_resume.push(conn);
@@ -176,7 +176,7 @@ impl Blocked {
         std::mem::take(&mut self.to_resume)
     }
 
-    /// The shutdown has failed: the clients that have called SHUTDOWN get an error.
+    /// Gives an error to the clients that have called SHUTDOWN, because the shutdown has failed.
     pub(crate) fn fail_shutdown_callers(&mut self) {
         for conn in self.waiting_for(&BlockedOn::Shutdown) {
             self.unblock(conn, UnblockReason::Satisfied);
@@ -232,8 +232,8 @@ impl Blocked {
         Some(waiting)
     }
 
-    /// The clients whose commands must run again now although no key has changed, in the order of these times. If such
-    /// a command still waits, it says itself when it must run next.
+    /// Takes the clients whose time to run their command again has come, the earliest first. A command that still
+    /// waits then sets its next time itself.
     pub(crate) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
         let mut due = Vec::new();
         while let Some((at, _, conn)) = self.retry_at.first().copied()
@@ -251,7 +251,7 @@ impl Blocked {
         due
     }
 
-    /// The command of `conn` has run again and still waits: notes what it waits for now.
+    /// Updates what `conn` waits for, after its command has run again and still waits.
     fn wait_on(&mut self, conn: ConnId, on: BlockedOn) {
         let Some(waiting) = self.waiting.get_mut(&conn) else {
             return;
@@ -292,7 +292,7 @@ impl Blocked {
         all
     }
 
-    /// The clients that wait for this, in the order of arrival.
+    /// The clients that wait for `on`, in the order of arrival.
     pub(crate) fn waiting_for(&self, on: &BlockedOn) -> Vec<ConnId> {
         let waiting = self.waiting.iter().filter(|(_, waiting)| waiting.on == *on);
         let mut found: Vec<_> = waiting
@@ -302,8 +302,8 @@ impl Blocked {
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// The clients that wait until replicas or the disk have their writes and have enough now, as `has` decides; in the order
-    /// of arrival.
+    /// The clients that wait for replicas or the disk and are satisfied now, as `has` decides; in the order of
+    /// arrival.
     pub(super) fn satisfied(&self, has: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
         if self.ack_waits == 0 {
             return Vec::new();
@@ -357,7 +357,7 @@ impl Blocked {
         self.waiting.len()
     }
 
-    /// The places of all blocked clients in the queues of keys.
+    /// One entry for each pair of a blocked client and a key that it waits for.
     pub(crate) fn waiters(&self) -> BTreeSet<Waiter<'_>> {
         let waiting = self.waiting.iter();
         let places = waiting.flat_map(|(conn, client)| {
@@ -413,8 +413,8 @@ impl Blocked {
         );
     }
 
-    /// Asserts that no client waits for a key which has what the client waits for. A stream may have entries that
-    /// the client has read already.
+    /// Asserts that no client is still blocked on a key that could serve it. A stream may have entries that the
+    /// client has read already.
     pub(crate) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
         for waiter in self.waiters() {
             let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);

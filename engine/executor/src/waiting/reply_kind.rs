@@ -32,8 +32,8 @@ pub(crate) fn note_reply_start(ctx: &mut Ctx<'_>) -> Option<ReplyStart> {
     })
 }
 
-/// Call after the reply is written. Notes whether it confirms a change, and so becomes an error if the log
-/// cannot take that or too few replicas acknowledge it, or shows no data, and so need not wait.
+/// Notes the kind of a reply; call it after the reply is written. A reply that confirms a change becomes an error if
+/// the log cannot store the change or too few replicas acknowledge it. A reply that shows no data need not wait.
 #[inline]
 pub(crate) fn classify_reply(ctx: &mut Ctx<'_>, command: CommandId, start: Option<ReplyStart>) {
     if let Some(start) = start {

@@ -155,7 +155,7 @@ fn reply_to_waiting(ctx: &mut Ctx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome 
             let text = "UNBLOCKED force unblock from blocking operation, instance state changed \
                             (master -> replica?)";
             outcome = Err(CmdError::fixed(text));
-            // A client that uses a pool of connections then looks for the new primary.
+            // Close the connection, so that a client with a connection pool searches for the new primary.
             ctx.clients.close_after_reply(ctx.conn);
         }
         (_, BlockedOn::Keys { .. }) => reply.null_array(),
@@ -192,7 +192,7 @@ fn reply_to_waiting(ctx: &mut Ctx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome 
     outcome
 }
 
-/// All replicas know that this node owns a slot, so now it does.
+/// Makes this node the owner of an imported slot, now that all its replicas know of the change.
 fn complete_import(ctx: &mut Ctx<'_>, slot: u16) -> Outcome {
     if let Some(bus) = ctx.cluster_state() {
         let done = bus.complete_import(slot);

@@ -62,7 +62,7 @@ pub(crate) enum Shutdown {
     Failed(String),
 }
 
-/// The work that commands leave for the parts above them, which pick it up at the end of the turn.
+/// The work that commands leave for other parts, which do it at the end of the turn.
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
     /// A MIGRATE that has not begun yet, and its client.
@@ -101,7 +101,7 @@ pub(crate) struct World {
     pub(crate) persist: Persist,
     pub(crate) replication: Replication,
 
-    // The further fields of `Runner`, which describes them.
+    // The additional fields of `Runner`, which describes them.
     pub(crate) blocked: Blocked,
     pub(crate) eviction: Eviction,
     pub(crate) suspended_script: Option<Box<SuspendedScript>>,
@@ -113,7 +113,7 @@ pub(crate) struct World {
     pub(crate) outputs: Outputs,
     /// A snapshot of the primary is being loaded while the old dataset stays.
     pub(crate) is_loading_beside: bool,
-    /// Takes the replies when the server acts without a client. There are none.
+    /// The reply buffer for when the server acts without a client. It stays empty.
     no_replies: ReplyBuf,
 }
 
@@ -261,7 +261,7 @@ impl World {
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
     }
 
-    /// Begins or ends the pause of one operation, unless that has happened already.
+    /// Begins or ends the write pause of the operation `by`. Does nothing if the pause is in that state already.
     pub(crate) fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
         match (self.clients.has_write_pause(by), is_wanted) {
             (false, true) => self.ctx().pause_writes(by),
@@ -312,7 +312,7 @@ impl World {
         level.is_logged_at(self.config.logging.loglevel)
     }
 
-    /// Whether `nodes.conf` has everything that it must have.
+    /// Whether no change of the cluster waits to be written to `nodes.conf`.
     #[inline]
     pub(crate) fn is_cluster_settled(&self) -> bool {
         let bus = self.cluster.as_deref();

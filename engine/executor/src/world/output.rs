@@ -23,11 +23,11 @@ pub(crate) struct Outputs {
 }
 
 impl World {
-    /// Closes a connection whose replies were cut, because they had more bytes than there is room for.
+    /// Closes a connection whose replies were truncated because they exceeded the output limit.
     #[cold]
     fn close_after_cut(&mut self, id: ConnId, output: ReplyBuf) {
         drop(output);
-        // The allocator would keep the pages of the buffer, and take others for the next one.
+        // Otherwise the allocator would keep the pages of this buffer, and use new pages for the next buffer.
         self.host.purge_memory();
         self.observed.stats.output_limit_closes += 1;
         let (room, directive) = self
@@ -115,7 +115,7 @@ impl World {
             return;
         }
         if let Some(conn) = self.clients.conn_to_write_to(id) {
-            // Messages may have been written to the connection while its buffer was taken: they follow.
+            // Messages may have been written to the connection while its buffer was taken: they follow the replies.
             let before = conn.output.capacity();
             output.append(&mut conn.output);
             let now = output.capacity();

@@ -20,7 +20,7 @@ pub enum Unreadable {
     End,
     /// An element is longer than the rest of the listpack, or has an unknown encoding.
     Element,
-    /// The length after an element is not the length of this element.
+    /// The back-length stored after an element does not match the element's length.
     Back,
     /// The number of elements differs from the stated one.
     Count,

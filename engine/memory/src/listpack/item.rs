@@ -199,7 +199,8 @@ pub(super) fn head_and_text(bytes: &[u8]) -> usize {
     }
 }
 
-/// The size of the last element in `bytes`, without the length after it, and the size of this length.
+/// Reads the back-length at the end of `bytes`. Returns the size of the last element without it, and the size of the
+/// back-length itself.
 #[inline]
 pub(super) fn length_behind(bytes: &[u8]) -> (usize, usize) {
     let (mut len, mut width) = (0, 0);

@@ -12,7 +12,7 @@ pub(super) const INLINE_MAX: usize = 511;
 
 /// If the first byte is at least this, the length has two bytes, and the first one has its upper bits.
 const TWO_BYTES: u8 = 0xf0;
-/// The first byte if the index of a long string follows.
+/// The marker byte that precedes the index of a long string.
 const LONG: u8 = 0xff;
 /// Lengths below this have one byte.
 const ONE_BYTE_END: usize = TWO_BYTES as usize;

@@ -89,7 +89,7 @@ impl PackedTable {
         self.len() == 0
     }
 
-    /// Heap bytes of the whole collection, in allocator classes.
+    /// Heap bytes of the whole collection, rounded up to the allocator's size classes.
     pub const fn memory(&self) -> usize {
         self.table.bytes() + self.block_bytes + self.longs.bytes()
     }
@@ -128,7 +128,8 @@ impl PackedTable {
         self.find(block, hash, field).is_ok()
     }
 
-    /// The element of `field`. If it does not exist, the error is the number of elements in the block.
+    /// Searches `block` for the element of `field`. If it does not exist, the error is the number of elements in the
+    /// block.
     #[inline]
     fn find(&self, block: &Block, hash: u64, field: &[u8]) -> Result<Element, usize> {
         let (bytes, tag) = (block.bytes(), tag(hash));
@@ -303,7 +304,7 @@ impl PackedTable {
         })
     }
 
-    /// Frees fields, bucket by bucket, until their number has used up the budget.
+    /// Frees about `budget` fields, bucket by bucket, and subtracts their number from `budget`.
     ///
     /// The table stays usable with the remaining fields.
     pub fn drain(&mut self, budget: &mut u32) {
@@ -326,7 +327,6 @@ impl PackedTable {
     /// Asserts the invariants.
     ///
     /// # Panics
-    ///
     /// If one does not hold.
     pub fn check(&self, rehash: Rehash<'_>) {
         self.table.check(fill(self.shape));

@@ -32,7 +32,7 @@ pub(super) struct InnerNode {
     pub(super) parent: u32,
     /// The height above the leaves: 0 if the children are leaves.
     pub(super) level: u16,
-    /// A hint: the position in its parent when it was last searched there.
+    /// The last known position of this node in its parent. Only a hint: it may be outdated.
     pub(super) place: u8,
     children: Vec<u32>,
     counts: Vec<u64>,

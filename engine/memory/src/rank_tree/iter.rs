@@ -64,13 +64,12 @@ pub(super) struct Backward<'a> {
     leaf: &'a Leaf,
     /// The number of members of the leaf that are still to come.
     left: usize,
-    /// The end of the last of them in the block of the leaf.
+    /// The offset in the leaf's block at which the members that are still to come end.
     offset: usize,
 }
 
 impl<'a> Backward<'a> {
-    /// Iterates over the first `spot.at` members of the leaf, from the last one on, and over all leaves
-    /// before it.
+    /// Iterates backwards over the first `spot.at` members of the leaf, then over all earlier leaves.
     pub(super) fn new(tree: &'a Tree, spot: Spot) -> Self {
         let leaf = tree.leaf(spot.leaf);
         prefetch_leaf(tree, leaf.prev);

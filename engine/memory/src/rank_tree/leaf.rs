@@ -16,7 +16,7 @@ use crate::prefetch;
 
 /// The largest member that is stored in the block, in bytes.
 const INLINE_MAX: usize = 128;
-/// The size that is stored for a member that is a long string.
+/// The marker that is stored instead of a size if the member is a long string.
 const LONG: u8 = 0xff;
 /// Bytes of the index of a long string.
 const INDEX_BYTES: u8 = 4;
@@ -36,7 +36,7 @@ const STEP: usize = 8;
 pub(super) struct Leaf {
     block: Box<[u8]>,
     len: u8,
-    /// A hint: the position in its parent when it was last searched there.
+    /// The last known position of this leaf in its parent. Only a hint: it may be outdated.
     pub(super) place: u8,
     /// Bytes of the block that are in use.
     used: u16,
@@ -45,7 +45,7 @@ pub(super) struct Leaf {
     pub(super) next: u32,
 }
 
-/// The bytes in the last section for a member of this size.
+/// How many bytes a member with this stored size takes in the members section.
 #[inline]
 fn held(size: u8) -> u8 {
     if size == LONG { INDEX_BYTES } else { size }
@@ -155,7 +155,7 @@ impl Leaf {
         HEAD * self.room() + bodies as usize
     }
 
-    /// The bytes of member `at` in the last section.
+    /// How many bytes member `at` takes in the members section.
     #[inline]
     pub(super) fn held(&self, at: usize) -> usize {
         usize::from(held(self.sizes()[at]))

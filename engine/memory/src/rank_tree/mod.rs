@@ -72,7 +72,7 @@ impl RankTree {
         self.len() == 0
     }
 
-    /// Heap bytes of the whole collection, in allocator classes.
+    /// Heap bytes of the whole collection, rounded up to the allocator's size classes.
     pub const fn memory(&self) -> usize {
         self.tree.bytes() + self.index.bytes()
     }
@@ -134,7 +134,6 @@ impl RankTree {
     /// Sets the score of `member`; returns the old one, if the member existed.
     ///
     /// # Panics
-    ///
     /// If the score is NaN.
     pub fn insert(
         &mut self,
@@ -366,10 +365,9 @@ impl RankTree {
         })
     }
 
-    /// Frees a part of the collection, until the work for `budget` members is done.
+    /// Frees a part of the collection: about as much work as freeing `budget` members.
     ///
-    /// After the first call and until it is empty, only `len`, `is_empty`, `memory` and `drain` may be
-    /// called.
+    /// After the first call and until it is empty, only `len`, `is_empty`, `memory` and `drain` may be called.
     pub fn drain(&mut self, budget: &mut u32) {
         if self.is_empty() {
             return;
@@ -393,7 +391,6 @@ impl RankTree {
     /// Asserts the invariants.
     ///
     /// # Panics
-    ///
     /// If one does not hold.
     pub fn check(&self, rehash: Rehash<'_>) {
         self.tree.check();

@@ -13,7 +13,7 @@ const INNER_MIN: usize = INNER_MAX / 4;
 /// Two neighbours that have no more members than this together are joined.
 const LEAF_JOINED: usize = LEAF_MAX * 3 / 4;
 const INNER_JOINED: usize = INNER_MAX * 3 / 4;
-/// The work for freeing an inner node, in members.
+/// Freeing an inner node counts as much work as freeing this many members.
 const INNER_WORK: u32 = 16;
 
 impl Tree {
@@ -171,7 +171,7 @@ impl Tree {
         self.rebalance_inner(parent);
     }
 
-    /// Frees a leaf that its parent no longer has, and removes it from the list of leaves.
+    /// Frees a leaf that was already removed from its parent, and removes it from the list of leaves.
     fn forget(&mut self, id: u32) {
         let leaf = self.leaves.remove(id);
         debug_assert_eq!(leaf.bytes(), 0, "the leaf is empty");

@@ -32,8 +32,8 @@ pub(super) struct Moved {
     pub(super) range: Range<usize>,
 }
 
-/// Where a member is inserted. At the edges, a full node is not split in half but stays full, because
-/// ascending or descending insertions will not return to it.
+/// Whether a member is inserted at an end of the tree or inside it. At an end, a full node is not split in half but
+/// stays full, because ascending or descending insertions will not return to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Edge {
     First,
@@ -304,7 +304,7 @@ impl Tree {
         }
     }
 
-    /// Replaces the leaf `old` by both `sides`, of which it is one, in the list of leaves.
+    /// In the list of leaves, replaces `old` by the two leaves in `sides`. One of them is `old` itself.
     fn replace_in_list(&mut self, old: u32, sides: [u32; 2]) {
         let (prev, next) = (self.leaf(old).prev, self.leaf(old).next);
         for (left, right) in [(prev, sides[0]), (sides[0], sides[1]), (sides[1], next)] {
@@ -325,8 +325,8 @@ impl Tree {
         }
     }
 
-    /// Replaces the leaf `old` by both `sides`, of which it is one, in its parent. Splits inner nodes that
-    /// have too many children then.
+    /// In the parent of leaf `old`, replaces it by the two leaves in `sides`; one of them is `old` itself. Then
+    /// splits inner nodes that have too many children.
     fn enter(&mut self, old: u32, sides: [u32; 2], separator: Separator, edge: Edge) {
         let counts = sides.map(|side| self.leaf(side).len() as u64);
         let mut node = self.leaf(old).parent;

@@ -8,9 +8,9 @@ use crate::slab::EntryId;
 
 const LOW_BITS: u64 = 0x0001_0101_0101_0101;
 const HIGH_BITS: u64 = 0x0080_8080_8080_8080;
-/// The position in the eighth word of the number of items in the next bucket.
+/// The bit position, in the bucket's eighth word, of the count of items that overflowed to the next bucket.
 pub(super) const NEXT_COUNT_SHIFT: u32 = 56;
-/// The position in the eighth word of the number of items in the stash.
+/// The bit position, in the bucket's eighth word, of the count of items that overflowed to the stash.
 pub(super) const STASH_COUNT_SHIFT: u32 = 59;
 
 /// Seven slots, and a word with seven fingerprints and the two overflow counts.
@@ -49,8 +49,8 @@ impl Bucket {
         self.words[7].set(others | (u64::from(tag) << shift));
     }
 
-    /// The slots whose fingerprint is `tag`: the high bit is set in the byte of each. Above a true match
-    /// there can be a false one, so the caller must compare the slots as well.
+    /// A mask of the slots whose fingerprint is `tag`: each has the high bit of its byte set. A byte above a true
+    /// match can be a false positive, so the caller must compare the slots as well.
     #[inline]
     pub(super) fn matches(&self, tag: u8) -> u64 {
         let x = self.meta() ^ (u64::from(tag) * LOW_BITS);

@@ -65,7 +65,7 @@ pub(crate) struct Segment {
     access_clock: [Cell<u16>; SLOTS],
     head: Cell<u64>,
     marks: Cell<Option<MarksRef>>,
-    /// The number of a capture, and the home buckets that it has shown, one bit for each.
+    /// The number of a capture, and a bit set of the home buckets that it has captured.
     captured: Cell<(u64, u64)>,
 }
 
@@ -143,14 +143,14 @@ impl Segment {
         self.marks.replace(marks)
     }
 
-    /// The home buckets that the capture `number` has shown, one bit for each.
+    /// The bit set of the home buckets that capture `number` has captured.
     #[inline]
     pub(crate) fn captured(&self, number: u64) -> u64 {
         let (last, homes) = self.captured.get();
         if last == number { homes } else { 0 }
     }
 
-    /// Sets the home buckets that the capture `number` has shown.
+    /// Sets the bit set of the home buckets that capture `number` has captured.
     pub(crate) fn set_captured(&self, number: u64, homes: u64) {
         self.captured.set((number, homes));
     }
@@ -266,7 +266,7 @@ impl Segment {
             .or_else(|| self.stash_slot())
     }
 
-    /// Frees a slot of `home`: moves an item that belongs to the previous bucket back there, if that has room
+    /// Frees a slot in bucket `home` by moving an overflowed item back to the previous bucket, if that has room
     /// again.
     fn move_guest_home(&self, home: usize) -> Option<Place> {
         let previous = if home == 0 {

@@ -4,8 +4,8 @@ use super::{BUCKET_SLOTS, BUCKETS, Place, Segment, next_home};
 use crate::hash::{HOME_BUCKETS, PREFIX_BITS};
 
 impl Segment {
-    /// Moves the items whose next hash bit is 1 to `buddy`, an empty segment. The depth of both is one more
-    /// then. No record is read.
+    /// Moves the items whose next hash bit is 1 to `buddy`, an empty segment, and increases the depth of both by
+    /// one. No record is read.
     pub(crate) fn split_into(&self, buddy: &Self) {
         let depth = self.depth() + 1;
         self.set_depth(depth);

@@ -10,7 +10,8 @@ use std::ptr::NonNull;
 use super::{CLASSES, EntryId, LARGE, NO_PAGE, Page, Slab, TIERS, UNIT, cell_bytes};
 use crate::hash::low_u32;
 
-/// A page is emptied if at most this many eighths of its cells are used: moving more costs more than it gives.
+/// A page is emptied only if at most this many eighths of its cells are used. Emptying a fuller page costs more than
+/// it saves.
 const USED_EIGHTHS_MAX: usize = 7;
 
 /// How many cells the pages of a size class have, and how many are used.
@@ -83,7 +84,7 @@ impl Slab {
         (end < self.pages.len()).then_some(end)
     }
 
-    /// Moves a page with free cells to the other list of its class.
+    /// Sets whether a page with free cells is being emptied, and moves it to the matching list of its class.
     pub(super) fn set_leaving(&mut self, number: u32, is_leaving: bool) {
         debug_assert_ne!(
             self.pages[number as usize].is_leaving, is_leaving,
@@ -94,7 +95,7 @@ impl Slab {
         self.link(number);
     }
 
-    /// Whether there are chosen pages that still have records.
+    /// Whether any page that was chosen to be emptied still has records.
     pub(crate) fn has_leaving_pages(&self) -> bool {
         self.classes.iter().any(|class| class.leaving != NO_PAGE)
     }
@@ -129,13 +130,14 @@ impl Slab {
 
     /// Chooses chunks to be emptied. Returns whether there are any.
     pub(crate) fn choose_chunks(&mut self) -> bool {
-        // Not `any`, which stops at the first pool that returns true: all pools must choose.
+        // Do not use `any`, which stops at the first pool that returns true: all pools must choose.
         let chosen = self.pools.iter_mut().map(|pool| pool.choose_chunks());
         chosen.fold(false, |any, has_some| any | has_some)
     }
 
-    /// Moves pages that lie in chosen chunks, from number `first` on, until `bytes` bytes were moved or `count`
-    /// pages were looked at. Returns the moved bytes, and the next number, or `None` after the last page.
+    /// Moves pages out of the chunks that are being emptied, starting at page `first`, until `bytes` bytes were
+    /// moved or `count` pages were checked. Returns the moved bytes, and the next page number or `None` after the
+    /// last page.
     pub(crate) fn move_pages(
         &mut self,
         first: usize,

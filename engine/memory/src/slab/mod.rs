@@ -73,7 +73,7 @@ const LARGE_ALIGN: usize = 8;
 const NO_CELL: u16 = u16::MAX;
 const NO_PAGE: u32 = 0;
 const TIERS: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
-/// A class gets pages of the first or second size in `TIERS` until its pages have this many bytes together.
+/// A class moves on from pages of size `TIERS[i]` to larger ones once its pages total `TIER_ENDS[i]` bytes.
 const TIER_ENDS: [usize; 2] = [16 << 10, 128 << 10];
 
 /// The size class for records of `bytes` bytes.
@@ -104,13 +104,13 @@ fn cell_bytes(class: usize) -> usize {
 struct Page {
     class: u8,
     tier: u8,
-    /// The first free cell, in units from the start of the page.
+    /// The offset of the first free cell in the page, in units of four bytes.
     free: u16,
-    /// The first cell that was never used, and the end of the last cell, in units.
+    /// The offsets of the first cell that was never used and of the end of the last cell, in units of four bytes.
     fresh: u16,
     end: u16,
     live: u16,
-    /// A compaction empties the page: it gets new records only if its class has no other room.
+    /// Whether a compaction is emptying this page. It then gets new records only if its class has no other room.
     is_leaving: bool,
     previous: u32,
     next: u32,
@@ -129,9 +129,9 @@ impl Page {
 struct Class {
     /// The first page with a free cell.
     head: u32,
-    /// The first page that a compaction empties.
+    /// The head of the list of pages that a compaction is emptying.
     leaving: u32,
-    /// Bytes of all its pages, in units of 4 KiB.
+    /// The total size of the pages of this class, in units of 4 KiB.
     held: u32,
 }
 
@@ -368,7 +368,8 @@ impl Slab {
         }
     }
 
-    /// Gives a class a page with free cells: one that a compaction was to empty, or a new one.
+    /// Gives a class a page with free cells: takes back a page that a compaction is emptying, or allocates a new
+    /// one.
     #[cold]
     fn open_page(&mut self, class: usize) {
         if self.classes[class].leaving != NO_PAGE {

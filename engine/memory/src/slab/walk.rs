@@ -171,7 +171,7 @@ impl Slab {
     ) -> Result<(), E> {
         let page = &self.pages[number as usize];
         let base = self.addresses[number as usize];
-        // Usually the next page in the order. Prefetching an invalid address does no harm.
+        // Prefetch the page with the next number, which is usually visited next. An invalid address does no harm.
         let following = self.addresses.get(number as usize + 1);
         let following = following.map_or(base, |next| *next).as_ptr();
         // SAFETY: the page is one of this slab, which is borrowed.

@@ -68,7 +68,7 @@ impl<T> fmt::Debug for VacantEntry<'_, T> {
 }
 
 impl<T> EntryMut<'_, T> {
-    /// Call before the entry gets another tag.
+    /// Updates the count of entries with inner deadlines. Call it before the entry's tag changes to `tag`.
     #[inline]
     fn count_tag(&mut self, tag: u8) {
         let old = self.tag();
@@ -157,8 +157,8 @@ impl<T> EntryMut<'_, T> {
     }
 
     /// Notes that the earliest deadline inside the value is `at`, so that [`Store::due_inside`] finds the entry.
-    /// Needed for a value with a new tag from [`INNER_TAGS`](crate::INNER_TAGS) on, and when the earliest deadline has become
-    /// earlier.
+    /// Call it when the entry gets a tag from [`INNER_TAGS`](crate::INNER_TAGS) on, and when its earliest deadline
+    /// moves earlier.
     pub fn note_inner_deadline(&mut self, at: u64, earliest: Earliest<T>) {
         debug_assert_eq!(
             earliest(self.as_ref()),

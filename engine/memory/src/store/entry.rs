@@ -65,7 +65,7 @@ impl<'a, T> EntryMut<'a, T> {
         self.record().key()
     }
 
-    /// The four bits that belong to the caller.
+    /// The record's tag: four bits whose meaning the caller defines.
     #[inline]
     pub fn tag(&self) -> u8 {
         self.record().tag()

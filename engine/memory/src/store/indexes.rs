@@ -1,4 +1,4 @@
-//! Finds entries through the indexes of a store: by deadline, by a deadline inside their value, and by group.
+//! Finds entries by expiry time, by the earliest expiry of their elements, or by a group such as a hash slot.
 
 use super::{EntryMut, Store};
 use crate::deadline_queues::Search;
@@ -32,7 +32,8 @@ pub enum Draw<T> {
 /// The result of [`Store::due_inside`].
 #[derive(Debug)]
 pub enum DueInside<'a, T> {
-    /// Something in this entry has expired. The caller removes it, and notes the next deadline inside.
+    /// Something inside this entry's value has expired. The caller removes the expired part, and notes the value's
+    /// next deadline.
     Found(EntryMut<'a, T>),
     /// Nothing has expired in any entry.
     Nothing,
@@ -99,8 +100,8 @@ impl<T> Store<T> {
         self.deadlines.lower_bound()
     }
 
-    /// About the earliest deadline, for statistics. Unlike [`Self::deadlines_from`], it looks at the entries that
-    /// are about to be removed.
+    /// The approximate earliest deadline, for statistics. Unlike [`Self::deadlines_from`], it reads the real
+    /// deadlines of the entries that are about to be removed.
     pub fn earliest_deadline(&self) -> Option<u64> {
         self.deadlines.estimate_earliest(&self.table)
     }
@@ -147,8 +148,8 @@ impl<T> Store<T> {
         self.inner_deadlines.lower_bound()
     }
 
-    /// Whether an entry has a deadline inside. Cost: a look at the items up to the first that is not outdated, or at
-    /// all of them if no entry has a deadline any more.
+    /// Whether any entry has a deadline inside its value. Cost: checks queue items until one is not outdated; all of
+    /// them if no entry has such a deadline any more.
     #[must_use]
     pub fn has_deadlines_inside(&self, earliest: Earliest<T>) -> bool {
         self.inner_deadlines.has_any(&self.table, earliest)

@@ -61,7 +61,7 @@ impl<T> Store<T> {
         }
     }
 
-    /// Sets the clock that entries show with [`EntryRef::now_ms`]. Without one, they show 0.
+    /// Sets the clock that [`EntryRef::now_ms`] reads. Without a clock, that method returns 0.
     pub fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
         self.table.set_clock(clock);
     }
@@ -141,7 +141,8 @@ impl<T> Store<T> {
         position
     }
 
-    /// Must be called before the record at `place` changes, unless a lookup by key has found it.
+    /// Lets a running capture take the record at `place` before it changes. Not needed if a lookup by key has found
+    /// the record.
     #[inline]
     fn before_change_at(&self, segment: &Segment, place: Place) {
         if self.is_capturing() {
@@ -204,8 +205,8 @@ impl<T> Store<T> {
         Some(self.show_and_remove((NonNull::from(segment), place), seen))
     }
 
-    /// Sets whether entries have marks, and which ones are queued as newcomers. [`Self::update_marks`] then
-    /// adds or removes the marks step by step.
+    /// Sets whether entries have marks, and which new entries are queued for the eviction policy.
+    /// [`Self::update_marks`] then adds or removes the marks step by step.
     pub fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
         self.table.set_marks(wanted, newcomers);
     }
@@ -221,24 +222,25 @@ impl<T> Store<T> {
         self.table.update_marks(steps, visit)
     }
 
-    /// Takes the oldest entry from the queue of newcomers. It may have been removed from the store meanwhile.
+    /// Takes the oldest locator from the queue of new entries. Its entry may have been removed from the store
+    /// meanwhile.
     pub fn take_newcomer(&mut self) -> Option<Locator> {
         self.table.take_newcomer()
     }
 
-    /// Begins to capture the present records for `to`. A capture that is not complete ends.
+    /// Begins to capture the records as they are now; `to` receives them. Ends any unfinished capture.
     pub fn begin_capture(&mut self, to: Rc<dyn Capture<T>>) {
         self.captures.begin(&self.table, to);
     }
 
-    /// Whether there are records that the running capture has not shown.
+    /// Whether a running capture still has records to pass to its receiver.
     #[inline]
     pub fn is_capturing(&self) -> bool {
         self.captures.is_running()
     }
 
-    /// Whether the running capture has shown a part of a record. Then no part of another one may be shown to the same
-    /// receiver.
+    /// Whether the running capture is in the middle of a long record. Until it ends, the same receiver must not get
+    /// a part of another record.
     pub fn is_capturing_record(&self) -> bool {
         self.captures.has_begun_record()
     }
@@ -248,8 +250,8 @@ impl<T> Store<T> {
         self.captures.end();
     }
 
-    /// Shows the next records, one home bucket or a part of a long record after the other, as long as `goes_on` returns
-    /// true. The capture ends after the last one.
+    /// Passes the next records to the receiver of the capture, as long as `goes_on` returns true. Each step is one
+    /// home bucket or one part of a long record. The capture ends after the last record.
     pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) {
         self.captures.show_some(&self.table, goes_on);
     }
@@ -315,7 +317,6 @@ impl<T> Store<T> {
     /// Asserts all invariants except that keys are unique. Cost: a pass over all entries.
     ///
     /// # Panics
-    ///
     /// When an invariant is broken.
     pub fn check(&self) {
         self.table.check();

@@ -11,7 +11,7 @@ use crate::hash::PREFIX_END;
 use crate::record::Record;
 use crate::slab::{Census, Slab};
 
-/// Pages that are looked at in one go.
+/// The number of pages that one slice examines.
 const PAGES_PER_SLICE: usize = 512;
 /// The steps for that.
 const PAGES_STEPS: u32 = 512;
@@ -21,7 +21,7 @@ const SEGMENT_STEPS: u32 = 256;
 const RECORD_STEPS: u32 = 32;
 /// Bytes that are copied in one step.
 const BYTES_PER_STEP: usize = 32;
-/// Bytes of pages that are moved in one go.
+/// Bytes of pages that one slice moves.
 const MOVED_BYTES_PER_SLICE: usize = 64 << 10;
 
 /// The steps for copying `bytes` bytes.
@@ -117,7 +117,7 @@ fn compact_slice(
             spend(PAGES_STEPS + copy_steps(bytes));
             match next {
                 Some(next) => Some(Stage::MovingPages(next)),
-                // A limited number of chunks is chosen at a time.
+                // Only a limited number of chunks is chosen at a time, so try to choose more.
                 None => begin_moving_pages(slab),
             }
         }

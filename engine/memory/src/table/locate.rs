@@ -1,4 +1,5 @@
-//! Finds the entries of a locator, which is how indexes and eviction policies name them, and prefetches entries.
+//! Finds entries by locator, and prefetches entries. Indexes and eviction policies refer to entries by their
+//! locators.
 
 use std::ptr::NonNull;
 

@@ -15,7 +15,7 @@ use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
 use crate::segment::{Marks, MarksRef};
 
-/// The empty queue of newcomers keeps its memory up to this capacity.
+/// When the queue of new entries is empty, it keeps its memory up to this capacity.
 const NEWCOMERS_KEPT: usize = 1024;
 
 /// The access clock and the mark of an entry.
@@ -107,7 +107,7 @@ impl Marking {
     }
 }
 
-/// Which entries are added to the queue of newcomers.
+/// Which entries are queued as new for the eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Newcomers {
     /// None.
@@ -125,7 +125,7 @@ impl<T> Table<T> {
         self.marking.is_on
     }
 
-    /// Adds an entry to the queue of newcomers, if the policy needs entries of this kind.
+    /// Adds an entry to the queue of new entries, if the policy needs entries of this kind.
     #[inline]
     pub(crate) fn note_newcomer(&mut self, kind: Newcomers, locator: Locator) {
         if self.marking.tells == kind {
@@ -220,7 +220,7 @@ impl<T> Table<T> {
         first
     }
 
-    /// The length of the queue of newcomers.
+    /// The length of the queue of new entries.
     #[inline]
     pub fn newcomers(&self) -> usize {
         self.marking.newcomers.len()

@@ -35,12 +35,12 @@ pub use marking::{AccessBits, Newcomers};
 const MERGE_COUNT: usize = SLOTS / 4;
 /// A shrinking segment tries to merge each time this many items were removed.
 const MERGE_LOOK: usize = 8;
-/// The largest number of items for which `reserve` plans a segment.
+/// `reserve` plans for at most this many items in each segment.
 const RESERVE_FILL: usize = 340;
 /// The largest number of keys for which `reserve` makes room.
 const RESERVE_KEYS_MAX: usize = 1 << 27;
 
-/// The segment of an entry and its place there. Valid until the next insertion or removal.
+/// The segment of an entry and its position in that segment. Valid until the next insertion or removal.
 pub(crate) type Position = (NonNull<Segment>, Place);
 
 /// The hash table of a [`Store`](crate::Store). Callers can only read it: each change goes through the store, which
@@ -284,7 +284,7 @@ impl<T> Table<T> {
         self.objects -= usize::from(old.kind() == Kind::Object);
     }
 
-    /// Puts a new record into a slot, and splits segments until there is a free one.
+    /// Puts a new record into a slot. Splits segments until a slot is free.
     #[inline]
     fn place(&mut self, probe: Probe, id: EntryId) -> Position {
         loop {

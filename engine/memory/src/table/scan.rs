@@ -104,9 +104,9 @@ impl<T> Table<T> {
         full.map(|place| self.entry_ref(segment, place))
     }
 
-    /// Calls `visit` for up to `count` entries that are next to each other, from a random place on. The place
-    /// of a key is random, so these entries are as good as single samples. They are cheaper, because their
-    /// slots, access clocks and marks share a few cache lines. No record is read.
+    /// Calls `visit` for up to `count` adjacent entries, starting at a random position. Keys are placed randomly, so
+    /// these entries are as good as independent samples. They are cheaper, because their slots, access clocks and
+    /// marks share a few cache lines. No record is read.
     pub fn sample_run(
         &self,
         random: u64,
@@ -166,7 +166,7 @@ impl<T> Table<T> {
     }
 }
 
-/// A random position in a segment: number `draw` of the sequence of `random`.
+/// A random position in a segment, taken from number `draw` of the pseudo-random sequence with the seed `random`.
 fn drawn_position(random: u64, draw: u64) -> usize {
     let bits = mix(!random, draw);
     index(((bits >> 32) * SLOTS as u64) >> 32)

@@ -17,7 +17,7 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
                               the deny-scripts-reconfig configuration directive in your Sentinel \
                               configuration";
 
-/// The option of SENTINEL CONFIG that belongs to the process.
+/// The option of SENTINEL CONFIG that the process handles, and not the sentinel.
 const LOGLEVEL: &str = "loglevel";
 
 fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {
@@ -50,8 +50,8 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Err(error("Duplicate master name."));
     }
     let primary = PrimaryConfig {
-        // SENTINEL REMOVE forgets the votes about a primary. If it comes back, this sentinel must not vote
-        // again in an epoch in which it may have voted before.
+        // SENTINEL REMOVE forgets the votes about a primary. So if the primary is added again, assume a vote in the
+        // current epoch: this sentinel must not vote twice in one epoch.
         leader_epoch: watcher.world.epoch(),
         ..PrimaryConfig::new(name, address, settings)
     };
@@ -95,7 +95,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
              anyway.",
         ));
     }
-    // The last INFO may be old. The selection asks again, and then takes only replicas that are connected.
+    // The last INFO may be old. The failover requests a new INFO, and then selects only among connected replicas.
     if group.best_replica(false, &watcher.world).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",

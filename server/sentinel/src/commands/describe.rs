@@ -78,8 +78,8 @@ fn down_times(down: Option<Micros>, agreed: Option<Micros>, world: &World) -> Fi
         .collect()
 }
 
-/// Describes a promoted replica as the primary already while the other replicas are told to follow it: some
-/// client libraries look here for the address, and for flags that say that the server is down.
+/// Describes a primary. During a failover this is the promoted replica, as soon as there is one: some client
+/// libraries read the address and the down flags from this reply.
 pub(super) fn primary(watch: &Watch, world: &World) -> Fields {
     let (group, election, failover) = (watch.group(), watch.election(), watch.running_failover());
     let server = watch.current_primary();
@@ -181,7 +181,7 @@ pub(super) fn replica(watch: &Watch, id: ReplicaId, world: &World) -> Fields {
     fields
 }
 
-/// Whether this sentinel cannot give commands to a node.
+/// Whether this sentinel cannot send commands to a node.
 fn is_disconnected(node: &Node, world: &World) -> bool {
     node.is_login_refused || !node.is_connected(world)
 }

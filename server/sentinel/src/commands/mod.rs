@@ -24,7 +24,7 @@ struct Call<'a> {
     reply: Reply<'a>,
 }
 
-/// The watcher behind the host of the engine. The host cannot be used meanwhile.
+/// Borrows the watcher from the engine's host. The host cannot be used until the borrow ends.
 fn watcher_of(host: &dyn Host) -> RefMut<'_, Watcher> {
     let watcher = host
         .sentinel()

@@ -84,7 +84,7 @@ pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The options make no difference: a sentinel has no dataset.
+/// Handles SHUTDOWN. Its options make no difference, because a sentinel has no dataset.
 pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let known = ["nosave", "save", "now", "force"];
     let mut words = call.args.iter_from(1);
@@ -97,8 +97,8 @@ pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A client has changed the users. Without an ACL file they are a part of the configuration file, and a sentinel has no
-/// CONFIG REWRITE that would save them.
+/// Saves the users in the configuration file after a client has changed them, unless there is an ACL file. A
+/// sentinel has no CONFIG REWRITE that would do this.
 pub(super) fn save_users(ctx: &Ctx<'_>) {
     let security = &ctx.config.security;
     if security.aclfile.is_empty() {

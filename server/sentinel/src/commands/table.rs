@@ -7,7 +7,7 @@ use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, CommandTable, Ctx, Flags, Group, Outcome, Spec, docs};
 use dovetail_resp::Args;
 
-/// The handler of a row, from one that needs nothing but the watcher.
+/// Makes a command handler from a function that needs only the watcher.
 macro_rules! own {
     ($run:path) => {
         |ctx, args| serve(ctx, args, $run)
@@ -38,7 +38,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     ],
 ];
 
-/// The commands of a sentinel, as the rules of its users name them.
+/// The commands of a sentinel, as ACL rules name them.
 #[must_use]
 pub fn catalog() -> Catalog {
     CommandTable::new(FAMILIES).catalog()

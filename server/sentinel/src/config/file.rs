@@ -41,8 +41,8 @@ impl ConfigFile {
         self.is_unsaved && self.failure.as_ref().is_none_or(|(_, at)| now >= *at)
     }
 
-    /// Writes the file, syncs it, and logs the result; returns whether that succeeded. The log has each reason for a
-    /// failure once.
+    /// Writes the file, syncs it, and logs the result; returns whether that succeeded. A repeated failure with the
+    /// same reason is logged only once.
     pub(crate) fn store(
         &mut self,
         state: &State,

@@ -41,12 +41,12 @@ pub(crate) struct PrimaryConfig {
     pub(crate) name: String,
     pub(crate) address: Address,
     pub(crate) settings: Settings,
-    /// The epoch of the failover that gave it its address.
+    /// The epoch of the failover that gave the primary its address.
     pub(crate) config_epoch: u64,
-    /// The last epoch in which this sentinel has voted about it.
+    /// The last epoch in which this sentinel has voted for a leader of this primary's failover.
     pub(crate) leader_epoch: u64,
     pub(crate) replicas: Vec<Address>,
-    /// Id and address of the other sentinels that watch it.
+    /// Id and address of the other sentinels that watch the primary.
     pub(crate) peers: Vec<(String, Address)>,
 }
 

@@ -100,9 +100,9 @@ impl Config {
         Ok(config)
     }
 
-    /// Makes the epoch at least as new as those of all votes and addresses. An edited file may lack the line
-    /// `current-epoch`. Then this sentinel would not get its own vote, and the others would ignore the result
-    /// of its failovers.
+    /// Raises the current epoch to the newest epoch of any vote or address, because an edited file may lack
+    /// `current-epoch`. With an older epoch, this sentinel could not vote for itself, and the others would ignore
+    /// its failovers.
     fn raise_epoch(&mut self) {
         let primaries = self.watched.iter();
         let epochs = primaries.flat_map(|primary| [primary.config_epoch, primary.leader_epoch]);

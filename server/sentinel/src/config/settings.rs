@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The settings of one primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// The number of sentinels that must see it as down.
+    /// The number of sentinels that must see the primary as down.
     pub(crate) quorum: u32,
     /// The primary counts as down after being silent for this long.
     pub(crate) down_after: Micros,
@@ -242,7 +242,7 @@ pub(crate) fn number(words: &[&[u8]]) -> Option<u32> {
 
 fn span_or_zero(words: &[&[u8]]) -> Result<Micros, ErrorText> {
     let text = std::str::from_utf8(words[0]).unwrap_or("");
-    // Redis accepts no more than 32 bits, either.
+    // Like Redis, accept only values that fit into 32 bits.
     let millis = text.parse::<u32>().ok();
     let millis = millis.ok_or("negative or zero time parameter.")?;
     Ok(Micros::from_millis(u64::from(millis)))

@@ -29,7 +29,7 @@ impl Election {
         self.odown_since
     }
 
-    /// Forgets what the sentinels have said about a primary that is replaced.
+    /// Forgets the down reports of the other sentinels, after the primary was replaced.
     pub(crate) fn forget_reports(&mut self) {
         self.odown_since = None;
         for view in self.views.values_mut() {
@@ -104,7 +104,8 @@ impl Election {
         }
     }
 
-    /// Another sentinel reports whether it sees the primary as down, and its vote. Returns whether the reply counts.
+    /// Stores another sentinel's reply: whether it sees the primary as down, and its vote. Returns whether the reply
+    /// counts.
     pub(crate) fn on_down_report(
         &mut self,
         from: PeerId,

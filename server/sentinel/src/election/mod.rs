@@ -1,5 +1,5 @@
-//! What the sentinels of one primary agree on: whether it is down, and who leads its failover. In each epoch every
-//! sentinel has one vote; a candidate with a majority is the leader.
+//! The agreement among the sentinels of one primary: whether it is down, and who leads its failover. In each epoch
+//! every sentinel has one vote; a candidate with a majority is the leader.
 
 mod down;
 
@@ -13,14 +13,14 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
-/// What another sentinel reports about the primary.
+/// This sentinel's knowledge of another sentinel that watches the same primary.
 #[derive(Debug, Default)]
 pub(crate) struct PeerView {
-    /// When the last hello of that sentinel about this primary arrived.
+    /// When the other sentinel's last hello about this primary arrived.
     pub(crate) hello_received_at: Micros,
     /// Since when the other sentinel is down, measured by this primary's `down-after-milliseconds`.
     pub(crate) sdown_since: Option<Micros>,
-    /// When that sentinel has last answered that the primary is down; `None` if its last answer is no.
+    /// When the other sentinel last answered that the primary is down; `None` if its last answer was no.
     pub(crate) agreed_at: Option<Micros>,
     /// The last vote of that sentinel.
     pub(crate) vote: Option<Vote>,
@@ -59,7 +59,7 @@ pub(crate) struct Election {
 }
 
 impl Election {
-    /// No other sentinels yet. This sentinel has last voted in `leader_epoch`.
+    /// An election that knows no other sentinels yet. This sentinel last voted in `leader_epoch`.
     pub(crate) const fn new(leader_epoch: u64) -> Self {
         Self {
             views: BTreeMap::new(),
@@ -85,7 +85,7 @@ impl Election {
         self.views.remove(&peer);
     }
 
-    /// Forgets the other sentinels, and the candidate of the own vote.
+    /// Forgets the other sentinels, and which candidate this sentinel voted for.
     pub(crate) fn forget_voters(&mut self) {
         self.views.clear();
         self.own_vote.candidate = None;
@@ -122,8 +122,8 @@ impl Election {
         &self.own_vote
     }
 
-    /// Votes for `candidate` in `epoch`, and returns the vote before. `None` if this sentinel has voted in that epoch
-    /// already, or knows a newer one.
+    /// Votes for `candidate` in `epoch`, and returns the previous vote. `None` if this sentinel has voted in that
+    /// epoch already, or knows a newer epoch.
     pub(crate) fn cast(&mut self, candidate: &str, epoch: u64, world: &World) -> Option<Vote> {
         let candidate = Some(candidate.to_owned());
         let may_vote = self.own_vote.epoch < epoch && world.epoch() <= epoch;
@@ -182,7 +182,8 @@ impl Election {
     }
 }
 
-/// The state of an election: `cast` are the votes so far, `to_come` more are expected.
+/// Decides the state of an election. `cast` are the votes so far, and `to_come` is the number of votes still
+/// expected.
 fn count_votes<'a>(
     cast: impl Iterator<Item = &'a str>,
     to_come: usize,

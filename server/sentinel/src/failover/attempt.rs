@@ -18,8 +18,7 @@ use dovetail_seam::log_event::{self, LogEvent};
 
 /// How long the selection waits for replicas whose INFO is older than the failover.
 const INFO_WAIT_MAX: Micros = Micros::from_secs(1);
-/// For how long the sentinel waits for a primary that could hand over, but does not answer now, and goes on asking one that
-/// refuses.
+/// How long the sentinel keeps trying to get a handover from a primary that does not answer or that refuses.
 const PATIENCE: Micros = Micros::from_secs(10);
 /// The pause after the primary has refused to hand over.
 const REFUSAL_PAUSE: Micros = Micros::from_millis(200);
@@ -29,17 +28,17 @@ const REFUSAL_PAUSE: Micros = Micros::from_millis(200);
 enum Stage {
     /// Votes of the other sentinels.
     Election,
-    /// Promises of enough replicas, if writes wait for replicas.
+    /// Waits for promises from enough replicas. This stage runs only if writes wait for replicas.
     Fence(Fencing),
-    /// Recent INFO of the replicas, to select one.
+    /// Waits for recent INFO from the replicas, to select one.
     SelectReplica,
-    /// The primary to hand over to the selected replica.
+    /// Waits for the primary to hand over to the selected replica.
     Handover(ReplicaId, Handover),
-    /// A connection to the selected replica, to promote it.
+    /// Waits for a connection to the selected replica, to promote it.
     SendPromotion(ReplicaId),
-    /// INFO of the selected replica that reports the role of a primary.
+    /// Waits until the INFO of the selected replica reports the role of a primary.
     AwaitPromotion(ReplicaId),
-    /// The other servers to follow the promoted replica.
+    /// Waits for the other servers to follow the promoted replica.
     ReconfigureReplicas(ReplicaId, Reconfiguration),
 }
 
@@ -80,7 +79,8 @@ pub(super) enum Retry {
     AtOnce,
 }
 
-/// A replica has become the primary. That must be in the configuration file before it is announced.
+/// The news that a replica has become the primary. It must be saved in the configuration file before it is
+/// announced.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) struct Promotion {
@@ -96,7 +96,7 @@ pub(crate) struct Attempt {
     started_at: Micros,
     stage: Stage,
     stage_since: Micros,
-    /// When the primary has last refused to hand over, for a reason that may pass.
+    /// When the primary last refused to hand over for a temporary reason.
     refused_at: Option<Micros>,
 }
 
@@ -125,7 +125,7 @@ impl Attempt {
         }
     }
 
-    /// How far a replica has moved over to the new primary; `None` if it was not told yet.
+    /// The progress of a replica in switching to the new primary; `None` if it was not told yet.
     pub(crate) fn reconf(&self, replica: ReplicaId) -> Option<Reconf> {
         match &self.stage {
             Stage::ReconfigureReplicas(_, reconfiguration) => reconfiguration.progress_of(replica),
@@ -184,7 +184,8 @@ impl Attempt {
                     self.promote(best, group, world);
                     return Ok(Step::Next);
                 }
-                // If another sentinel leads in a newer epoch, the replicas are fenced for that one: leave them.
+                // If another sentinel leads in a newer epoch, the replicas are fenced for its failover: do not
+                // release them.
                 if world.epoch() == self.epoch {
                     if !has_timed_out {
                         return Ok(Step::Wait);
@@ -251,7 +252,7 @@ impl Attempt {
             return Ok(Step::Wait);
         }
         let Some(best) = group.best_replica(self.is_requested(), world) else {
-            // A replica without a connection to the primary is perhaps the reason for the refusal.
+            // The primary may have refused because the replica is not connected to it.
             if self.refused_at.is_some() && self.has_patience(world) {
                 self.select_again(group, world);
                 return Ok(Step::Wait);
@@ -293,7 +294,7 @@ impl Attempt {
         may_recover && (!group.can_hand_over(world) || self.refused_at.is_some_and(pauses))
     }
 
-    /// Whether the primary has more time to take part.
+    /// Whether there is still time to wait for the primary to hand over.
     fn has_patience(&self, world: &World) -> bool {
         world.since(self.started_at) <= PATIENCE
     }
@@ -313,8 +314,8 @@ impl Attempt {
         group.emit(log_event::PLUS_STATE_SEND_SLAVEOF_NOONE, server, world);
     }
 
-    /// The primary has not handed over. Asks it again for some time; then promotes the replica anyway, unless the client
-    /// has excluded that.
+    /// Handles a failed handover. Asks the primary again for some time, and then promotes the replica anyway, unless
+    /// the client asked for a COORDINATED failover.
     fn on_setback(
         &mut self,
         setback: Setback,
@@ -334,8 +335,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Ends the attempt if the promotion takes too long. With fencing, all stages together have one timeout: until it is
-    /// over no other sentinel releases a fenced replica, and after it the leader must not act any more.
+    /// Ends the attempt if the promotion takes too long. With fencing, all stages share one timeout. Before it
+    /// expires, no other sentinel releases a fenced replica; afterwards, the leader must not act any more.
     fn check_timeout(&self, group: &Group, world: &World) -> Result<(), Abort> {
         let since = match group.uses_fencing() {
             true => self.started_at,
@@ -347,7 +348,8 @@ impl Attempt {
         }
     }
 
-    /// The configuration file names the promoted replica: tells the servers and the scripts.
+    /// Announces the promotion to the servers and the scripts. Call it once the configuration file names the
+    /// promoted replica.
     pub(super) fn confirm_promotion(
         &mut self,
         promotion: Promotion,
@@ -368,7 +370,8 @@ impl Attempt {
             world,
         );
         if promotion.is_handover {
-            // The replica is a primary already, but its configuration file and its clients do not know that.
+            // The replica is a primary already, but it must still rewrite its configuration file and close its
+            // clients.
             group.send_replicaof(server, None, self.epoch, world);
         }
         group.queue_reconfig_script("leader", &group.node(server).address, world);
@@ -378,7 +381,7 @@ impl Attempt {
 
 /// Replies of the servers.
 impl Attempt {
-    /// A server has replied to INFO. Returns the promotion if the reply completes it.
+    /// Advances the attempt after a server's reply to INFO. Returns the promotion if the reply completes it.
     pub(super) fn follow_info(
         &mut self,
         server: ServerId,
@@ -407,7 +410,7 @@ impl Attempt {
         Ok(None)
     }
 
-    /// A replica has replied to FAILOVER FENCE. Returns whether this stage waits for such replies.
+    /// Handles a replica's reply to FAILOVER FENCE. Returns whether this stage waits for such replies.
     pub(super) fn follow_fence_reply(&mut self, replica: ReplicaId, value: &Value) -> bool {
         let Stage::Fence(fencing) = &mut self.stage else {
             return false;
@@ -416,7 +419,7 @@ impl Attempt {
         true
     }
 
-    /// The primary has replied to FAILOVER TO.
+    /// Handles the primary's reply to FAILOVER TO.
     pub(super) fn follow_handover_reply(
         &mut self,
         value: &Value,

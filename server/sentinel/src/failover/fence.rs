@@ -33,13 +33,13 @@ pub(super) struct Fencing {
     asked_at: Micros,
 }
 
-/// A valid promise. Among servers of which none has all data of another, the greatest promise, in the order of
-/// the fields, has all acknowledged writes.
+/// A valid reply to FAILOVER FENCE. Promises are ordered by their fields. If no server has all data of another, the
+/// server with the greatest promise has all acknowledged writes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Promise {
-    /// The number of known copies on its side. A side is a primary with the replicas that follow it. There
-    /// are two sides when an earlier leader has promoted a replica and then failed. Only the larger side
-    /// can have acknowledged writes since then.
+    /// The number of known copies on this replica's side. A side is a primary with the replicas that follow it.
+    /// There are two sides when an earlier leader has promoted a replica and then failed. Only the larger side can
+    /// have acknowledged writes since then.
     side: usize,
     is_primary: bool,
     offset: i64,
@@ -51,7 +51,7 @@ impl Fencing {
     /// Sends FAILOVER FENCE to the replicas; `None` if writes do not wait for replicas.
     pub(super) fn ask(epoch: u64, group: &mut Group, world: &mut World) -> Option<Self> {
         let needed = match group.copies()? {
-            // So many replicas overlap with every set of copies that can acknowledge a write.
+            // Any set of this many replicas overlaps with every majority that can have acknowledged a write.
             Copies::Majority(copies) => copies.saturating_sub(1) as usize / 2 + 1,
             Copies::All => 1,
         };
@@ -78,7 +78,7 @@ impl Fencing {
         }
     }
 
-    /// A replica has replied to FAILOVER FENCE.
+    /// Stores a replica's reply to FAILOVER FENCE.
     pub(super) fn note_answer(&mut self, replica: ReplicaId, value: &Value) {
         let offset = match value {
             Value::Integer(offset) => Some(*offset),
@@ -167,9 +167,8 @@ fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
     Some(head.map_or_else(String::new, |address| world.host_and_port(address)))
 }
 
-/// The promise of the server that has all acknowledged writes. A server whose data another one has, too, is
-/// never better than that, whichever side it is on: an earlier leader may have promoted the other because
-/// it has more.
+/// The replica that has all acknowledged writes. A server is never chosen if another server has all its data and
+/// more, whichever side it is on: an earlier leader may have promoted the other server for that reason.
 fn best_promise(group: &Group, promises: &[Promise]) -> Option<ReplicaId> {
     let info = |it: &Promise| &group.node(ServerId::Replica(it.replica)).server_info;
     let includes =

@@ -1,4 +1,5 @@
-//! A primary that still works hands over to the replica that a requested failover has selected.
+//! The handover: in a failover that a client has requested, a working primary passes its role to the selected
+//! replica.
 //!
 //! `FAILOVER TO`, which servers have since Redis 6.2, pauses the writes of all clients, waits until the replica has
 //! every one of them, and exchanges the roles. So no acknowledged write is lost.
@@ -21,8 +22,8 @@ const ROLE_PERIOD: Micros = Micros::from_millis(50);
 /// Why the primary has not handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Setback {
-    /// For a reason that may pass: the replica has not connected to the primary yet, or was too slow to confirm the last
-    /// writes.
+    /// The reason may be temporary: the replica has not connected to the primary yet, or was too slow to confirm the
+    /// last writes.
     Refused,
     /// The primary is silent, does not know the command, or does not allow it to the user of this sentinel.
     Impossible,
@@ -46,8 +47,8 @@ impl Handover {
         world: &mut World,
     ) -> Option<Self> {
         let address = world.announced(&group.node(ServerId::Replica(to)).address);
-        // During the pause, Redis holds back the hellos of the sentinels, and everything that they send after them. So
-        // the pause must be over before they see the primary as down.
+        // During the pause, Redis postpones the hellos of the sentinels, and all their later commands. So the pause
+        // must end before the sentinels see the primary as down.
         let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
         let (port, millis) = (
             address.port.to_string(),
@@ -60,7 +61,7 @@ impl Handover {
         is_sent.then_some(Self { is_accepted: false })
     }
 
-    /// The primary has replied to FAILOVER TO.
+    /// Handles the primary's reply to FAILOVER TO. Returns the setback if the primary has refused.
     pub(super) fn note_reply(&mut self, value: &Value) -> Option<Setback> {
         let Value::Error(why) = value else {
             self.is_accepted = true;
@@ -72,8 +73,8 @@ impl Handover {
         }
     }
 
-    /// Whether the primary has accepted the handover and serves again. Then the replica did not confirm all writes during
-    /// the pause: replicas of Redis confirm them only once a second.
+    /// Whether the primary accepted the handover, but then aborted it and serves clients again. That happens if the
+    /// replica does not confirm all writes during the pause: replicas of Redis confirm only once a second.
     pub(super) fn is_given_up(&self, group: &Group) -> bool {
         let info = &group.primary().server_info;
         self.is_accepted && info.role == Some(Role::Primary) && !info.is_handing_over

@@ -42,7 +42,8 @@ enum NextAttempt {
     /// A failover may begin at once.
     #[default]
     Now,
-    /// A failover may begin two failover timeouts after this time, at which this or another sentinel made an attempt.
+    /// This or another sentinel made an attempt at this time. The next failover may begin two failover timeouts
+    /// later.
     AfterAttempt(Micros),
     /// A failover may begin at this time.
     At(Micros),
@@ -78,18 +79,18 @@ impl Failover {
         is_time && self.attempt.is_none()
     }
 
-    /// Whether the sentinel that got this one's vote may be replacing the primary right now.
+    /// Whether the sentinel that this one voted for may be running a failover right now.
     pub(crate) fn may_run_elsewhere(&self, group: &Group, world: &World) -> bool {
         let timeout = group.settings().failover_timeout;
         matches!(self.next, NextAttempt::AfterAttempt(at) if world.since(at) <= timeout)
     }
 
-    /// Another sentinel makes an attempt at this time: the own one must wait.
+    /// Delays this sentinel's next attempt, because another sentinel makes an attempt at the time `at`.
     pub(crate) const fn give_way(&mut self, at: Micros) {
         self.next = NextAttempt::AfterAttempt(at);
     }
 
-    /// The primary is replaced: a failover of the new one need not wait.
+    /// Resets the state after the primary was replaced, so that a failover of the new primary need not wait.
     pub(crate) fn start_over(&mut self) {
         (self.attempt, self.next) = (None, NextAttempt::Now);
     }
@@ -129,7 +130,7 @@ impl Failover {
         }
     }
 
-    /// A server has replied to INFO. Returns the promotion if the reply completes it.
+    /// Passes a server's reply to INFO to the attempt. Returns the promotion if the reply completes it.
     pub(crate) fn on_info(
         &mut self,
         server: ServerId,
@@ -143,7 +144,8 @@ impl Failover {
         })
     }
 
-    /// The configuration file names the promoted replica: tells the servers and the scripts.
+    /// Announces the promotion to the servers and the scripts. Call it once the configuration file names the
+    /// promoted replica.
     pub(crate) fn on_promotion_saved(
         &mut self,
         promotion: Promotion,
@@ -155,13 +157,13 @@ impl Failover {
         }
     }
 
-    /// A replica has replied to FAILOVER FENCE with `epoch`. Returns whether the attempt waits for such replies.
+    /// Handles a replica's reply to FAILOVER FENCE for `epoch`. Returns whether the attempt waits for such replies.
     pub(crate) fn on_fence_reply(&mut self, replica: ReplicaId, epoch: u64, value: &Value) -> bool {
         let attempt = self.attempt_of(epoch);
         attempt.is_some_and(|attempt| attempt.follow_fence_reply(replica, value))
     }
 
-    /// The primary has replied to the FAILOVER TO of the attempt with `epoch`.
+    /// Handles the primary's reply to the FAILOVER TO of the attempt with `epoch`.
     pub(crate) fn on_handover_reply(
         &mut self,
         epoch: u64,

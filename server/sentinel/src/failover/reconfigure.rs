@@ -8,7 +8,7 @@ use dovetail_base::Micros;
 use dovetail_seam::log_event;
 use std::collections::BTreeMap;
 
-/// How far a replica has moved over to the new primary.
+/// The progress of a replica in switching to the new primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reconf {
     /// REPLICAOF was sent at this time.
@@ -50,8 +50,8 @@ impl Reconfiguration {
         group.send_replicaof(server, Some(self.promoted), self.epoch, world)
     }
 
-    /// Tells further replicas, so that `parallel-syncs` of them move at a time; after the timeout, all that are left.
-    /// Returns whether the failover is over.
+    /// Tells more replicas to follow the new primary: `parallel-syncs` at a time, and after the timeout all that are
+    /// left. Returns whether the failover is over.
     pub(super) fn proceed(
         &mut self,
         has_timed_out: bool,
@@ -107,7 +107,7 @@ impl Reconfiguration {
         }
     }
 
-    /// A replica has replied to INFO: updates how far it has moved over.
+    /// Updates the progress of a replica from its reply to INFO.
     pub(super) fn note_progress(&mut self, id: ReplicaId, group: &Group, world: &mut World) {
         let server = ServerId::Replica(id);
         let node = group.node(server);

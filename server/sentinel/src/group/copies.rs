@@ -22,9 +22,8 @@ impl Group {
     }
 
     /// Whether a replica that follows another server may be redirected to the primary. If writes wait for a
-    /// majority, a replica that has had the data of the primary may now be on a side with acknowledged writes that
-    /// the primary lacks, unless a majority follows the primary. If writes wait for all copies, the primary lacks
-    /// none.
+    /// majority, a former replica of the primary may have acknowledged writes that the primary lacks. So it is
+    /// redirected only if a majority follows the primary. If writes wait for all copies, the primary lacks none.
     pub(crate) fn may_redirect(&self, replica: &Replica, world: &World) -> bool {
         let others = self.replicas.values();
         let with = others

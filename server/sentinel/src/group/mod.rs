@@ -30,7 +30,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Whether this sentinel has seen the replica in sync with the primary, so that its data is not from before.
+    /// Whether this sentinel has ever seen the replica in sync with the primary. If not, its data may be outdated.
     pub(crate) const fn has_been_in_sync(&self) -> bool {
         self.synced_run_id.is_some()
     }
@@ -44,7 +44,8 @@ pub(crate) struct Group {
     settings: Settings,
     primary: Node,
     replicas: BTreeMap<ReplicaId, Replica>,
-    /// The epoch of the failover that gave the primary its address: of two addresses the newer one wins.
+    /// The epoch of the failover that gave the primary its address. If sentinels disagree on the address, the newer
+    /// epoch wins.
     config_epoch: u64,
     /// When the primary has restarted, if `master-reboot-down-after-period` is set.
     rebooted_at: Option<Micros>,
@@ -117,8 +118,8 @@ impl Group {
     /// The state of a server.
     ///
     /// # Panics
-    /// When the id is from before the last [`Self::restart_at`]. That call ends the connections and the failover
-    /// which know such ids.
+    /// When the id is from before the last [`Self::restart_at`]. That call ends the connections and the failover,
+    /// which are the only holders of such ids.
     pub(crate) fn node(&self, server: ServerId) -> &Node {
         match server {
             ServerId::Primary => &self.primary,
@@ -253,7 +254,8 @@ impl Group {
 
 /// Commands to the servers.
 impl Group {
-    /// Replicas get INFO every second while `is_urgent`, and while they have lost their primary.
+    /// The periods for contact with a server. A replica is asked for INFO every second while `is_urgent`, or while
+    /// it is disconnected from its primary.
     fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
         let usual = world.timers.info_period;
         let is_cut_off = self.node(server).server_info.primary_link_down_for;
@@ -289,7 +291,7 @@ impl Group {
         node.greet(kind, periods, settings, world);
     }
 
-    /// What a hello says about this group if `primary` is its primary.
+    /// The part of a hello that describes this group, with `primary` as its primary.
     pub(crate) fn announcement(&self, primary: ServerId, world: &World) -> Announcement<'_> {
         Announcement {
             name: &self.name,
@@ -388,8 +390,8 @@ impl Group {
         }
     }
 
-    /// A server has replied to INFO: notes restarts, changed roles and new replicas. Returns `false` if the reply is an
-    /// error.
+    /// Applies a server's reply to INFO: notes restarts, changed roles and new replicas. Returns `false` if the
+    /// reply is an error.
     pub(crate) fn apply_info(&mut self, server: ServerId, value: Value, world: &mut World) -> bool {
         let (node, _) = self.node_mut(server);
         let Some(changes) = node.store_info(value, world.time()) else {

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 const SILENT_PINGS: u64 = 5;
 
 impl Group {
-    /// Whether the primary can hand over, because it is up. Primaries whose replicas are fenced do not need to.
+    /// Whether the primary is up and can hand over its role. A group that uses fencing needs no handover.
     pub(crate) fn can_hand_over(&self, world: &World) -> bool {
         let silence_max = world.timers.ping_period.0.saturating_mul(SILENT_PINGS);
         self.primary.is_up()
@@ -34,9 +34,9 @@ impl Group {
         })
     }
 
-    /// Whether a replica has a copy of the primary's data; `follows` says whether it follows this primary. One that
-    /// has not finished its first copy is empty, or has the data of another server. If it were promoted, the primary
-    /// would become its replica, and give up its own data.
+    /// Whether a replica has a copy of the primary's data; `follows` says whether it follows this primary. A replica
+    /// that has not finished its first resync is empty, or has another server's data. If it were promoted, the old
+    /// primary would follow it and discard its own data.
     fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
         let (info, own_info) = (&replica.node.server_info, &self.primary.server_info);
         // A replica takes over the replication id of its primary when the first copy is complete.
@@ -69,15 +69,15 @@ impl ReplicaSelector<'_> {
     /// For how long the primary has been down; `None` if it is up.
     fn down_for(self, group: &Group) -> Option<Micros> {
         let sdown_since = group.primary.sdown_since?;
-        // A sentinel in TILT sees no node as down. The last reply shows since when the primary is gone: without
-        // it, no replica would look as if it had been connected until then.
+        // Count from the last reply, because a sentinel in TILT marks no node as down. From `sdown_since` alone, all
+        // replicas would seem to have lost the primary too early.
         let last_reply = group.primary.last_valid_reply_at;
         let seen = self.now.minus(sdown_since.min(last_reply));
         if group.primary.info_received_at.is_some() {
             return Some(seen);
         }
-        // The primary has not answered since this sentinel started, so it may have been down before. The replica
-        // with the most data shows for how long: it has followed the primary until then.
+        // The primary has not answered since this sentinel started, so it may have been down for longer. Use the
+        // disconnection time of the replica with the most data: it followed the primary until the end.
         let reports = group.replicas.values().map(|it| &it.node.server_info);
         let last = reports.max_by_key(|it| (it.offset, it.primary_link_down_for));
         let apart = last.and_then(|it| it.primary_link_down_for);

@@ -17,13 +17,13 @@ use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
 
-/// What the reply of a server makes necessary.
+/// The work that the watcher must do after a server's reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FollowUp {
     Nothing,
     /// A review at the end of the turn.
     Review,
-    /// Saving the configuration file, then [`Watch::announce_promotion`], and a review.
+    /// Save the configuration file, then call [`Watch::announce_promotion`], and review the primary.
     Save(Promotion),
 }
 
@@ -64,7 +64,7 @@ impl Watch {
         &self.election
     }
 
-    /// The election, for news from other sentinels and for the own vote.
+    /// The election, to record the reports of other sentinels and this sentinel's vote.
     pub(crate) const fn election_mut(&mut self) -> &mut Election {
         &mut self.election
     }
@@ -212,7 +212,8 @@ impl Watch {
         self.failover.cancel(&self.group, world);
     }
 
-    /// Announces a vote that is in the configuration file. Another candidate gets its time from `attempt_at` on.
+    /// Announces a vote that is saved in the configuration file. A vote for another sentinel delays this sentinel's
+    /// next attempt, counted from `attempt_at`.
     pub(crate) fn announce_vote(&mut self, candidate: &str, attempt_at: Micros, world: &mut World) {
         let text = format!("{candidate} {}", self.election.own_vote().epoch);
         let event = log_event::PLUS_VOTE_FOR_LEADER;
@@ -262,8 +263,8 @@ impl Watch {
         }
     }
 
-    /// Whether the configuration names a replica of the server that another sentinel watches. Sentinels with such different
-    /// files would never agree. The address that a failover has chosen counts whatever the server says.
+    /// Whether the configured primary is really a replica of `address`, which another sentinel watches. Without this
+    /// check, the two sentinels would never agree. Always false once a failover has chosen the address.
     fn watches_replica_of(&self, address: &Address, world: &World) -> bool {
         let node = self.group.primary();
         self.group.config_epoch() == 0
@@ -290,7 +291,7 @@ impl Watch {
         self.group.emit(event, ServerId::Primary, world);
     }
 
-    /// Asserts that no epoch of this watch is newer than `epoch`, that of the sentinel.
+    /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.
     pub(crate) fn check_epochs(&self, epoch: u64) {
         let (name, config_epoch) = (self.group.name(), self.group.config_epoch());
         let (voted, attempted) = (self.election.own_vote().epoch, self.failover.last_epoch());

@@ -13,7 +13,7 @@ use dovetail_seam::log_event;
 const REPAIR_HELLOS: u64 = 4;
 
 impl Watch {
-    /// Sends REPLICAOF to a server whose INFO differs from what it should do.
+    /// Sends REPLICAOF to a server whose INFO shows the wrong role or the wrong primary.
     pub(super) fn repair(&mut self, server: ServerId, world: &mut World) {
         if !self.is_primary_stable(world) {
             return;
@@ -58,8 +58,8 @@ impl Watch {
             && !self.failover.may_run_elsewhere(&self.group, world)
     }
 
-    /// Whether this sentinel may correct a server: its state is older than any failover can last, or it is
-    /// fenced for a failover of this sentinel that is over.
+    /// Whether this sentinel may correct a server: the server has not changed for longer than the failover timeout,
+    /// or it is fenced for a finished failover of this sentinel.
     fn may_repair(&self, node: &Node, world: &World) -> bool {
         node.server_info.fenced_epoch == Some(self.failover.last_epoch())
             || world.since(node.unchanged_since) > self.group.settings().failover_timeout

@@ -27,8 +27,8 @@ impl Watcher {
             return;
         };
         let (watch, peers, world) = self.parts(id);
-        // An edited configuration file may have a newer epoch for an address than for its sentinel. The next failover
-        // needs a newer one than both.
+        // In an edited configuration file, a primary's epoch may be newer than the sentinel's. The next failover
+        // needs an epoch that is newer than both.
         world.adopt_epoch(hello.epoch.max(hello.primary.config_epoch));
         watch.follow_hello(&hello.primary, peer, peers, world);
     }
@@ -60,7 +60,7 @@ impl Watcher {
         Some(peer)
     }
 
-    /// Follows a known sentinel to the address in its hello.
+    /// Updates the address of a known sentinel to the one in its hello.
     fn update_address(&mut self, peer: PeerId, hello: &Hello<'_>) {
         let (address, world) = (&hello.address, &mut self.world);
         let node = self.peers.node_of(peer);

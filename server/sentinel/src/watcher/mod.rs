@@ -30,7 +30,7 @@ pub(crate) struct Watcher {
     pub(crate) world: World,
     watches: BTreeMap<PrimaryId, Watch>,
     peers: Peers,
-    /// Primaries with news since the last turn.
+    /// The primaries to review at the end of the turn, because their state has changed.
     to_review: BTreeSet<PrimaryId>,
     next_tick_at: Micros,
     has_stopped: bool,
@@ -135,7 +135,8 @@ impl Watcher {
         has_voted
     }
 
-    /// Votes for `candidate` in `epoch`, unless this sentinel has voted in it already. Returns its last vote.
+    /// Votes for `candidate` in `epoch`, unless this sentinel has voted in that epoch already. Returns this
+    /// sentinel's latest vote.
     pub(crate) fn vote(&mut self, id: PrimaryId, candidate: &str, epoch: u64) -> Vote {
         let (watch, _, world) = self.parts(id);
         world.adopt_epoch(epoch);
@@ -145,7 +146,8 @@ impl Watcher {
             let (watch, _, world) = self.parts(id);
             match is_saved {
                 true => watch.announce_vote(candidate, attempt_at, world),
-                // After a restart this sentinel could vote a second time in this epoch.
+                // The vote is not on disk, so withdraw it: after a restart this sentinel could vote again in this
+                // epoch.
                 false => watch.election_mut().withdraw(before),
             }
         }
@@ -183,8 +185,8 @@ impl Watcher {
         self.has_stopped
     }
 
-    /// Asserts what must be true between two turns. That an epoch has one leader concerns several sentinels: the
-    /// simulation checks it.
+    /// Asserts what must be true between two turns. The rule of one leader per epoch concerns several sentinels, so
+    /// the simulation checks it.
     pub(crate) fn check_invariants(&self) {
         self.world.connections.check();
         for watch in self.watches.values() {

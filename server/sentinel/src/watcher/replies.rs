@@ -1,4 +1,4 @@
-//! Passes on what happens on the connections to servers and other sentinels.
+//! Dispatches the events on the connections to servers and other sentinels.
 
 use super::Watcher;
 use crate::connections::{ConnectionEvent, PendingRequest};
@@ -32,7 +32,8 @@ impl Watcher {
             (Event::Received { bytes, .. }, Some(ticket)) => self.on_received(ticket, bytes),
             (Event::EndOfInput { .. }, ticket) => connections.close_now(ticket),
             (Event::Closed { conn, .. }, _) => connections.on_closed(conn),
-            // The limit of commands without a reply also limits the unsent bytes.
+            // Events about unsent bytes need no handling: the limit on commands without a reply also limits those
+            // bytes.
             _ => {}
         }
         None
@@ -55,7 +56,7 @@ impl Watcher {
         }
     }
 
-    /// A node has sent bytes: handles every complete reply and message.
+    /// Handles every complete reply and message in the bytes that a node has sent.
     fn on_received(&mut self, ticket: ConnectTicket, bytes: &[u8]) {
         let now = self.world.time();
         self.world.connections.on_bytes(ticket, bytes, now);
@@ -99,7 +100,7 @@ impl Watcher {
             (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, None, world),
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, world),
             (PendingRequest::DownReport(id), _) => {
-                // A client may have removed the primary since the question.
+                // A client may have removed the primary since the request was sent.
                 let election = self.watches.get_mut(&id).map(|watch| watch.election_mut());
                 if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, world)) {
                     self.to_review.insert(id);
@@ -109,7 +110,7 @@ impl Watcher {
         }
     }
 
-    /// A pub/sub message has arrived from a watched server.
+    /// Handles a pub/sub message from a watched server.
     fn on_message(&mut self, value: &Value) {
         if let Value::Array(words) | Value::Push(words) = value
             && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &words[..]

@@ -38,7 +38,7 @@ pub(crate) struct Request<'r> {
 /// Why there is no output.
 #[derive(Debug)]
 pub(crate) enum ConvertError {
-    /// There is something at the path of the output already.
+    /// A file or folder already exists at the output path.
     Exists(PathBuf),
     /// The input cannot be read.
     Input(PathBuf, Unreadable),

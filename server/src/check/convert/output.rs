@@ -1,4 +1,4 @@
-//! Writes the output of a conversion beside its final place, and moves it there when it is complete.
+//! Writes the output of a conversion under a temporary name, and renames it when it is complete.
 
 use super::ConvertError;
 use crate::folder::folder_of;
@@ -37,7 +37,7 @@ pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
     folder_of(target).join(format!("temp-{name}.{}.{what}", std::process::id()))
 }
 
-/// The maximum number of bytes of the target's name in that of an unfinished file: file systems allow 255 bytes.
+/// How many bytes of the target's name a temporary name includes at most. File systems allow names of 255 bytes.
 const NAME_BYTES: usize = 128;
 
 impl Output {
@@ -88,7 +88,7 @@ impl Output {
         ConvertError::Output("write", self.file.clone(), error)
     }
 
-    /// Makes the output durable, and moves it to its place.
+    /// Makes the output durable, and renames it to its final path.
     pub(super) fn finish(self, sink: FileSink) -> Result<(), ConvertError> {
         let failed = |doing: &'static str, path: &Path| {
             let path = path.to_owned();
@@ -127,7 +127,7 @@ impl Drop for Output {
     }
 }
 
-/// Makes changes of the names in a folder durable.
+/// Syncs a folder, so that new and renamed files in it survive a power failure.
 fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }

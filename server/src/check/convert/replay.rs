@@ -1,4 +1,4 @@
-//! Converts a log: runs its commands as a server does that starts, and converts the dataset that they make.
+//! Converts a log: runs its commands as a starting server would, and converts the resulting dataset.
 //!
 //! Cost: as much memory as a server with this dataset, and space for a second snapshot beside the output.
 
@@ -226,7 +226,8 @@ fn files_of(log: &Path) -> PersistResult<Vec<StoredFile>> {
     Ok(files)
 }
 
-/// The persistence of the engine that runs the log: see [`ReadOnlyLog`]. It has the name of the persistence without a log.
+/// The persistence of the engine that replays the log: see [`ReadOnlyLog`]. It is named `rdb`, so it is selected
+/// when `appendonly` is off.
 const READ_ONLY: PersistenceEntry = PersistenceEntry {
     name: "rdb",
     open: |_, settings| {
@@ -263,7 +264,7 @@ impl Persistence for ReadOnlyLog {
     }
 
     fn truncate_file(&mut self, _part: &StoredFile, _len: u64) -> PersistResult<()> {
-        // The engine has left out the torn tail. It stays in the file, which belongs to the user.
+        // Do not truncate the user's file. The engine has skipped the torn tail anyway.
         Ok(())
     }
 

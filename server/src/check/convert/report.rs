@@ -37,8 +37,8 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Counts what is left out of a key, or the library of this name. Returns whether that needs the consent of the
-    /// user.
+    /// Counts data that is left out of the key or function library named `key`. Returns whether the omission needs
+    /// the user's consent.
     pub(super) fn leave_out(&mut self, (what, elements): (Omission, u64), key: &[u8]) -> bool {
         let row = self.left_out.entry(what).or_default();
         row.elements += elements;
@@ -103,7 +103,7 @@ impl Contents {
     }
 }
 
-/// Whether clients can notice that this is missing, so that the user must agree.
+/// Whether clients can notice the omission, so that the user must agree to it.
 const fn is_loss(what: Omission) -> bool {
     match what {
         Omission::FieldDeadlines | Omission::MemberDeadlines | Omission::Functions => true,

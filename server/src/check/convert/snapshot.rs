@@ -22,7 +22,7 @@ use std::rc::Rc;
 
 /// Keys that are read together.
 const KEYS_PER_BATCH: usize = 32;
-/// The hash of every key in a store that has one key at a time.
+/// The hash that is used for every key. Any value works, because the store holds one key at a time.
 const ANY_HASH: u64 = 0;
 /// Fields about the file that are still true after the conversion. Others name the server or its replicas.
 const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
@@ -40,7 +40,7 @@ pub(super) fn convert_file(
     converted.finish(request, output).map(Some)
 }
 
-/// A converted snapshot, which is not at its place yet.
+/// A converted snapshot that still has its temporary name.
 pub(super) struct Converted {
     contents: Contents,
     writer: Writer<FileSink>,
@@ -65,7 +65,7 @@ impl Converted {
     }
 }
 
-/// Converts the snapshot in `source`, with function libraries that it lacks.
+/// Converts the snapshot in `source`, and adds the given function libraries, which it lacks.
 pub(super) fn convert_with(
     request: &Request<'_>,
     source: SourceFile,
@@ -113,7 +113,7 @@ struct Converter {
     format: Format,
     allows_loss: bool,
     contents: Contents,
-    /// Has the key that is being converted: the writer takes values from the form in memory.
+    /// Holds the key that is being converted, because the writer needs values in their in-memory form.
     store: Store<Value>,
     /// The database that was selected and has no keys yet.
     next_db: Option<u64>,
@@ -139,7 +139,7 @@ impl Converter {
 
     fn begin(&mut self, is_base: bool, libraries: &[Vec<u8>]) -> io::Result<()> {
         self.writer.begin_format(self.format)?;
-        // Without their deadlines, fields that have expired would be back.
+        // Leave out expired fields: in a format without their deadlines they would reappear.
         self.writer.leave_out_expired_elements();
         self.writer.aux(b"redis-ver", REDIS_VERSION.as_bytes())?;
         let is_base: &[u8] = if is_base { b"1" } else { b"0" };
@@ -187,7 +187,7 @@ impl Converter {
         Ok(())
     }
 
-    /// Begins the selected database, if that was not done yet.
+    /// Writes the header of the selected database, unless it was written already.
     fn select(&mut self, keys: u64, with_deadline: u64) -> io::Result<()> {
         match self.next_db.take() {
             Some(db) => self.writer.select(db, keys, with_deadline.min(keys)),

@@ -1,8 +1,8 @@
-//! Which scores the places of an area have.
+//! Finds the ranges of scores that cover an area on the globe.
 //!
-//! Shape: a rectangle of cells is divided into a few blocks. The cells of a block have consecutive scores, so a sorted
-//! set finds them with one search. The blocks also have cells outside of the rectangle, which a test of their column
-//! and row excludes.
+//! Shape: a rectangle of cells is divided into a few blocks. The cells of a block have consecutive scores, so a
+//! sorted set finds them with one search. The blocks also contain cells outside of the rectangle, which a test of
+//! their column and row excludes.
 
 use super::shape::Bounds;
 use super::{
@@ -10,12 +10,12 @@ use super::{
 };
 use std::ops::RangeInclusive;
 
-/// The maximum number of blocks of a rectangle. More blocks have fewer cells outside of it, but each costs a search.
+/// The maximum number of blocks that cover a rectangle. More blocks fit it more closely, but each costs a search.
 const BLOCKS_MAX: usize = 16;
 /// The bits of a cell's number: 27 for the column, and 27 for the row.
 const BITS: u32 = 54;
 
-/// A rectangle of cells. It has all places of an area that are on one side of the date line.
+/// A rectangle of cells. It covers the part of an area that lies on one side of the date line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::geo) struct Area {
     west: u32,
@@ -25,7 +25,7 @@ pub(in crate::geo) struct Area {
 }
 
 impl Area {
-    /// The rectangles that have all places within `bounds`: two if they are on both sides of the date line.
+    /// The rectangles that cover `bounds`: one, or two if the bounds cross the date line.
     pub(super) fn all_within(bounds: Bounds) -> impl Iterator<Item = Self> {
         // Rounding may move a place to the next cell.
         let row = |latitude: f64| cell(latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX), LATITUDE_MAX);
@@ -80,8 +80,8 @@ impl Area {
         0.0..=score_of_bits(interleave(CELLS, CELLS))
     }
 
-    /// Ranges of scores that have all cells of the rectangle, and some others. They are in ascending order and do not
-    /// overlap.
+    /// Ranges of scores that cover all cells of the rectangle, and some cells outside of it. They are in ascending
+    /// order and do not overlap.
     pub(in crate::geo) fn score_ranges(self) -> impl Iterator<Item = RangeInclusive<f64>> {
         let mut blocks = [0; BLOCKS_MAX];
         let (count, bits) = self.blocks(&mut blocks);
@@ -102,8 +102,8 @@ impl Area {
         })
     }
 
-    /// Writes the numbers of the blocks into `blocks`. Returns how many there are, and by how many bits the number of a
-    /// cell is longer than that of its block.
+    /// Writes the numbers of the blocks into `blocks`. Returns their count, and how many more bits a cell number has
+    /// than a block number.
     fn blocks(self, blocks: &mut [u64; BLOCKS_MAX]) -> (usize, u32) {
         // Smaller blocks would be too many.
         let mut bits = self.cells().ilog2().saturating_sub(BLOCKS_MAX.ilog2());

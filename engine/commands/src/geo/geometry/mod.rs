@@ -13,11 +13,12 @@ pub(super) use cover::Area;
 pub(super) use shape::Shape;
 
 const LONGITUDE_MAX: f64 = 180.0;
-/// The map is a square up to this latitude, so Redis has no places nearer to a pole.
+/// The highest latitude that Redis accepts. Up to this latitude the map is a square.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 /// The latitude of a pole.
 const POLE: f64 = 90.0;
-/// Columns, and rows, of cells. A place at the upper limit, such as the longitude 180, is in one more column.
+/// The number of columns, and of rows, of cells. A place at the upper limit, such as longitude 180, falls into one
+/// extra column.
 const CELLS: u32 = 1 << 26;
 const CELLS_F64: f64 = CELLS as f64;
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
@@ -75,11 +76,12 @@ impl Point {
 
 /// The score of a cell, from its bits.
 fn score_of_bits(bits: u64) -> f64 {
-    // Exact below 2^53. Only places at the longitude 180 have more bits, and lose the last one, also in Redis.
+    // The conversion is exact below 2^53. Only places at longitude 180 exceed that. They lose their last bit, as in
+    // Redis.
     bits as f64
 }
 
-/// The bits of a score. ZADD can store any number: these have the place that they have in Redis.
+/// The cell number of a score. ZADD can store any number as a score; such scores map to the same cell as in Redis.
 #[inline]
 #[expect(
     clippy::cast_possible_truncation,
@@ -113,7 +115,7 @@ fn middle(cell: u32, max: f64) -> f64 {
     ((edge(cell) + edge(cell + 1.0)) / 2.0).clamp(-max, max)
 }
 
-/// The number of a cell: the bits of the row are the even ones.
+/// The number of a cell: the bits of `row` go to the even positions, and the bits of `column` to the odd ones.
 fn interleave(column: u32, row: u32) -> u64 {
     spread(row) | spread(column) << 1
 }
@@ -183,7 +185,7 @@ impl Center {
     /// The distance to `other` in meters.
     fn distance(&self, other: Point) -> f64 {
         if other.longitude == self.point.longitude {
-            // As in Redis: the last digit may differ from that of the other formula.
+            // Redis uses this formula for equal longitudes. The haversine formula may give another last digit.
             return (other.latitude.to_radians() - self.latitude).abs() * EARTH_RADIUS_METERS;
         }
         meters(self.haversine(self.sines(other)))
@@ -198,7 +200,7 @@ impl Center {
         }
     }
 
-    /// Like [`Self::sines`], for a place that is not far away, nearly exact.
+    /// A close approximation of [`Self::sines`]; `None` if `other` is too far away for it.
     #[inline]
     fn sines_nearby(&self, other: Point) -> Option<Sines> {
         let north = (other.latitude.to_radians() - self.latitude) / 2.0;
@@ -231,8 +233,8 @@ impl Center {
         north * north + self.cos_latitude * cos_latitude * east * east
     }
 
-    /// Whether the haversine that `haversine` computes for `other` is at most `limit`. Sines take most of the time of a
-    /// search, so it uses the exact ones only if that may matter.
+    /// Whether the haversine that `haversine` computes for `other` is at most `limit`. Sines take most of the time
+    /// of a search, so this computes exact sines only if the approximation cannot decide.
     #[inline]
     fn is_within(&self, limit: f64, other: Point, haversine: impl Fn(Sines) -> f64) -> bool {
         if limit >= 1.0 {

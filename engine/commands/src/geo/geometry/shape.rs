@@ -19,19 +19,18 @@ pub(in crate::geo) struct Shape {
 enum Outline {
     /// All places up to this haversine.
     Circle { haversine: f64, meters: f64 },
-    /// All places that are at most so far to the north or south, and to the east or west.
+    /// All places within one distance to the north or south of the center, and within another to the east or west.
     Rectangle {
         /// In meters.
         north: f64,
         /// As a haversine.
         east: f64,
     },
-    /// The corners. Neighbours differ by at most half a turn, so a longitude may be beyond 180 or -180.
+    /// A polygon. Neighbouring corners differ by at most 180 degrees, so a longitude may be beyond 180 or -180.
     Polygon { corners: Vec<Point>, bounds: Bounds },
 }
 
-/// The longitudes and latitudes that an area has, in degrees. West or east is beyond 180 or -180 if the area is on the
-/// date line.
+/// The bounding box of an area, in degrees. West or east is beyond 180 or -180 if the area crosses the date line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bounds {
     pub(super) west: f64,
@@ -119,12 +118,12 @@ impl Shape {
         self.center.distance(point)
     }
 
-    /// Rectangles of cells that have all places of the area.
+    /// Rectangles of cells that together cover the area.
     pub(in crate::geo) fn areas(&self) -> impl Iterator<Item = Area> {
         Area::all_within(self.bounds())
     }
 
-    /// The longitudes and latitudes of the area, or more.
+    /// A bounding box of the area. It may be larger than necessary.
     pub(super) fn bounds(&self) -> Bounds {
         let Point {
             longitude,
@@ -164,7 +163,7 @@ impl Shape {
     }
 }
 
-/// `longitude`, or the same one a turn later or earlier, whichever is nearest to `other`.
+/// `longitude`, or `longitude` plus or minus 360 degrees, whichever is nearest to `other`.
 fn nearest_turn(longitude: f64, other: f64) -> f64 {
     let mut nearest = longitude;
     while nearest - other > LONGITUDE_MAX {
@@ -207,7 +206,7 @@ fn bounds_of(corners: &[Point]) -> Bounds {
     bounds
 }
 
-/// Whether a polygon has a point. The corners may be some turns away from it.
+/// Whether a polygon contains `point`. The longitudes of the corners may be shifted by multiples of 360 degrees.
 fn has(corners: &[Point], Bounds { west, east, .. }: Bounds, point: Point) -> bool {
     let turns = ((west - point.longitude) / TURN).ceil();
     let mut longitude = point.longitude + turns * TURN;

@@ -23,7 +23,7 @@ pub(super) fn crash_and_recover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pause = pause(args)?;
     if !ctx.identity.config_file.is_empty() {
-        // The log has the reason if this fails.
+        // If this fails, the reason is in the server's log.
         let done = config::rewrite_quietly(ctx, Config::rewrite);
         done.map_err(|_| CmdError::fixed(RESTART_FAILED))?;
     }

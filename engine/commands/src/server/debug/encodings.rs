@@ -82,8 +82,8 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
     debug_assert_eq!(index, pack.len(), "the number of elements in the header");
 }
 
-/// Replies: the lengths of the key and of the string, with the names of Redis, and the size of the record that
-/// has both. A long string has an allocation of its own, of which `val_sds_avail` bytes are free.
+/// Replies: the lengths of the key and of the string, under the field names of Redis, and the size of the record
+/// that holds both. A long string has an allocation of its own, with `val_sds_avail` free bytes.
 pub(super) fn sdslen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let entry = stored_entry(ctx, args.get(2))?;
     let text = match entry.body() {

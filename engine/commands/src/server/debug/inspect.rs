@@ -107,8 +107,8 @@ pub(super) fn htstats_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Describes a hash table of which `fill[n]` buckets have `n` elements, in the lines of Redis. The chain of a
-/// bucket is its elements.
+/// Describes a hash table in the format of Redis. `fill[n]` is the number of buckets with `n` elements, which is
+/// shown as chain length `n`.
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn describe_table(fill: &[usize]) -> String {
     let chains = || fill.iter().enumerate().filter(|(_, buckets)| **buckets > 0);

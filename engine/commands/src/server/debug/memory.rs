@@ -13,15 +13,16 @@ use dovetail_dataset::value::zset::Zset;
 use dovetail_resp::Args;
 use std::fmt::Write;
 
-/// The first class of clients uses less than this many bytes. Each further class ends at twice as many.
+/// Clients are grouped into size classes. The first class ends at this many bytes, and each further class doubles
+/// the limit.
 const FIRST_CLASS_BYTES: usize = 1 << 15;
-/// The number of classes. The last one has no end.
+/// The number of size classes. The last class has no upper limit.
 const CLASSES: usize = 19;
 
 /// Replies: how many clients `maxmemory-clients` may close, and their memory, in the classes of Redis. This
 /// server needs no classes: it always closes the client that uses the most memory.
 pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    // The limit that the server chooses by default counts other memory.
+    // `auto` counts as disabled here, because that limit measures the memory of clients differently.
     let limit = ctx.config.limits.maxmemory_clients;
     if matches!(limit, MemoryOrPercent::Auto(_) | MemoryOrPercent::Bytes(0)) {
         return Err(CmdError::fixed("ERR maxmemory-clients is disabled."));
@@ -64,7 +65,8 @@ pub(super) fn mallctl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ask_allocator(ctx, args, request)
 }
 
-/// Replies: the text; with `VOID` OK, after the allocator has done what the key stands for.
+/// Replies: the value of the allocator's key as text. With `VOID`: OK, after the allocator has run the action that
+/// the key names.
 pub(super) fn mallctl_str(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
         Some(word) if is(word, "void") => AllocatorRequest::Run,

@@ -453,8 +453,8 @@ fn sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let micros = sleep_micros(seconds.unwrap_or(0.0));
     ctx.host.sleep(micros);
     if !ctx.scripts.is_running {
-        // Advance the clock, so that the next commands of this turn see the time that has passed. For a script,
-        // time stands still.
+        // Advance the clock, so that the next commands of this turn see the time that has passed. In a script, the
+        // clock is frozen.
         ctx.now.unix_us = ctx.now.unix_us.saturating_add(micros);
         ctx.now.monotonic = ctx.now.monotonic.plus(Micros(micros));
         ctx.keyspace.set_now(ctx.now);
@@ -479,7 +479,7 @@ fn sleep_micros(seconds: f64) -> u64 {
     micros.clamp(0.0, MICROS_MAX).ceil() as u64
 }
 
-/// Nothing is compared: the test is that each match ends, and the server is still there.
+/// Matches random patterns, and ignores the results. It only tests that each match ends without a crash.
 fn stringmatch_test(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let (mut pattern, mut text) = ([0; PATTERN_BYTES], [0; PATTERN_BYTES]);
     for _ in 0..RANDOM_MATCHES {

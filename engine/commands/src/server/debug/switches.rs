@@ -16,14 +16,14 @@ pub(super) fn aof_flush_sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// There is nothing to set: each insertion or removal does its own small part of resizing a table.
+/// Has no effect: tables are resized in small steps by each insertion or removal, so there is nothing to switch off.
 pub(super) fn dict_resizing(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     integer(args.get(2))?;
     ctx.reply.ok();
     Ok(())
 }
 
-/// There is nothing to set: long elements of lists are stored like all others, whatever their size.
+/// Has no effect: all elements of lists are stored in the same way, whatever their size.
 pub(super) fn quicklist_packed_threshold(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let size = parse_memory(args.get(2)).filter(|size| *size < PACKED_THRESHOLD_END);
     size.ok_or(CmdError::fixed(
@@ -33,7 +33,7 @@ pub(super) fn quicklist_packed_threshold(ctx: &mut Ctx<'_>, args: &Args<'_>) -> 
     Ok(())
 }
 
-/// There is nothing to set: no timer resizes the reply buffers of clients.
+/// Has no effect: no timer resizes the reply buffers of clients.
 pub(super) fn reply_buffer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = args.get(3);
     if is(args.get(2), "peak-reset-time") {
@@ -53,8 +53,8 @@ pub(super) fn set_active_expire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Scripts may then call DEBUG. All other commands that are forbidden in scripts stay so: they would change the
-/// connection or the Lua VM while the script uses them.
+/// Allows scripts to call DEBUG. All other commands that are forbidden in scripts stay forbidden: they would change
+/// the connection or the Lua VM while the script uses them.
 pub(super) fn set_disable_deny_scripts(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.scripts.may_call_debug = is_on(args.get(2));
     ctx.reply.ok();

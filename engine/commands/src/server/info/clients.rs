@@ -12,7 +12,7 @@ pub(super) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("watching_clients", watching);
 }
 
-/// The numbers that need no walk over the connections.
+/// Writes the figures about clients that need no iteration over the connections.
 pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.observed.stats;

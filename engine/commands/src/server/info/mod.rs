@@ -85,7 +85,8 @@ enum Shown {
 }
 
 struct Section {
-    /// The title of the section in the reply. In any case of letters, it is also the argument that selects the section.
+    /// The title of the section in the reply. It is also the argument that selects the section, in upper or lower
+    /// case.
     title: &'static str,
     shown: Shown,
     put: fn(&View<'_, '_>, &mut InfoFields),
@@ -128,7 +129,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The text of the sections that `args` asks for, as far as `is_offered` accepts their titles.
+/// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
 pub fn sections(ctx: &mut Ctx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
     let wanted: Vec<&Section> = SECTIONS
         .iter()

@@ -8,14 +8,14 @@ use std::fmt::{Display, Write as _};
 pub(super) struct JsonText(String);
 
 impl JsonText {
-    /// Begins an object or an array with its first letter.
+    /// Begins an object or an array with its opening bracket.
     pub(super) fn open(&mut self, bracket: char) -> &mut Self {
         self.separate();
         self.0.push(bracket);
         self
     }
 
-    /// Ends an object or an array with its last letter.
+    /// Ends an object or an array with its closing bracket.
     pub(super) fn close(&mut self, bracket: char) -> &mut Self {
         self.0.push(bracket);
         self

@@ -85,7 +85,7 @@ impl MetricText {
     }
 }
 
-/// Room for the document of a server that uses thirty commands.
+/// The initial capacity of the document: enough for a server whose clients use thirty different commands.
 const USUAL_BYTES: usize = 48 << 10;
 
 /// The names and values of the fields of INFO.
@@ -315,8 +315,8 @@ fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
     }
 }
 
-/// The first words of the errors that servers and clients know. Scripts can reply with any other word, for example with
-/// the name of a key, which visitors may not see.
+/// The well-known error prefixes, which metrics may show. A script can use any other word as a prefix, such as the
+/// name of a key, and visitors of `metrics-port` must not see that.
 const ERROR_CODES: &[&str] = &[
     "ASK",
     "BUSY",

@@ -1,4 +1,4 @@
-//! Whether the server does its work for all clients, for `/readyz`.
+//! Whether the server is ready to serve clients, for `/readyz`.
 
 use dovetail_context::command::Ctx;
 use dovetail_context::replication::PrimaryConn;

@@ -21,7 +21,7 @@ pub enum ExpireConditions {
     Absent,
     /// XX: it has one.
     Present,
-    /// GT: the new one is later. No deadline counts as later than any.
+    /// GT: the new deadline is later than the old one. An element without a deadline counts as expiring last.
     Later,
     /// LT: the new one is earlier.
     Earlier,
@@ -114,7 +114,8 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     Ok(())
 }
 
-/// Writes the reply if none of `elements` exists and meets the condition. Returns whether it did.
+/// If the command would change none of `elements`, writes the reply and returns true. That is so if each is missing
+/// or fails the condition.
 fn answer_unchanged<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -179,10 +180,10 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
     Ok(())
 }
 
-/// HTTL key FIELDS numfields field [field ...], and its kin
+/// HTTL key FIELDS numfields field [field ...], and similar commands
 ///
-/// Replies for each element: `shown(deadline, now)`, both in unix milliseconds; -1 when it has none, -2 when there is no
-/// such element.
+/// Replies for each element: `shown(deadline, now)`, both in unix milliseconds; -1 when it has no deadline, -2 when
+/// there is no such element.
 ///
 /// # Errors
 /// When the key holds another type, or an argument is wrong.

@@ -22,24 +22,24 @@ use dovetail_dataset::value::restore::Limits;
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
 
-/// What differs between fields and members.
+/// The differences between the commands for hash fields and those for set members.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Family {
     /// The type of the value.
     pub kind: Kind,
     /// The keyword before the number of elements.
     pub keyword: &'static str,
-    /// The words of a request that each element takes when it is written.
+    /// How many words of a request one written element takes: 2 for a field with its value, 1 for a member.
     pub width: usize,
     /// The class of the notifications.
     pub class: EventClasses,
     /// The notifications for elements that were written, got a deadline, lost it, and were removed.
     pub events: [&'static str; 4],
-    /// The commands that set a deadline, remove it, remove elements, and add them, as they are recorded.
+    /// The commands that are recorded to set a deadline, remove a deadline, remove elements, and add elements.
     records: [&'static str; 4],
     /// The error for a missing keyword.
     no_keyword: &'static str,
-    /// The error for another number of elements than announced.
+    /// The error when the request has more or fewer elements than it announces.
     mismatch: &'static str,
 }
 
@@ -200,8 +200,8 @@ pub struct ChangedElements<'a> {
     pub removed: Vec<&'a [u8]>,
 }
 
-/// Counts, records and announces the changes of a command, and removes the key if it is empty. `deadline`: that of
-/// the elements that have got one.
+/// Counts and records the changes of a command, adds their notifications, and removes the key if it is empty.
+/// `deadline` is the new deadline of the elements that got one.
 pub fn finish(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -239,8 +239,8 @@ pub fn finish(
     }
 }
 
-/// Records that elements have this deadline now, or none. Servers without such deadlines keep the elements until they
-/// get the removal.
+/// Records the new deadline of elements, or that they have none now. Servers that do not support such deadlines keep
+/// the elements until their removal is recorded.
 fn record_deadline(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

@@ -21,7 +21,7 @@ enum NewDeadline {
     None,
     /// KEEPTTL: they stay.
     Kept,
-    /// EX, PX, EXAT, PXAT: this one, in unix milliseconds.
+    /// EX, PX, EXAT, PXAT: the elements get this deadline, in unix milliseconds.
     At(u64),
 }
 
@@ -141,13 +141,13 @@ pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) ->
         }
         _ => write(ctx, &key, family, is_there, deadline, words),
     };
-    // Writing a field is a change even if the value stays the same. A member has no value.
+    // For a hash the reply is always 1: writing a field counts as a change even if its value stays the same.
     ctx.reply
         .integer((is_changed || family.kind == Kind::Hash).into());
     Ok(())
 }
 
-/// Whether all elements exist, if `wanted`, or else none of them does.
+/// With `wanted`: whether all elements exist. Without: whether none of them exists.
 fn all_exist<'a>(
     ctx: &Ctx<'_>,
     key: &Key<'_>,
@@ -159,7 +159,7 @@ fn all_exist<'a>(
     elements.all(|element| exists(element) == wanted)
 }
 
-/// The deadline has passed: the elements are written and removed at once. Returns whether one of them existed.
+/// Handles a write whose deadline has already passed: removes the elements. Returns whether one of them existed.
 fn remove_written(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -178,7 +178,7 @@ fn remove_written(
         finish(ctx, key, family, &changed, 0);
         return true;
     }
-    // Redis announces the fields that were never there as well.
+    // Like Redis, send the notification even if the fields never existed.
     if family.kind == Kind::Hash {
         ctx.notify(family.class, family.events[3], key.bytes);
         if !is_there {
@@ -188,7 +188,8 @@ fn remove_written(
     false
 }
 
-/// Writes the elements. Returns whether a member is new or has another deadline, or whether there are fields.
+/// Writes the elements. Returns whether anything has changed: always for a hash; for a set, if a member is new or
+/// has another deadline.
 fn write<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -204,7 +205,7 @@ fn write<'a>(
     if !is_new && !has_new_deadline && is_set_without_deadlines(ctx, key) {
         is_changed = add_members(ctx, key, family, words.clone());
     } else if !is_new || has_new_deadline {
-        // Without a deadline, a new collection is complete.
+        // A new collection gets here only if it needs deadlines: `create` has stored its elements.
         edit_elements(ctx, key, family, |editor, limits| {
             let kept = match deadline {
                 NewDeadline::None => KeptDeadline::No,
@@ -278,7 +279,8 @@ fn create<'a>(
     })
 }
 
-/// Records the command in words that every server knows, and the deadlines. `freed`: members that have lost theirs.
+/// Records the write as a command that every server knows, then the deadlines. `freed` are the members that have
+/// lost their deadline.
 fn record<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

@@ -92,8 +92,8 @@ impl Listing {
         lines
     }
 
-    /// The command `break` with one argument: a line to stop at, a negative one to stop there no longer, or 0 to
-    /// remove all breakpoints.
+    /// The command `break` with one argument: `n` sets a breakpoint at line n, `-n` removes it, and 0 removes all
+    /// breakpoints.
     pub(super) fn change_breakpoints(&mut self, argument: &[u8]) -> Vec<Vec<u8>> {
         let one = |text: &str| vec![text.as_bytes().to_vec()];
         let Some(number) = parse_i64(argument) else {

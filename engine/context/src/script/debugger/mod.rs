@@ -34,18 +34,18 @@ pub type OpenLua = fn() -> mlua::Result<(Lua, Function)>;
 pub(super) const SCRIPT: &str = "@user_script";
 /// The chunk name of code that the client runs with the command `eval`.
 const EVALUATED: &str = "@ldb_eval";
-/// What Lua calls values that belong to no variable. They follow the variables.
+/// Lua's name for stack values that belong to no variable. They are listed after the variables.
 const TEMPORARY: &str = "(*temporary)";
 /// The registry name of the function that the hook calls.
 const ON_EVENT: &str = "debugger";
-/// How many levels of the stack are searched for functions of the script. Lua has not more.
+/// How many levels of the stack are searched for functions of the script. Lua allows no more levels.
 const LEVELS_MAX: usize = 20_000;
 /// The lines around the current one that `list` shows.
 const LISTED_LINES: i64 = 5;
 
 const UNKNOWN: &str = "<error> Unknown Redis Lua debugger command or wrong number of arguments.";
 
-/// What a VM for one debugged script is made of.
+/// The inputs for creating a VM that runs one script in the debugger.
 #[derive(Clone, Debug)]
 pub(super) struct Debugged {
     pub(super) open: OpenLua,
@@ -243,7 +243,8 @@ impl<'a> Debugger<'a> {
         self.stop(lua, reason)
     }
 
-    /// Lua code has run a number of instructions. The executor may pause it here, or say that it runs for too long.
+    /// Yields a tick, so that the executor can pause the script. If the executor answers that time is up, stops the
+    /// script in the debugger, or ends the code of `eval`.
     fn on_tick(&self, lua: &Lua) -> mlua::Result<()> {
         if self.link.suspend(lua, Yield::Tick)? != Resume::TimeUp || self.is_alone.get() {
             return Ok(());

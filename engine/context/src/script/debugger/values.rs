@@ -9,7 +9,7 @@ use mlua::{Table, Value};
 /// How deep tables and replies may be nested.
 const DEPTH_MAX: usize = 10;
 
-/// Text that ends soon after `most` bytes: a table may contain itself many times.
+/// Text that stops growing soon after `most` bytes, because a table may contain itself many times.
 struct Text {
     bytes: Vec<u8>,
     most: usize,
@@ -37,7 +37,7 @@ impl Text {
     }
 }
 
-/// A Lua value. Only its first `most` bytes are of interest.
+/// Formats a Lua value as text. May stop after `most` bytes.
 pub(super) fn value_text(value: &Value, most: usize) -> Vec<u8> {
     let mut text = Text::new(most);
     write_value(value, 0, &mut text);
@@ -97,7 +97,7 @@ fn write_table(table: &Table, depth: usize, text: &mut Text) {
     text.push(b"}");
 }
 
-/// The reply of a command. Only its first `most` bytes are of interest.
+/// Formats the reply of a command as text. May stop after `most` bytes.
 pub(super) fn reply_text(reply: &[u8], most: usize) -> Vec<u8> {
     let mut text = Text::new(most);
     write_reply(&mut Wire { rest: reply }, &mut text);

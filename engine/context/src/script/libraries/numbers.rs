@@ -40,7 +40,7 @@ pub(super) fn argument(
     number.ok_or_else(|| raise::wrong_type(lua, index + 1, function, "number", given))
 }
 
-/// The same for an argument that may be missing, or nil.
+/// Like [`argument`], but the argument may be missing or nil.
 pub(super) fn optional(
     lua: &Lua,
     args: &MultiValue,

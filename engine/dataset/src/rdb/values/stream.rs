@@ -26,7 +26,7 @@ pub(super) fn add_node<S: Source>(
     Ok(())
 }
 
-/// A stream whose nodes are complete: reads its consumer groups in steps, and what follows them.
+/// Reads the consumer groups of a stream in steps, and the data after them. The stream's nodes are already read.
 #[derive(Debug)]
 pub(super) struct GroupsReader {
     stream: StreamLoader,
@@ -37,7 +37,7 @@ pub(super) struct GroupsReader {
 }
 
 impl GroupsReader {
-    /// Reads what stands between the nodes and the groups of a stream of type `kind`.
+    /// Reads the data between the nodes and the groups of a stream of type `kind`.
     pub(super) fn begin<S: Source>(
         mut stream: StreamLoader,
         kind: u8,
@@ -112,7 +112,8 @@ const fn has_counters(kind: u8) -> bool {
     kind != value_types::STREAM
 }
 
-/// Reads the idempotent ids that a stream remembers; `None` if it is as if it never had any.
+/// Reads the idempotent ids that a stream remembers; `None` if there are none and all settings and counters have
+/// their defaults.
 pub(in crate::rdb) fn producers<S: Source>(
     input: &mut Input<S>,
 ) -> StepResult<Option<Producers>, S::Error> {
@@ -158,7 +159,8 @@ fn time<S: Source>(input: &mut Input<S>) -> StepResult<Option<u64>, S::Error> {
     Ok(u64::try_from(i64::from_le_bytes(input.array()?)).ok())
 }
 
-/// A consumer group that is being read: first its pending entries, then its consumers with the ids that each of them has.
+/// A consumer group that is being read: first its pending entries, then its consumers, each with the ids of its
+/// pending entries.
 #[derive(Debug)]
 struct GroupReader {
     name: Vec<u8>,
@@ -168,10 +170,11 @@ struct GroupReader {
     deliveries_left: u64,
     /// The number of consumers that are still to come. `None` before the pending entries are complete.
     consumers_left: Option<u64>,
-    /// The consumer that has the next ids. `None` if they were released.
+    /// The consumer that owns the ids that are read next. `None` for released entries.
     consumer: Option<u32>,
     ids_left: u64,
-    /// The ids of entries that consumers have released follow those of the consumers.
+    /// Whether the reader has reached the pending entries without a consumer (released by XNACK). Their ids follow
+    /// those of all consumers.
     has_begun_released: bool,
 }
 
@@ -262,7 +265,8 @@ impl GroupReader {
             value_types::STREAM | value_types::STREAM_2 => seen_ms,
             _ => time(input)?,
         };
-        // A consumer without a name that was never seen only holds the released entries: see `is_release`.
+        // A consumer with an empty name and no seen time is only a placeholder for the released entries: see
+        // `is_release`.
         let is_real = !name.is_empty() || seen_ms.is_some();
         self.consumer = match is_real {
             true => Some(add_consumer(

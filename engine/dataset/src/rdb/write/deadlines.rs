@@ -35,8 +35,8 @@ impl<S: Sink> Writer<S> {
         Summary { earliest, ..whole }
     }
 
-    /// Writes about [`PART_BYTES`] of a collection with deadlines, from the bucket number `from` on. Returns which one comes
-    /// next; `None` at the end.
+    /// Writes about [`PART_BYTES`] of a collection with deadlines, starting at bucket `from`. Returns the next
+    /// bucket; `None` at the end.
     pub(super) fn elements_part(
         &mut self,
         entry: EntryRef<'_, Value>,
@@ -83,7 +83,7 @@ impl<S: Sink> Writer<S> {
         if let Some(earliest) = earliest
             && !is_valkey
         {
-            // The distance from the earliest one plus 1.
+            // Store the distance from the earliest deadline plus 1, because 0 means no deadline.
             let distance = match at {
                 0 => 0,
                 at => at - earliest + 1,
@@ -104,7 +104,8 @@ impl<S: Sink> Writer<S> {
         Ok(())
     }
 
-    /// Writes a listpack in which the deadlines follow the elements. Those with the earliest deadlines are the first.
+    /// Writes a listpack in which each element is followed by its deadline. Elements with the earliest deadlines
+    /// come first.
     fn small(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
         let is_hash = kind_of(entry) == Kind::Hash;
         let mut elements = Vec::new();

@@ -9,7 +9,7 @@ use dovetail_seam::save_file::{LongText, Packer, Pieces, RawData};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
-/// The maximum memory for the bytes of a piece that is used again.
+/// A piece that is reused keeps a buffer of at most this many bytes.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 impl Sink for Pieces {
@@ -31,7 +31,8 @@ impl Sink for Pieces {
 }
 
 impl Writer<Pieces> {
-    /// A writer that leaves compression, end and checksum to the second value.
+    /// Returns a writer, and a [`FilePacker`] that compresses the writer's output and adds the end mark and the
+    /// checksum.
     #[must_use]
     pub fn in_two_steps(options: WriteOptions) -> (Self, FilePacker) {
         let mut writer = Self::new(Pieces::default(), WriteOptions::PLAIN);
@@ -46,7 +47,7 @@ impl Writer<Pieces> {
         (writer, packer)
     }
 
-    /// Takes the data that have left the buffer.
+    /// Takes the output that the writer has flushed so far, with the positions of its long strings.
     pub fn take_raw(&mut self) -> RawData {
         let long_texts = match &mut self.long_texts {
             LongTexts::Noted(notes) => std::mem::take(notes),
@@ -64,11 +65,11 @@ impl Writer<Pieces> {
     }
 }
 
-/// The second step: see [`Writer::in_two_steps`].
+/// Compresses and finishes the output of a writer; see [`Writer::in_two_steps`].
 #[derive(Debug)]
 pub struct FilePacker {
     writer: Writer<Vec<u8>>,
-    /// How many bytes of the first writer it has seen.
+    /// How many bytes of the writer's output the packer has processed.
     at: u64,
     /// The strings in the next pieces.
     long_texts: VecDeque<LongText>,

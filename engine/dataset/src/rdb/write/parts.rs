@@ -1,4 +1,5 @@
-//! Writes long values in parts, so that the server can handle clients between them. In one piece they have the same bytes.
+//! Writes long values in parts, so that the server can handle clients between them. The bytes are the same as when a
+//! value is written at once.
 
 use super::{
     LongTexts, PACK_END, Sink, WriteOptions, WriteResult, Writer, file_length, push_compressed,
@@ -56,8 +57,8 @@ impl<S: Sink> Writer<S> {
         self.end_value_payload()
     }
 
-    /// From now on, clients are served between the parts of a value: long strings are not compressed here, because that
-    /// cannot be interrupted.
+    /// Tells the writer that clients are served between the parts of a value. It then does not compress long strings
+    /// itself, because compression cannot be interrupted.
     pub(in crate::rdb) fn serve_clients(&mut self) {
         self.serves_clients = true;
     }
@@ -91,8 +92,8 @@ impl<S: Sink> Writer<S> {
         Ok(next.map(PartStart::Element))
     }
 
-    /// Writes about [`PART_BYTES`] of a value, from number `from` of its bytes, nodes, buckets or members on. Returns the
-    /// number that comes next; `None` at the end.
+    /// Writes about [`PART_BYTES`] of a value, starting at index `from`, which counts bytes, nodes, buckets or
+    /// members. Returns the next index; `None` at the end.
     fn object_part(&mut self, value: &Value, from: usize) -> Next<S, usize> {
         let until = self.written() + PART_BYTES;
         let mut next = from;
@@ -141,7 +142,8 @@ impl<S: Sink> Writer<S> {
         Ok((next < end).then_some(next))
     }
 
-    /// Writes a part of a long string. It is in one part if it must be compressed here, and if no clients are waiting.
+    /// Writes the part of a long string that begins at byte `from`. Writes the whole string at once if no clients
+    /// are served between parts, or if it has at most [`LONG_STRING_BYTES`].
     fn string_part(&mut self, text: &[u8], from: usize) -> Next<S, usize> {
         if !self.serves_clients || text.len() <= LONG_STRING_BYTES {
             return self.text(text).map(|()| None);
@@ -219,9 +221,9 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// A snapshot in which other keys can stand in front of a long one that is half written.
+/// These methods let the writer write other keys while a long key is half written; the long key follows them.
 impl Writer<Pieces> {
-    /// A writer for one long key, which [`Self::append`] adds when it is complete.
+    /// Creates a second writer for one long key. [`Self::append`] adds its output when the key is complete.
     #[must_use]
     pub fn beside(&self) -> Self {
         Self {
@@ -238,8 +240,8 @@ impl Writer<Pieces> {
         }
     }
 
-    /// Writes the part of a key that begins at `from`, with what [`Self::key`] writes in front of the value. Returns where the
-    /// next part begins; `None` at the end. The key must not change meanwhile.
+    /// Writes the part of a key that begins at `from`; the first part includes what [`Self::key`] writes before the
+    /// value. Returns where the next part begins; `None` at the end. The key must not change meanwhile.
     pub fn key_part(
         &mut self,
         entry: EntryRef<'_, Value>,

@@ -22,8 +22,8 @@ pub(in crate::rdb) fn with_producers<'a>(
 }
 
 impl<S: Sink> Writer<S> {
-    /// Writes the idempotent ids that a stream remembers as a field about the file, in front of the key. A server
-    /// that does not know the field skips it, and loads the stream without them.
+    /// Writes the idempotent ids that a stream remembers as an auxiliary field, before the key. A server that does
+    /// not know the field skips it, and loads the stream without them.
     pub(super) fn producers_field(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
         let Some((_, producers)) = with_producers(entry) else {
             return Ok(());
@@ -93,7 +93,8 @@ impl<S: Sink> Writer<S> {
         Ok(None)
     }
 
-    /// Writes the nodes with entries from `from` on, until `until` bytes are written. Returns from where to continue.
+    /// Writes nodes, starting at the entry id `from`, until `until` bytes are written. Returns the id at which to
+    /// continue.
     fn nodes(
         &mut self,
         stream: &Stream,
@@ -111,7 +112,7 @@ impl<S: Sink> Writer<S> {
         })
     }
 
-    /// Writes what stands between the nodes and the groups.
+    /// Writes the stream's counters, which come between the nodes and the groups.
     fn counters(&mut self, stream: &Stream) {
         push_length(&mut self.buffer, stream.len());
         self.id(stream.last_id());
@@ -129,7 +130,7 @@ impl<S: Sink> Writer<S> {
         push_length(&mut self.buffer, id.seq);
     }
 
-    /// Writes a time in unix milliseconds; `None` stands for never.
+    /// Writes a time in unix milliseconds; `None` means never.
     fn time(&mut self, ms: Option<u64>) -> WriteResult<S> {
         let ms = ms.map_or(NEVER, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
         self.raw(&ms.to_le_bytes())
@@ -170,7 +171,8 @@ impl<S: Sink> Writer<S> {
         Ok(())
     }
 
-    /// Writes the pending entries from the id `from` on, and notes which consumers have them. Returns from where to continue.
+    /// Writes the pending entries from the id `from` on, and notes which consumer owns each. Returns the id at which
+    /// to continue.
     fn pending(
         &mut self,
         group: &Group,
@@ -197,8 +199,8 @@ impl<S: Sink> Writer<S> {
         Ok(None)
     }
 
-    /// Writes the consumers from number `first` on, with the ids that [`Self::pending`] has noted. Returns which one comes
-    /// next.
+    /// Writes the consumers from number `first` on, with the ids that [`Self::pending`] has noted. Returns the
+    /// number of the next consumer.
     fn consumers(
         &mut self,
         group: &Group,
@@ -229,9 +231,9 @@ impl<S: Sink> Writer<S> {
         Ok(None)
     }
 
-    /// Writes a consumer with the ids of its pending entries. Released entries belong to the empty name, in the order
-    /// of their release: see [`is_release`](crate::value::stream::is_release). `None`: there is no consumer with this
-    /// name.
+    /// Writes a consumer with the ids of its pending entries. Released entries are written under the empty name, in
+    /// the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is `None` if no
+    /// real consumer has that name.
     fn consumer(&mut self, consumer: Option<&Consumer>, ids: [&[StreamId]; 2]) -> WriteResult<S> {
         self.text(consumer.map_or(&[], |consumer| &consumer.name))?;
         self.time(consumer.map(|consumer| consumer.seen_ms))?;
@@ -246,7 +248,7 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// The number of entries that a group has read, if it is not known.
+/// Written instead of the number of entries that a group has read, if that number is unknown.
 const UNKNOWN: u64 = u64::MAX;
-/// The time when a consumer last got an entry, if it never did.
+/// Written as the active time of a consumer that never got an entry.
 const NEVER: i64 = -1;

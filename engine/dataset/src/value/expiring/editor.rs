@@ -19,7 +19,7 @@ pub enum KeptDeadline {
     No,
 }
 
-/// A small collection outside of its record.
+/// A small collection that was copied out of its record for editing.
 #[derive(Debug)]
 pub(super) struct Small {
     pub(super) pack: Vec<u8>,
@@ -65,7 +65,8 @@ impl Small {
         live::find(self.pack(), element, self.width)
     }
 
-    /// The place of element `index` in `deadlines`, or the place where its deadline belongs.
+    /// Searches `deadlines` for element `index`. Returns its position, or as the error the position at which to
+    /// insert it.
     fn place(&self, index: usize) -> Result<usize, usize> {
         self.deadlines.binary_search_by_key(&index, |(own, _)| *own)
     }
@@ -112,7 +113,8 @@ impl Small {
         behind.for_each(|(own, _)| *own -= 1);
     }
 
-    /// Removes the element with the earliest deadline after calling `seen` with it, if that is `now_ms` or earlier.
+    /// If the earliest deadline is `now_ms` or earlier, calls `seen` with its element and removes it. Returns
+    /// whether it did.
     fn take_due(&mut self, now_ms: u64, seen: &mut dyn FnMut(&[u8])) -> bool {
         let due = self.deadlines.iter().filter(|(_, at)| *at <= now_ms);
         let Some(&(index, _)) = due.min_by_key(|(_, at)| *at) else {
@@ -200,7 +202,8 @@ pub fn edit<R>(
     let result = change(&mut editor);
     if editor.is_changed {
         editor.write_back();
-        // The index may know an earlier time already; it then looks at the value too early, but never too late.
+        // The store's index may already have an earlier time. It then checks the value too early, but never too
+        // late.
         if let Some(at) = earliest(entry.as_ref())
             && noted.is_none_or(|noted| at < noted)
         {
@@ -369,7 +372,7 @@ impl Editor<'_, '_> {
         }
     }
 
-    /// Writes a collection that was changed outside of its record, and the tag.
+    /// Writes the collection back if it was edited outside its record, and updates the record's tag.
     fn write_back(self) {
         let old = self.entry.tag();
         let has_deadlines = match &self.form {
@@ -378,7 +381,7 @@ impl Editor<'_, '_> {
         };
         let mut tag = tag_for(self.kind, has_deadlines);
         if has_deadlines && is_expiring_tag(old) {
-            // The lowest bit belongs to the index of the store.
+            // Keep the old tag: the store's index by deadline uses its lowest bit.
             tag = old;
         }
         match self.form {

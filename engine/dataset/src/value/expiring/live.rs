@@ -8,11 +8,11 @@ use dovetail_memory::listpack::{Encoded, Listpack};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// How many random elements of a large collection are drawn for each one that is wanted, because others have expired,
-/// before all are visited.
+/// How many random draws are tried for each wanted element of a large collection. If they hit only expired elements,
+/// all elements are visited instead.
 const DRAWS: u32 = 32;
 
-/// The elements of a collection that have not expired, while others have and are still stored.
+/// A view of a collection that hides the elements which have expired but are still stored.
 #[derive(Clone, Copy, Debug)]
 pub struct LiveView<'a> {
     source: Source<'a>,
@@ -148,8 +148,8 @@ impl<'a> LiveView<'a> {
 
     /// A random element with its value. All elements have the same chance.
     ///
-    /// `all` is empty at the first call and belongs to this function: if most elements have expired, it collects the
-    /// others there once, for all further calls.
+    /// `all` is a cache that must be empty at the first call. If most elements have expired, this function collects
+    /// the live ones there once and reuses them in later calls.
     pub fn sample(
         self,
         all: &mut Vec<(Item<'a>, Item<'a>)>,
@@ -202,7 +202,7 @@ impl<'a> LiveView<'a> {
                 }
             }
         }
-        // The rest comes from one pass over all others.
+        // Choose the remaining elements in one pass over those not chosen yet.
         let mut left = wanted - seen.len();
         let mut passing = SelectionSampler::new(left, self.len() - seen.len());
         if left == 0 {
@@ -218,7 +218,8 @@ impl<'a> LiveView<'a> {
         });
     }
 
-    /// Whether the collection has `member`, which is an element of another one and may be an integer in either form.
+    /// Whether the collection has `member`, which comes from another collection. An integer may be given as
+    /// `Item::Int` or as text.
     pub(in crate::value) fn contains_item(self, member: Item<'_>) -> bool {
         with_text(member, |text| self.get(text).is_some())
     }

@@ -44,8 +44,8 @@ impl ElementLoader {
         Self { kind, form }
     }
 
-    /// Adds an element with its value, which is empty for a member, and its deadline in unix milliseconds. Like in
-    /// Redis, 0 stands for none.
+    /// Adds an element with its value, which is empty for a member, and its deadline in unix milliseconds. As in
+    /// Redis, 0 means no deadline.
     ///
     /// # Errors
     /// When the collection already has the element, or the deadline is too late.

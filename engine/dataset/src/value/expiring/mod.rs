@@ -181,13 +181,14 @@ pub fn deadline_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<
     is_there.then_some(None)
 }
 
-/// How many elements of `entry` have not expired. For a collection with deadlines.
+/// How many elements of `entry` have not expired. `entry` must be a collection with deadlines.
 #[must_use]
 pub(super) fn live_len(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, |source| LiveView::new(source, entry.now_ms()).len())
 }
 
-/// Asserts that the tag says whether the elements of `entry` have deadlines, and that these are consistent.
+/// Asserts that the tag of `entry` matches whether its elements have deadlines, and that the deadlines are
+/// consistent.
 pub(super) fn check(entry: EntryRef<'_, Value>) {
     let has_deadlines = match entry.body() {
         Body::Object(Value::Hash(table) | Value::Set(table)) => table.has_deadlines(),
@@ -209,7 +210,7 @@ pub fn hidden_len(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, |source| source.due_len(entry.now_ms()))
 }
 
-/// When the last of the expired elements of `entry` has expired, in unix milliseconds; `None` if none has.
+/// The latest deadline among the expired elements of `entry`, in unix milliseconds; `None` if none has expired.
 #[must_use]
 pub fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
     Source::of(entry)?.latest_due(entry.now_ms())
@@ -231,8 +232,8 @@ fn has_only_expired(entry: EntryRef<'_, Value>) -> bool {
     })
 }
 
-/// Notes a value that was stored as a whole in the index of the store. Call it whenever a record gets a value that
-/// may have deadlines.
+/// Adds the earliest element deadline of `entry` to the store's index. Call it whenever a record gets a whole value
+/// that may have deadlines.
 #[inline]
 pub fn note_stored(entry: &mut EntryMut<'_, Value>) {
     if is_expiring_tag(entry.tag())
@@ -326,7 +327,7 @@ pub(crate) fn each_in_bucket<'a>(
     }
 }
 
-/// The size of a collection with deadlines, for its readers.
+/// The number of elements and the earliest deadline of a collection with deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// How many elements [`each`] shows.
@@ -377,14 +378,14 @@ pub(super) fn commands(
 /// Whether [`each`] shows elements that have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// Expired elements are shown: for a snapshot, because the readers of the log learn of each removal.
+    /// Expired elements are included: for a snapshot, because the log and the replicas get each removal later.
     Included,
     /// Expired elements are left out: for clients.
     Skipped,
 }
 
 impl Expired {
-    /// Elements of `entry` with a deadline up to this time, in unix milliseconds, are left out.
+    /// The cutoff time in unix milliseconds: elements of `entry` with a deadline up to this time are left out.
     pub(crate) fn hidden_until(self, entry: EntryRef<'_, Value>) -> u64 {
         match self {
             Self::Included => 0,

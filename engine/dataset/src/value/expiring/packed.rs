@@ -90,7 +90,8 @@ pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
     out.extend_from_slice(&count.to_le_bytes());
 }
 
-/// Asserts that the words name elements of the listpack, in order. `width`: the listpack elements of each.
+/// Asserts that the deadline words refer to elements of the listpack, in order. `width`: the number of listpack
+/// elements that one element takes.
 pub(super) fn check_packed(bytes: &[u8], width: usize) {
     let packed = Packed::new(bytes);
     let elements = packed.pack.len() / width;

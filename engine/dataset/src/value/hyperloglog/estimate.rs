@@ -9,7 +9,7 @@ use dovetail_memory::registers;
 const VALUE_MAX: usize = 51;
 /// 1 / (2 ln 2)
 const ALPHA: f64 = 0.721_347_520_444_481_7;
-/// 2^63, which stands for estimates that are larger.
+/// 2^63, which is returned instead of any larger estimate.
 const TOO_LARGE: u64 = 1 << 63;
 
 /// How many registers have each value. Damaged dense bytes may have values up to 63.
@@ -32,7 +32,7 @@ impl Histogram {
     /// Counts the registers with each value.
     pub(super) fn of(values: &[u8]) -> Self {
         let (mut histogram, mut left) = (Self::default(), values.len());
-        // A pass for each value is fast, because a vector has many registers.
+        // One pass for each value is fast, because SIMD instructions compare many registers at once.
         for value in 0..64 {
             let count = registers::count(values, value);
             histogram.add(value, count);

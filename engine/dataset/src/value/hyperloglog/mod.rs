@@ -34,7 +34,7 @@ pub const REGISTERS: usize = 1 << 14;
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
-/// The byte that says which form follows.
+/// The offset of the header byte that says whether the form is dense or sparse.
 const FORM_AT: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
@@ -73,7 +73,7 @@ impl Element {
     pub fn of(element: &[u8]) -> Self {
         let hash = hash::murmur(element);
         let [low, high, ..] = hash.to_le_bytes();
-        // One more than the zeros at the end of the other 50 bits.
+        // The value is 1 plus the number of trailing zeros in the remaining 50 bits of the hash.
         let zeros = (hash >> 14 | 1 << 50).trailing_zeros().to_le_bytes()[0];
         Self {
             register: usize::from(u16::from_le_bytes([low, high & 0x3f])),
@@ -99,7 +99,7 @@ impl fmt::Debug for HyperLogLog<'_> {
 }
 
 impl<'a> HyperLogLog<'a> {
-    /// The HyperLogLog in `bytes`; `None` if the header is not that of one.
+    /// The HyperLogLog in `bytes`; `None` if they do not begin with a valid header.
     #[must_use]
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Option<Self> {
@@ -171,8 +171,8 @@ impl<'a> HyperLogLog<'a> {
         Ok(target.changed())
     }
 
-    /// The same HyperLogLog with the registers of `union`. It becomes dense if one of the union is, or if it would
-    /// be longer than `sparse_bytes_max`. Its estimate is out of date.
+    /// Returns a copy of this HyperLogLog with the registers of `union`, and with its estimate marked as out of
+    /// date. The copy is dense if any input of the union is, or if it would be longer than `sparse_bytes_max`.
     ///
     /// # Errors
     /// When the registers are corrupted.
@@ -207,7 +207,7 @@ impl<'a> HyperLogLog<'a> {
     }
 }
 
-/// The registers of several HyperLogLogs together: each has the largest value that it has in one of them.
+/// The union of several HyperLogLogs: each register has its maximum over all of them.
 pub struct Union {
     registers: Box<[u8]>,
     has_dense: bool,
@@ -307,7 +307,8 @@ struct Target<'a> {
     bytes: Cow<'a, [u8]>,
     form: Form,
     sparse_bytes_max: usize,
-    /// Where to begin to search the register. It may only stay if the next register is a later one.
+    /// Where the search for the next register begins. It must be reset unless registers are raised in ascending
+    /// order.
     cursor: Cursor,
 }
 

@@ -20,7 +20,7 @@ const VALUE_MAX: u8 = 32;
 const VALUE_RUN_MAX: usize = 4;
 /// The longest run of zeros that takes one byte.
 const SHORT_ZEROS_MAX: usize = 64;
-/// After a change, this many runs are joined if they can be: a change makes three runs of one, and these have two
+/// After a change, this many runs are checked for joining: a change splits one run into up to three, which have two
 /// neighbours.
 const JOINED_RUNS: usize = 5;
 
@@ -117,7 +117,7 @@ impl Default for Cursor {
     }
 }
 
-/// The run that has a register, and the places of the two runs before it, as far as there are any.
+/// The run that contains a register, and the positions of up to two runs before it.
 struct Found {
     before_previous: Place,
     previous: Place,
@@ -136,7 +136,7 @@ fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<Found, Corrupted>
         let end = place.register + run.registers;
         if register < end {
             if place == from.0 && from != Cursor::default() {
-                // A change needs to know the run before it.
+                // A change needs the previous run too, so search again from the start.
                 return find(bytes, Cursor::default(), register);
             }
             return Ok(Found {
@@ -158,11 +158,11 @@ fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<Found, Corrupted>
 /// The result of [`raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
-    /// Nothing: the register was high enough.
+    /// Nothing changed: the register was high enough.
     No,
     /// The register was raised.
     Yes,
-    /// Nothing: the sparse form cannot have this value, or it would be too long.
+    /// Nothing changed: the sparse form cannot store this value, or would become too long.
     NeedsDenseForm,
 }
 
@@ -187,7 +187,7 @@ pub(super) fn raise(
     runs.push(run.value, before);
     runs.push(element.value, 1);
     runs.push(run.value, run.registers - before - 1);
-    // Redis does not count what it saves by joining runs.
+    // As in Redis, check the length before runs are joined, even though joining may shorten it.
     let is_longer = runs.len > run.bytes;
     if is_longer && bytes.len() - run.bytes + runs.len > bytes_max {
         return Ok(Raised::NeedsDenseForm);

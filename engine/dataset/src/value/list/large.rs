@@ -118,7 +118,8 @@ impl List {
         self.update_compression(None, limits);
     }
 
-    /// Restores invariant 3 after nodes were added, removed or changed at the ends, or at index `touched`.
+    /// Compresses or decompresses nodes to restore invariant 3 of this module. Call it after nodes were added,
+    /// removed or changed at the ends, or at index `touched`.
     fn update_compression(&mut self, touched: Option<usize>, limits: Limits) {
         let (depth, count) = (limits.compress_depth, self.nodes.len());
         if depth == 0 {

@@ -193,7 +193,7 @@ impl Node {
         debug_assert_eq!(self.count, count, "the elements of both nodes");
     }
 
-    /// Keeps the first `index` elements and returns a node with the others. It must not be a single large
+    /// Keeps the first `index` elements and returns a new node with the rest. This node must not be a single large
     /// element.
     pub(super) fn split_off(&mut self, index: usize) -> Self {
         debug_assert!(

@@ -72,7 +72,7 @@ impl Stream {
     pub fn range(&self, from: StreamId, to: StreamId) -> Entries<'_> {
         let mut to = to;
         let from = if from > to {
-            // No entry has this id, so nothing is found.
+            // The range is empty. No entry has the id `MIN`, so the iterator finds nothing.
             to = StreamId::MIN;
             StreamId::MAX
         } else {

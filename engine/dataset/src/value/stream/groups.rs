@@ -76,7 +76,7 @@ impl Groups {
         read.min().unwrap_or(StreamId::MAX)
     }
 
-    /// Acknowledges `id` in all groups. Returns the names of those in which it was pending.
+    /// Acknowledges `id` in all groups. Returns the names of the groups in which it was pending.
     pub fn forget(&mut self, id: StreamId) -> Vec<&[u8]> {
         let groups = self.by_name.iter_mut();
         let pending = groups.filter(|(_, group)| group.pending.get(id).is_some());
@@ -133,14 +133,14 @@ pub struct Consumer {
     pub seen_ms: u64,
     /// When the consumer last got entries; `None` if it never did.
     pub active_ms: Option<u64>,
-    /// How many entries are pending for it.
+    /// How many entries are pending for this consumer.
     pub pending: usize,
 }
 
-/// Whether a delivery to the consumer `name` at `time_ms` is the release of an entry.
+/// Whether a delivery to the consumer `name` at `time_ms` encodes the release of an entry (XNACK).
 ///
-/// In snapshots, in the log and in the replication stream, released entries belong to the empty name since the time 0.
-/// Servers that do not know releases take this for a consumer whose entries any other may take over.
+/// Snapshots, the log and the replication stream store a released entry as delivered to the empty name at time 0. A
+/// server without XNACK sees an ordinary consumer, whose entries any other consumer may claim.
 #[must_use]
 pub const fn is_release(name: &[u8], time_ms: u64) -> bool {
     name.is_empty() && time_ms == 0
@@ -235,7 +235,7 @@ impl Group {
         (number, true)
     }
 
-    /// Removes a consumer and its pending entries. Returns how many these were; `None` if there is no such
+    /// Removes a consumer and its pending entries. Returns the number of these entries; `None` if there is no such
     /// consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let number = self.by_name.remove(name)?;
@@ -256,7 +256,7 @@ impl Group {
         consumer: u32,
         range: RangeInclusive<StreamId>,
     ) -> impl Iterator<Item = Pending> {
-        // After its last entry, the search must not go on to the end of the list.
+        // Stop after the consumer's last entry, instead of searching to the end of the list.
         let count = self.consumer(consumer).pending;
         self.pending.of_consumer(consumer, range).take(count)
     }
@@ -277,13 +277,13 @@ impl Group {
         self.pending.len() - owned.sum::<usize>()
     }
 
-    /// Up to `most` entries that another consumer may take over now: those that were released, then those that were
-    /// delivered at `time_ms` or before, oldest first.
+    /// Up to `most` entries that another consumer may claim now: first the released ones, then those delivered at
+    /// `time_ms` or before, oldest first.
     pub fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
         self.pending.first_idle(time_ms, most)
     }
 
-    /// Notes that an entry was delivered or released. The consumer that had it has it no longer.
+    /// Notes that an entry was delivered or released, and takes it away from its previous consumer.
     pub fn deliver(&mut self, id: StreamId, delivery: Delivery) {
         let former = self.pending.insert(id, delivery);
         if let Some(consumer) = delivery.consumer {
@@ -294,7 +294,7 @@ impl Group {
         }
     }
 
-    /// Removes an entry from those that are pending. Returns its last delivery, if it was.
+    /// Removes an entry from the pending list. Returns its last delivery; `None` if it was not pending.
     pub fn acknowledge(&mut self, id: StreamId) -> Option<Delivery> {
         let removed = self.pending.remove(id)?;
         if let Some(consumer) = removed.consumer {

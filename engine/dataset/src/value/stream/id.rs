@@ -15,7 +15,7 @@ pub struct StreamId {
 }
 
 impl StreamId {
-    /// The lowest id. No entry has it: it stands for "before all entries".
+    /// The lowest id. No entry has it: it means "before all entries".
     pub const MIN: Self = Self { ms: 0, seq: 0 };
     /// The highest id.
     pub const MAX: Self = Self {
@@ -71,13 +71,13 @@ impl StreamId {
         IdText { buffer, len }
     }
 
-    /// The form that snapshots have: both numbers with the highest byte first.
+    /// Encodes the id as in snapshots: both numbers in big-endian order.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 
-    /// Reads the form that snapshots have.
+    /// Decodes an id that [`Self::to_bytes`] has encoded.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let [ms, seq] = [0, 8].map(|at| {

@@ -1,7 +1,7 @@
 //! How many entries a group has read, and how many it has not.
 //!
-//! Entries have no running number. The count is known for the ends of the stream, and from then on by counting
-//! what is delivered, as long as no entry in between was deleted. These are the rules of Redis 8.
+//! Entries have no running number. The count is known at both ends of the stream. From there it is kept by counting
+//! deliveries, as long as no entry in between was deleted. These are the rules of Redis 8.
 
 use super::{ENTRIES_MAX, Group, Stream, StreamId};
 
@@ -34,7 +34,8 @@ impl Stream {
         }
     }
 
-    /// Whether an entry after `id` may have been deleted, so that counting on from there would be wrong.
+    /// Whether an entry after `id` may have been deleted, so that counting deliveries from `id` would give a wrong
+    /// number.
     fn has_gap_behind(&self, id: StreamId) -> bool {
         let deleted = self.max_deleted_id();
         !self.is_empty() && deleted != StreamId::MIN && id <= deleted && deleted >= self.first_id()
@@ -58,8 +59,8 @@ impl Stream {
         read.map(|read| added.saturating_sub(read))
     }
 
-    /// How many entries a group has read after the delivery of `id`, the next entry for it; `None` if that is
-    /// unknown. `at` and `read`: the last id before it, and how many it had read then.
+    /// How many entries a group has read once its next entry, `id`, is delivered; `None` if that is unknown. `at`
+    /// and `read`: the group's last delivered id and its count before this delivery.
     #[must_use]
     pub fn entries_read_after(&self, at: StreamId, read: Option<u64>, id: StreamId) -> Option<u64> {
         match read {

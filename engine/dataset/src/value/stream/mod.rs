@@ -1,7 +1,7 @@
 //! Streams: entries with ids that only grow, and consumer groups that share them.
 //!
-//! A stream is a tree of nodes (`node`), ordered by id, and the node to which entries are added. What most
-//! streams do not have, such as groups, is in an allocation of its own, so a stream with one entry is small.
+//! A stream is a tree of nodes (`node`), ordered by id, plus a tail node to which entries are added. State that most
+//! streams lack, such as groups, is allocated separately, so a stream with one entry is small.
 //! Cost: adding an entry and removing the first one is constant, finding an id logarithmic.
 //! Not here: the commands (`commands::streams`).
 
@@ -32,7 +32,7 @@ use dovetail_memory::heap_bytes;
 use node::Node;
 use std::collections::BTreeMap;
 
-/// The highest number of entries that were ever added: commands and replies have room for no higher one.
+/// The limit for the count of entries ever added: commands and replies use signed 64-bit integers.
 const ENTRIES_MAX: u64 = i64::MAX.unsigned_abs();
 
 /// A stream. It may be empty: unlike other collections it then keeps its key, with the last id and the groups.
@@ -54,7 +54,7 @@ struct Extra {
     entries_added: u64,
     /// The highest id that was deleted by id, not by trimming.
     max_deleted_id: StreamId,
-    /// The id of the last entry that was added, if the last id was raised since.
+    /// The id of the last entry that was added, if XSETID has raised the stream's last id since.
     last_added: Option<StreamId>,
     groups: Groups,
     /// See [`Stream::producers`].
@@ -182,7 +182,7 @@ impl Stream {
         }
     }
 
-    /// Sets what XSETID sets. `last_id` must not be below the last entry.
+    /// Sets the last id and the counters, as XSETID does. `last_id` must not be below the last entry.
     pub fn set_counters(
         &mut self,
         last_id: StreamId,
@@ -206,8 +206,8 @@ impl Stream {
         }
     }
 
-    /// Forgets the deleted entries after the last one, because new entries will get lower ids. Returns the id of
-    /// the last entry.
+    /// Drops the deleted entries that follow the last live one, because new entries may get lower ids than theirs.
+    /// Returns the id of the last live entry.
     fn forget_deleted_end(&mut self) -> StreamId {
         if self.tail.is_empty()
             && let Some((_, last)) = self.full.pop_last()
@@ -248,7 +248,8 @@ impl Stream {
             }
         };
         if is_removed {
-            // From now on the number of added entries differs from the length.
+            // Allocate the extra state now: it stores the number of added entries, which no longer equals the
+            // length.
             self.extra();
             self.len -= 1;
         }
@@ -413,5 +414,6 @@ impl Stream {
     }
 }
 
-/// Memory of a node in the tree, beside its entries: trees are about two thirds full.
+/// Bytes that a node takes in the tree, without its entries. The factor allows for trees being about two thirds
+/// full.
 const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;

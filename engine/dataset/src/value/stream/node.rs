@@ -34,23 +34,23 @@ const DELETED: u8 = 1;
 const OWN_NAMES: u8 = 2;
 /// In the head of an entry with shared names: its values have their own lengths.
 const OWN_LENGTHS: u8 = 1 << 4;
-/// The bits of the head that say how the id follows from the one before it.
+/// The bits of an entry's head that say how its id is encoded relative to the previous id.
 const STEP: u8 = 3 << 2;
 /// The id has the same millisecond as the one before, and the next sequence number.
 const STEP_SEQ: u8 = 0;
-/// A later millisecond, sequence number 0. The distance is in the upper bits of the head, or follows if these
-/// are 0.
+/// The id has a later millisecond and sequence number 0. The difference in milliseconds is in the upper bits of the
+/// head, or follows the head if these bits are 0.
 const STEP_MS: u8 = 1 << 2;
 /// The position of these bits.
 const MS_SHIFT: u32 = 5;
 /// The id has the same millisecond as the one before. The distance of the sequence numbers follows.
 const STEP_FAR_SEQ: u8 = 2 << 2;
-/// A later millisecond: the distance follows, then the sequence number.
+/// The id has a later millisecond. The difference in milliseconds follows the head, then the sequence number.
 const STEP_BOTH: u8 = 3 << 2;
 /// Bytes of an empty listpack in a snapshot.
 const LISTPACK_BYTES: usize = 7;
 
-/// When the next entry starts a new node.
+/// The limits of a node. When one is reached, the next entry starts a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of bytes of a node (`stream-node-max-bytes`); 0 is no limit.
@@ -69,7 +69,7 @@ pub(super) struct Node {
     listpack_bytes: u32,
     /// Entries that exist.
     live: u16,
-    /// Entries that were removed, but count as a part of the node.
+    /// The number of entries that were removed, but still count towards the node's limit.
     deleted: u16,
 }
 
@@ -79,7 +79,7 @@ impl Node {
         self.live.into()
     }
 
-    /// Whether the node has no entries. The stream then forgets the node.
+    /// Whether the node has no entries. The stream drops such a node.
     pub(super) fn is_empty(&self) -> bool {
         self.live == 0
     }
@@ -137,7 +137,8 @@ impl Node {
         let fields = words.len() as u64 / 2;
         let values = words.clone().skip(1).step_by(2);
         let mut data = std::mem::take(&mut self.data).into_vec();
-        // The exact size: many streams have one entry. The allocator extends most blocks in place.
+        // Reserve the exact size, because many streams have only one entry. The allocator extends most blocks in
+        // place.
         let begin = |data: &mut Vec<u8>, flags: u8, bytes: usize| {
             data.reserve_exact(step.len() + bytes);
             step.write(flags, data);
@@ -164,7 +165,8 @@ impl Node {
         self.count_listpack_bytes(id, words, shared != Shared::Nothing);
     }
 
-    /// Begins an empty node, in which many entries will have the names and the lengths of values as in `words`.
+    /// Initialises an empty node. The names and the value lengths in `words` become the ones that its entries can
+    /// share.
     pub(super) fn start<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
         let fields = words.len() as u64 / 2;
         let (names, values) = (words.clone().step_by(2), words.skip(1).step_by(2));
@@ -217,7 +219,7 @@ impl Node {
         self.listpack_bytes = self.listpack_bytes.saturating_add(offset(bytes));
     }
 
-    /// Which of these names and values are the same as in the first entry of the node.
+    /// Whether `words` have the same names, and the same value lengths, as the first entry of the node.
     fn shared_with<'w>(&self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Shared {
         let mut shared = &self.data[BEGIN_BYTES..];
         if take(&mut shared) != words.len() as u64 / 2 {
@@ -234,7 +236,7 @@ impl Node {
         }
     }
 
-    /// Where the first entry that exists begins.
+    /// The offset of the first entry that was not deleted.
     fn begin(&self) -> usize {
         let mut begin = [0; BEGIN_BYTES];
         begin.copy_from_slice(&self.data[..BEGIN_BYTES]);
@@ -307,7 +309,7 @@ impl Node {
         self.deleted = self.deleted.saturating_add(count);
         let mut stored = self.stored().filter(|stored| !stored.is_deleted);
         let Some(next) = stored.nth(count.into()) else {
-            // The node is empty now, and the stream forgets it.
+            // The node is empty now, and the stream drops it.
             debug_assert_eq!(self.live, 0, "an entry was lost");
             return;
         };
@@ -326,8 +328,8 @@ impl Node {
         self.data[..BEGIN_BYTES].copy_from_slice(&offset(begin).to_le_bytes());
     }
 
-    /// Cuts off the deleted entries after the last one. Returns the id of that one; [`StreamId::MIN`] if there are
-    /// no entries.
+    /// Cuts off the deleted entries that follow the last live one. Returns the id of the last live entry;
+    /// [`StreamId::MIN`] if there is none.
     pub(super) fn forget_deleted_end(&mut self) -> StreamId {
         let (mut last, mut end) = (StreamId::MIN, None);
         for stored in self.stored() {
@@ -372,7 +374,7 @@ impl Node {
     }
 }
 
-/// `value` as an element of a listpack. A difference that is negative stays so.
+/// `value` as a signed integer element of a listpack. A difference that has wrapped around becomes negative.
 fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
@@ -388,7 +390,7 @@ fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// The words that an entry shares with the first entry of its node.
+/// What an entry has in common with the first entry of its node: names, value lengths, or nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shared {
     NamesAndLengths,
@@ -401,7 +403,7 @@ fn text_bytes<'w>(texts: impl Iterator<Item = &'w [u8]>) -> usize {
     texts.map(<[u8]>::len).sum()
 }
 
-/// The bytes of the lengths of all `texts`.
+/// The number of bytes needed to encode the lengths of all `texts`.
 fn length_bytes<'w>(texts: impl Iterator<Item = &'w [u8]>) -> usize {
     texts.map(|text| number::len(text.len() as u64)).sum()
 }
@@ -421,7 +423,7 @@ fn sum_of_lengths(bytes: &mut &[u8], count: u64) -> usize {
     usize::try_from(sum).unwrap_or(usize::MAX)
 }
 
-/// How an id follows from the one before it.
+/// The difference between an entry's id and the previous id, as a node encodes it.
 #[derive(Clone, Copy, Debug)]
 struct IdStep {
     head: u8,
@@ -430,7 +432,7 @@ struct IdStep {
 }
 
 impl IdStep {
-    /// For the first entry of a node: its id stands elsewhere.
+    /// The step for the first entry of a node, whose id is stored in the node itself.
     const NONE: Self = Self {
         head: STEP_SEQ,
         ms: None,
@@ -500,7 +502,7 @@ pub struct Entry<'a> {
     /// The id.
     pub id: StreamId,
     fields: u64,
-    /// The names; `None` if they stand among the texts.
+    /// The shared names; `None` if the entry has its own names in `texts`.
     names: Option<&'a [u8]>,
     /// The lengths of the texts.
     lengths: &'a [u8],

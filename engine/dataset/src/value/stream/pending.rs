@@ -1,10 +1,10 @@
 //! The entries that a group has delivered and no consumer has acknowledged, ordered by id.
 //!
-//! The list is a tree of pages of up to [`PAGE_ENTRIES`] entries. A page knows which consumers have entries in
-//! it, and how long its oldest one may be pending. So to find the entries of one consumer, or those that are
-//! idle for long, most pages are skipped, and no entry is stored twice.
+//! The list is a tree of pages of up to [`PAGE_ENTRIES`] entries. Each page records which consumers have entries in
+//! it, and a lower bound of their delivery times. So a search for the entries of one consumer, or for long-idle
+//! entries, skips most pages, and no entry is stored twice.
 //!
-//! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another one takes it over.
+//! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another consumer claims it.
 
 use super::StreamId;
 use dovetail_memory::heap_bytes;
@@ -14,9 +14,9 @@ use std::ops::RangeInclusive;
 /// The maximum number of entries of a page.
 const PAGE_ENTRIES: usize = 64;
 
-/// The number of deliveries that stands for [`DELIVERIES_MAX`].
+/// The stored delivery count that represents [`DELIVERIES_MAX`].
 const COUNT_MAX: u32 = u32::MAX;
-/// The highest number of deliveries. For consumers it means that the entry cannot be processed.
+/// The highest delivery count. It tells consumers that the entry cannot be processed.
 pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 /// The last delivery of a pending entry.
@@ -39,20 +39,21 @@ pub struct Pending {
     pub delivery: Delivery,
 }
 
-/// The bit of a turn that is set while a consumer has the entry.
+/// The bit of `Stored::turn` that is set while a consumer has the entry.
 const IS_DELIVERED: u64 = 1 << 63;
-/// Stands for the consumer of a released entry.
+/// The consumer number that a released entry stores.
 const NOBODY: u32 = u32::MAX;
 
-/// The turn of an entry that was delivered at `time_ms`.
+/// The sort key (`Stored::turn`) of an entry that was delivered at `time_ms`.
 const fn turn_at(time_ms: u64) -> u64 {
     IS_DELIVERED | time_ms
 }
 
-/// A pending entry as it is stored. They are ordered as other consumers take them over.
+/// A pending entry as it is stored. Entries sort in the order in which other consumers claim them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Stored {
-    /// The time of the delivery with [`IS_DELIVERED`], or the number of the release. So released entries come first.
+    /// The sort key for claiming: the delivery time with [`IS_DELIVERED`] set, or the running number of the release.
+    /// So released entries come first.
     turn: u64,
     id: StreamId,
     consumer: u32,
@@ -89,12 +90,12 @@ impl Stored {
 struct Page {
     /// One bit for each consumer that may have an entry here: see [`bit_of`].
     consumers: u64,
-    /// The earliest turn that an entry may have.
+    /// A lower bound of `Stored::turn` for the entries of this page.
     earliest: u64,
     entries: Vec<Stored>,
 }
 
-/// The bit of a consumer. Several consumers share one if there are more than 64.
+/// The bit of a consumer in a page's bit set. Several consumers share a bit if there are more than 64.
 const fn bit_of(consumer: u32) -> u64 {
     1 << (consumer % u64::BITS)
 }
@@ -112,7 +113,7 @@ impl Page {
         self.consumers |= bit_of(entry.consumer);
     }
 
-    /// Computes again what the page knows about its entries.
+    /// Recomputes the page's `consumers` and `earliest` from its entries.
     fn refresh(&mut self) {
         let entries = self.entries.iter();
         self.consumers = entries.fold(0, |bits, entry| bits | bit_of(entry.consumer));
@@ -124,10 +125,10 @@ impl Page {
 /// All pending entries of a group.
 #[derive(Clone, Debug, Default)]
 pub struct PendingList {
-    /// Each page has the ids from its key to below the next one.
+    /// The pages. Each holds the ids from its own key up to, but not including, the key of the next page.
     pages: BTreeMap<StreamId, Page>,
     len: usize,
-    /// The earliest turn that an entry may have.
+    /// A lower bound of `Stored::turn` for all entries.
     earliest: u64,
     /// How many entries were ever released.
     releases: u64,
@@ -301,7 +302,7 @@ impl PendingList {
     /// See [`super::Group::first_idle`].
     ///
     /// # Cost
-    /// Constant if there are none. Else a look at each page, and at the entries of some.
+    /// Constant if no entry is idle. Otherwise it checks each page, and the entries of some pages.
     pub(super) fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
         let latest = turn_at(time_ms);
         if self.earliest > latest {
@@ -311,7 +312,8 @@ impl PendingList {
         self.earliest = u64::MAX;
         for page in self.pages.values_mut() {
             let latest = match found.peek() {
-                // Later pages have higher ids, so those with the same turn come after it.
+                // The result is full. Later pages have higher ids, so only an entry with a lower `turn` can replace
+                // `last`.
                 Some(last) if found.len() == most => last.turn.saturating_sub(1),
                 _ => latest,
             };
@@ -333,7 +335,7 @@ impl PendingList {
             .collect()
     }
 
-    /// No entry was delivered before this time, in unix milliseconds. 0 if one was released; `None` if there are no
+    /// A lower bound of all delivery times, in unix milliseconds. 0 if an entry was released; `None` if there are no
     /// entries.
     #[must_use]
     pub fn oldest_ms(&self) -> Option<u64> {
@@ -385,7 +387,7 @@ impl PendingList {
         removed.is_some()
     }
 
-    /// Asserts that the pages are in order, and that they know their entries.
+    /// Asserts that the pages are in order, and that the summary of each page covers its entries.
     pub(super) fn check(&self) {
         let mut ids = Vec::new();
         for (first, page) in &self.pages {

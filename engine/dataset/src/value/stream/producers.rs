@@ -1,9 +1,10 @@
-//! Idempotent producers: which entries they have added lately, so that one that is sent again is not added twice.
+//! Idempotent producers: which entries they have added lately, so that an entry that is sent again is not added
+//! twice.
 //!
-//! A producer names each entry with an idempotent id. The stream remembers the newest of these ids, for a time that
-//! begins with the time in the id of the entry: files then need no other time. If that is ahead of the clock, the time
-//! begins when the stream first notices it.
-//! Cost: logarithmic. Producers and ids are in the order of their entries, so what has expired comes first.
+//! A producer names each entry with an idempotent id. The stream remembers the newest of these ids for a limited
+//! time. That time starts at the timestamp in the entry's id, so files need not store another one. If the timestamp
+//! is in the future, the time starts when the stream first notices that.
+//! Cost: logarithmic. Producers and ids are sorted by their entries, so expired ones come first.
 
 use super::{Stream, StreamId};
 use dovetail_memory::heap_bytes;
@@ -81,7 +82,7 @@ impl Producer {
         self.by_age.insert((entry, id));
     }
 
-    /// Forgets the ids that are too old or too many. The age of those that are ahead of the clock counts from now.
+    /// Forgets the ids that are too old or too many. Ids with a timestamp in the future begin to age now.
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
         while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
         {
@@ -124,8 +125,8 @@ impl Producers {
         self.retention
     }
 
-    /// Changes for how long ids are remembered, and how many. As in Redis, a change forgets the present ones. Returns
-    /// whether it is a change.
+    /// Sets for how long ids are remembered, and how many. As in Redis, a change forgets all remembered ids. Returns
+    /// whether the retention has changed.
     pub fn set_retention(&mut self, retention: Retention) -> bool {
         let is_new = retention != self.retention;
         if is_new {
@@ -203,7 +204,8 @@ impl Producers {
         }
     }
 
-    /// Forgets the producers whose entries are all too old. A producer that goes on forgets its own old ones.
+    /// Forgets the producers whose entries are all too old. An active producer drops its old ids when it adds an
+    /// entry.
     pub fn forget_expired(&mut self, now_ms: u64) {
         while let Some((_, name)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned() {
             self.shrink(&name, now_ms);
@@ -233,7 +235,8 @@ impl Producers {
             .collect()
     }
 
-    /// Whether a copy of the stream without them would behave in another way.
+    /// Whether a copy of the stream needs this state: the retention is not the default, or an id has not expired
+    /// yet.
     #[must_use]
     pub fn matter(&self, now_ms: u64) -> bool {
         let newest = self.by_age.last();
@@ -242,7 +245,7 @@ impl Producers {
     }
 
     pub(super) fn memory(&self) -> usize {
-        // Each text has two counters in front of it, and stands in two trees that are about two thirds full.
+        // Each text has the two reference counts of its `Arc`, and is in two trees that are about two thirds full.
         let text = |text: &Arc<[u8]>| heap_bytes(text.len() + 2 * size_of::<usize>());
         let in_trees = 2 * size_of::<(Added, Arc<[u8]>)>() * 3 / 2;
         let producers = self.by_name.iter().map(|(name, producer)| {
@@ -307,7 +310,7 @@ impl Stream {
         producers.get_or_insert_with(|| Box::new(Producers::new(retention)))
     }
 
-    /// Sets what the stream remembers, as a snapshot has it.
+    /// Sets the stream's idempotent ids to those loaded from a snapshot.
     pub fn set_producers(&mut self, producers: Producers) {
         self.extra().producers = Some(Box::new(producers));
     }

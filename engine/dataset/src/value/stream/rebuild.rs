@@ -1,7 +1,7 @@
-//! A stream as the commands that build it again, in parts.
+//! Writes a stream as the commands that build it again, in parts.
 //!
-//! A group may have entries pending that are deleted. XCLAIM takes no such entry, so they are added, claimed and
-//! deleted again.
+//! A group may have pending entries that were deleted from the stream. XCLAIM does not accept these, so the commands
+//! add them, claim them and delete them again.
 
 use super::{Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::parts::{GroupPart, StreamPart};
@@ -26,7 +26,8 @@ pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     }
 }
 
-/// Writes the commands that build the part that begins at `from` again. Returns where the next one begins; `None` at the end.
+/// Writes the commands for the part of the stream that begins at `from`. Returns where the next part begins; `None`
+/// at the end.
 pub(in crate::value) fn commands_from(
     stream: &Stream,
     now_ms: u64,
@@ -39,8 +40,8 @@ pub(in crate::value) fn commands_from(
                 return Some(StreamPart::Entries(next));
             }
             if !stream.groups().is_empty() {
-                // A group has read at most as many entries as were ever added. XSETID may have made the last id lower than
-                // those of deleted entries.
+                // Set the counters before the groups: a group cannot have read more entries than were added. In an
+                // empty stream, XSETID may have set the last id below deleted entries that are still pending.
                 let last = last_pending(stream.groups()).filter(|_| stream.is_empty());
                 set_counters(
                     stream,
@@ -69,7 +70,7 @@ pub(in crate::value) fn commands_from(
     }
 }
 
-/// Makes the stream remember the idempotent ids again.
+/// Writes the commands that restore the stream's idempotent ids.
 fn add_producers(producers: &Producers, now_ms: u64, out: &mut impl CommandSink) {
     let retention = producers.retention();
     out.optional(&[
@@ -107,8 +108,8 @@ fn set_counters(stream: &Stream, last: StreamId, more: &[Word<'_>], out: &mut im
     out.command(&[&words[..], more].concat());
 }
 
-/// Removes the entries that were added only to be claimed, from `from` on. Those at the front are trimmed, because XDEL would
-/// change the highest deleted id. Returns from where to continue.
+/// Writes commands that remove the entries added only for XCLAIM, starting at `from`. Entries at the front are
+/// trimmed, because XDEL would change the highest deleted id. Returns the id at which to continue.
 fn delete_again(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> Option<StreamId> {
     let last = last_pending(stream.groups())?;
     if stream.is_empty() {
@@ -144,14 +145,14 @@ fn last_pending(groups: &Groups) -> Option<StreamId> {
     last.max().flatten()
 }
 
-/// The id at which a part ends that begins at `from`, `until` at the latest.
+/// The id at which the part that begins at `from` ends; at most `until`.
 fn end_of_part(stream: &Stream, from: StreamId, until: StreamId) -> StreamId {
     let last = stream.full.range(from..).nth(PART_NODES - 1);
     last.map_or(until, |(id, _)| until.min(*id))
 }
 
-/// The ids from `from` to `end` that are pending in a group but not in the stream. If there are many, only the first ones.
-/// Also returns the id up to which they are complete.
+/// The ids from `from` to `end` that are pending in a group but deleted from the stream; only the first ones if
+/// there are many. Also returns the id up to which this list is complete.
 fn deleted_but_pending(
     stream: &Stream,
     from: StreamId,
@@ -181,7 +182,8 @@ fn deleted_but_pending(
     (deleted, end)
 }
 
-/// Adds the next entries from `from` on, and one in place of each that is deleted but pending. Returns from where to continue.
+/// Writes XADD for the next entries from `from` on, with a placeholder for each deleted but pending entry. Returns
+/// the id at which to continue.
 fn add_entries(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> Option<StreamId> {
     // Only an empty stream can have pending entries after its last id.
     let until = match stream.is_empty() {
@@ -217,8 +219,8 @@ fn add_entry<'w>(id: StreamId, words: impl Iterator<Item = &'w [u8]>, out: &mut 
     out.command(&command);
 }
 
-/// Adds the next consumers and pending entries, from a place in the group with the number `first` on. Returns where to
-/// continue.
+/// Writes commands for the next consumers and pending entries, starting at the given position in group number
+/// `first`. Returns where to continue.
 fn add_groups(
     groups: &Groups,
     first: usize,
@@ -238,7 +240,8 @@ fn add_groups(
     StreamPart::Rest(StreamId::MIN)
 }
 
-/// Adds up to `left` consumers and pending entries of a group, which it creates first. Returns where to continue.
+/// Writes commands for up to `left` consumers and pending entries of a group; its first part also creates the group.
+/// Returns where to continue.
 fn add_to_group(
     name: &[u8],
     group: &Group,
@@ -299,7 +302,7 @@ fn create_group(name: &[u8], group: &Group, out: &mut impl CommandSink) {
     ]);
 }
 
-/// Gives a pending entry to its consumer.
+/// Writes the XCLAIM that gives a pending entry to its consumer.
 fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut impl CommandSink) {
     let (id, delivery) = (pending.id.text(), pending.delivery);
     out.command(&[

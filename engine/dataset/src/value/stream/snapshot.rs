@@ -18,15 +18,15 @@ use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Iter, Listpack, fore
 const DELETED: i64 = 1;
 /// The flag of an entry that has the shared names.
 const SHARED_NAMES: i64 = 2;
-/// A node that is read stays one node.
+/// No limits apply while loading, so that each node of the snapshot stays one node.
 const NO_LIMITS: Limits = Limits {
     bytes: 0,
     entries: 0,
 };
 
 impl Stream {
-    /// Calls `visit` with the first id and the listpack of each node that has entries from `from` on, until it returns false.
-    /// Returns from where to continue; `None` at the end.
+    /// Calls `visit` with the first id and the listpack of each node that has entries from `from` on, until it
+    /// returns false. Returns the id at which to continue; `None` at the end.
     ///
     /// # Errors
     /// The first error of `visit`.
@@ -95,7 +95,7 @@ fn push_item(out: &mut Vec<u8>, item: Item<'_>) {
     element.write(&mut out[at..]);
 }
 
-/// `value` as an element. A difference that is negative stays so.
+/// `value` as a signed integer element. A difference that has wrapped around becomes negative.
 fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
@@ -149,7 +149,7 @@ pub struct StreamLoader {
     stream: Stream,
 }
 
-/// The numbers that stand after the entries of a stream.
+/// The numbers that follow the entries of a stream in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counters {
     /// The number of entries.
@@ -233,7 +233,8 @@ impl StreamLoader {
             return Err(InvalidValue::StreamNode);
         }
         if self.stream.tail.is_empty() && flags & SHARED_NAMES == 0 {
-            // The next entries may have the names of the listpack: keep them once and not with each entry.
+            // Start the node with the listpack's shared names, so that later entries with these names need not store
+            // them.
             let empty = Text::Bytes(b"");
             let shared: Vec<Text<'_>> = names.iter().flat_map(|name| [*name, empty]).collect();
             self.stream.tail.start(shared.iter().map(Text::as_bytes));
@@ -286,8 +287,8 @@ impl StreamLoader {
 }
 
 impl Group {
-    /// Gives the consumer with this number the entry `id`, one of `deliveries`, which are sorted by id. `None`: the
-    /// entry was released.
+    /// Assigns the pending entry `id` to the consumer with this number, or marks it as released if the consumer is
+    /// `None`. The entry must be in `deliveries`, which are sorted by id.
     ///
     /// # Errors
     /// When there is no such entry, or another consumer has it.

@@ -235,7 +235,7 @@ pub fn create<'a>(
     place.insert(TAG_ZSET, NewBody::Object(Box::new(value)), None)
 }
 
-/// Converts the sorted set in `entry` to a tree if the listpack cannot have the `expected` members.
+/// Converts the sorted set in `entry` to a tree if the `expected` members would exceed the limits of a listpack.
 ///
 /// # Panics
 /// When `entry` holds no sorted set, here and below.
@@ -289,7 +289,7 @@ pub fn remove_range(entry: &mut EntryMut<'_, Value>, ranks: Range<usize>) {
     }
 }
 
-/// Appends a member to the listpack of a small sorted set. It must belong after all others.
+/// Appends a member to the listpack of a small sorted set. It must sort after all members there.
 pub(super) fn push_pair(pack: &mut Vec<u8>, member: &[u8], score: f64) {
     small::push(pack, member, score);
 }

@@ -165,8 +165,8 @@ impl<'a> Pairs<'a> {
         at
     }
 
-    /// Whether a member with this score belongs after all others. The last one may be the same member: a loaded
-    /// sorted set is checked for duplicates when it is complete.
+    /// Whether a member with this score sorts after all others. It may equal the last member: a loaded sorted set is
+    /// checked for duplicates only when it is complete.
     fn may_end_with(self, score: f64, member: &[u8]) -> bool {
         self.0.is_empty() || compare(self.pair_before(self.0.end()).0, score, member).is_le()
     }
@@ -222,7 +222,7 @@ pub(super) fn add(buffer: &mut impl Splice, member: &[u8], score: f64) {
     });
 }
 
-/// Appends a member. It must belong after all others.
+/// Appends a member, which must sort after all existing members.
 pub(super) fn push(buffer: &mut impl Splice, member: &[u8], score: f64) {
     let end = buffer.bytes().len();
     debug_assert!(

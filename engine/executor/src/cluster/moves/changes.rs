@@ -1,4 +1,4 @@
-//! Reads the recorded changes, and gives each target those of the keys that it has.
+//! Reads the recorded changes, and forwards to the target of each move the changes to keys that it already has.
 
 use super::export::{Export, Exports};
 use super::jobs::fail_move;
@@ -83,7 +83,7 @@ impl Exports {
     /// Gives one change to the targets that need it.
     ///
     /// # Errors
-    /// When it concerns all keys.
+    /// When the change concerns all keys.
     fn pass_on_slot_change(
         &mut self,
         world: &mut World,

@@ -1,10 +1,11 @@
 //! Gives hash slots to another node.
 //!
-//! Shape: keys and changes go into one queue, which is given to the poller whenever it has sent most of what it had. Each
-//! time some keys are read and added, so the copy always advances, however much clients write. When the queue grows too
-//! long, the writers of these slots wait until it is shorter: they are never faster than the target.
-//! Invariant: once the target has the permission to take over, no write to the slots is accepted until it is certain that
-//! it has not used it.
+//! Shape: keys and changes go into one queue. The poller gets the queue whenever it has sent most of the previous
+//! data. Each time, some more keys are added, so the copy always advances, however much clients write. When the
+//! queue grows too long, clients that write to these slots wait until it is shorter: they are never faster than the
+//! target.
+//! Invariant: once the target has the permission to take over, this node accepts no write to the slots until it is
+//! certain that the target has not taken over.
 
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::jobs::{
@@ -30,7 +31,7 @@ use std::rc::Rc;
 
 /// Bytes of keys that are added to the queue at a time, at least and at most.
 const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
-/// How long that may take in a turn, in nanoseconds. Other clients wait that long.
+/// How long adding keys may take in a turn, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps of a slice.
 const STEPS_MAX: u32 = 64;
@@ -40,17 +41,18 @@ const KEYS_PER_STEP: usize = 64;
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// Writers wait while more than this many bytes of their changes wait.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// They go on when it is less than this.
+/// Waiting writers go on when the queue has fewer bytes than this.
 const QUEUE_BYTES_LOW: usize = 256 << 10;
 /// The longest message of the target.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// How long the target may be busy with the last keys before it is told that these were all.
+/// How long to wait for the target to process the last keys, before telling it that all keys were sent.
 const SETTLING_MAX: Micros = Micros::from_millis(1_500);
-/// How long changes may take to become fewer before writes are held back.
+/// How long to wait for the queue of changes to shrink, before writes are held back anyway.
 const CATCH_UP_MAX: Micros = Micros::from_secs(1);
-/// How long writes are held back for a target that does not ask for the permission.
+/// How long writes are held back for a target that does not ask for the permission to take over.
 const PAUSE_MAX: Micros = Micros::from_secs(3);
-/// After this time the target cannot use the permission any more. The clocks of the two nodes may differ in speed.
+/// After this time the target can no longer use its permission to take over. The extra second allows for clocks that
+/// differ in speed.
 const GRANT_OVER_AFTER: Micros = GRANT_VALID_FOR.plus(Micros::from_secs(1));
 
 /// Whether the target has processed all keys.
@@ -89,7 +91,7 @@ pub(super) struct Export {
     pub(super) is_throttled: bool,
     pub(super) paused_at: Option<Micros>,
     pub(super) granted_at: Option<Micros>,
-    /// The target has failed, and this node keeps the slots: the version of `nodes.conf` that has this.
+    /// The version of `nodes.conf` which records that this node keeps the slots, after the target has failed.
     kept_in: Option<u64>,
     /// The target owns the slots.
     is_over: bool,
@@ -112,12 +114,13 @@ impl Export {
         !self.is_over && (self.is_throttled || self.is_final())
     }
 
-    /// Whether the target has all changes, so that there may be no others.
+    /// Whether the last change was queued for the target, so that no further change may follow.
     pub(super) const fn is_final(&self) -> bool {
         self.paused_at.is_some()
     }
 
-    /// Adds a change to the queue, if the target needs it. A node of Valkey may not know a new command, and can do without it.
+    /// Adds a change to the queue, if the target needs it. `is_newer` marks the command as optional: a Valkey node
+    /// may not know it, and can skip it.
     pub(super) fn on_change(
         &mut self,
         db: DbIndex,
@@ -288,7 +291,7 @@ fn has_lost_slots(world: &World, export: &mut Export) -> bool {
 /// Whether the target owns the slots.
 ///
 /// # Errors
-/// When another node owns some of them, or the target without a permission.
+/// When this node has lost some of the slots before it gave the target the permission to take over.
 fn is_over(world: &mut World, export: &mut Export) -> Result<bool, String> {
     if !has_new_view(world, export) || !has_lost_slots(world, export) {
         return Ok(export.is_over);
@@ -357,13 +360,14 @@ fn copy_keys(world: &mut World, export: &mut Export) {
                 is_old,
             } => {
                 let entry = world.keyspace.peek_db(db).peek(&world.keyspace.key(&key));
-                // After the first part, the deadline of a key that has expired would be missing.
+                // Delete the partial key on the target if it has changed, or has expired after its first part: the
+                // target's copy would have no deadline.
                 if is_old || from != PartStart::BEGINNING && entry.is_none() {
                     export.select(db);
                     write::command(&mut export.queue, [b"DEL".as_slice(), &key]);
                 }
                 if let Some(entry) = entry {
-                    // It has changed while it was sent in parts: so do not try that again.
+                    // The key has changed while it was sent in parts, so send it in one piece now.
                     let most = if is_old { usize::MAX } else { most };
                     export.add_key(db, entry, from, most);
                 }
@@ -384,8 +388,8 @@ fn copy_keys(world: &mut World, export: &mut Export) {
     if !is_copying {
         return;
     }
-    // If the target still has keys to store when it asks for the pause, the pause takes longer. So it gets the last
-    // keys first, and only then the question.
+    // If the target still has keys to store when it asks for the pause, the pause takes longer. So let it process
+    // the last keys before telling it that the copy is complete.
     match export.settling {
         Settling::Copying => {
             export.send(b"ACK");
@@ -421,8 +425,8 @@ fn copy_keys_at(world: &World, export: &mut Export, place: Place, most: usize) {
 
 /// Holds back writes, and sends the last changes, if the target has asked for it.
 fn pause_if_asked(world: &mut World, export: &mut Export) {
-    // MIGRATE removes keys when it ends, and FLUSHSLOT until it ends. After a restart, this node must know that the keys
-    // are copies.
+    // Wait for MIGRATE and FLUSHSLOT, which still remove keys. Wait for `nodes.conf`, too: after a restart, this
+    // node must know that the keys are copies.
     let is_ready = is_pause_short(world, export)
         && export.transfer.is_complete()
         && world.is_cluster_settled()
@@ -480,7 +484,8 @@ fn complete_export(world: &mut World, export: &mut Export) {
         .end(export.name, Stage::Succeeded, "", world.now.unix_ms());
 }
 
-/// The target may take over, and no node says that it has. Finds out whether it can still do so.
+/// Checks whether a target that has the permission to take over, but has not announced a takeover, can still take
+/// over.
 fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
     if let Some(version) = export.kept_in {
         return match world.saved_cluster_version() >= version {
@@ -509,7 +514,7 @@ fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
         return Err("the target has not taken over".to_owned());
     }
     if bus.is_unreachable(export.target) && bus.present_view().is_ok {
-        // Clients may write again when this node cannot forget it.
+        // Clients may write again once `nodes.conf` records that this node keeps the slots.
         bus.confirm_slots();
         export.kept_in = Some(bus.next_version());
     }

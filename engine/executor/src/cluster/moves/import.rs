@@ -33,7 +33,7 @@ const WAITING_BYTES_MAX: u64 = 1 << 20;
 /// How long the stream is executed in a turn, in nanoseconds. Other clients wait that long. The target has more to do than the
 /// source, so the move takes as long as it does.
 const SLICE_NANOS: u64 = 500_000;
-/// So many commands are executed in a step.
+/// The number of commands that are executed in a step.
 const COMMANDS_PER_STEP: usize = 16;
 /// The maximum number of steps of a slice.
 const STEPS_MAX: u32 = 64;
@@ -98,7 +98,7 @@ impl Imports {
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
         announce_import(world, name);
-        // Keys that this node has given away not long ago, or that are left of an interrupted move.
+        // Delete old keys in these slots: from a recent move away, or from an interrupted move.
         for slot in slots.iter() {
             empty_slot_now(world, slot);
         }
@@ -127,8 +127,8 @@ impl Imports {
         });
     }
 
-    /// Forgets the imports whose jobs have ended. The keys of those without success are removed. The others end when this node
-    /// cannot forget any more that it owns the slots.
+    /// Forgets the imports whose jobs have ended, and removes the keys of failed imports. A successful import ends
+    /// when `nodes.conf` records that this node owns the slots.
     pub(super) fn end_imports(&mut self, world: &mut World) {
         let imports = std::mem::take(&mut self.all);
 
@@ -185,7 +185,7 @@ impl Imports {
         }
     }
 
-    /// Answers the sources, and takes over what they have given away.
+    /// Answers the sources, and takes over the slots that they have given away.
     pub(super) fn continue_imports(&mut self, world: &mut World) {
         for import in &mut self.all {
             if world.migrations.find_running(import.name).is_none() {
@@ -198,7 +198,7 @@ impl Imports {
     }
 }
 
-/// The connection of a source was closed.
+/// Handles the end of the connection to a source.
 pub(crate) fn on_slot_source_closed(world: &mut World, conn: ConnId) {
     let job = world
         .migrations
@@ -209,7 +209,7 @@ pub(crate) fn on_slot_source_closed(world: &mut World, conn: ConnId) {
     }
 }
 
-/// Executes a slice of what has arrived, unless something else must end first.
+/// Executes a slice of the received commands, unless they must wait for other work.
 fn execute_stream(world: &mut World, import: &mut Import) {
     if world.migrations.find_running(import.name).is_none() {
         return;
@@ -394,7 +394,8 @@ fn answer_source(world: &mut World, conn: ConnId, word: &[u8]) {
     world.append_output(conn, &bytes);
 }
 
-/// Owns the slots from now on. The bus saves that, and then it tells all nodes, and clients can use the keys.
+/// Makes this node the owner of the imported slots. The bus saves that first. Then it tells all nodes, and clients
+/// can use the keys.
 fn take_slots_over(world: &mut World, import: &Import) -> Result<(), String> {
     let requested_at = import.requested_at.unwrap_or_default();
     if world.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {

@@ -12,7 +12,7 @@ use dovetail_seam::outbound::Target;
 use dovetail_seam::poller::Endpoint;
 use std::net::SocketAddr;
 
-/// The time between two looks at the clocks of all moves.
+/// The time between two checks of the timers of all moves.
 pub(crate) const TICK: Micros = Micros::from_millis(100);
 /// The time between two `ACK`.
 pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
@@ -62,9 +62,9 @@ pub(crate) fn hide_arriving_keys(world: &mut World) {
     world.keyspace.keeps_expired = world.ctx().keeps_expired();
 }
 
-/// After a crash, this node must know which keys of other nodes it may delete. These are the `copied` ones, and those
-/// that it gives away soon: it notes them before writes are held back, because writing the file takes some time.
-/// Orphaned slots are not among them: no other node may have these keys.
+/// Records in `nodes.conf` the slots whose keys this node may delete after a crash: the `copied` slots, and those
+/// that it gives away soon. The latter are recorded before writes are held back, because writing the file takes
+/// time. Orphaned slots are left out: their keys may exist on no other node.
 fn note_copied_slots(world: &mut World, mut copied: SlotSet) {
     let leaving = world.migrations.running().filter(|job| {
         let has_all = matches!(job.stage, Stage::Following | Stage::Paused | Stage::Granted);

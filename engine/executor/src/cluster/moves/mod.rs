@@ -44,7 +44,7 @@ impl Moves {
         self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
     }
 
-    /// Something has happened that moves may have waited for.
+    /// Makes all moves due at once, because something has happened that they may have waited for.
     pub(super) const fn look_now(&mut self) {
         self.next_tick = AT_ONCE;
     }
@@ -62,7 +62,7 @@ impl Moves {
         }
     }
 
-    /// A source has sent bytes. They are executed at the end of the turn.
+    /// Keeps the bytes that a source has sent. They are executed at the end of the turn.
     pub(super) fn on_source_bytes(&mut self, world: &mut World, conn: ConnId, bytes: &[u8]) {
         if world.migrations.has_news {
             self.begin_and_end_moves(world);
@@ -92,8 +92,8 @@ impl Moves {
         }
     }
 
-    /// Continues all moves, as far as possible now. The log and the replicas have all changes of this turn, and there is no
-    /// other one before the next turn.
+    /// Continues all moves, as far as possible now. The log and the replicas have all changes of this turn, and no
+    /// further change is made before the next turn.
     pub(super) fn continue_slot_moves(&mut self, world: &mut World) {
         if self.has_no_move() || world.is_loading() {
             return;
@@ -162,7 +162,7 @@ impl Moves {
         self.hold_slots(world);
     }
 
-    /// Slots were arriving at the former primary of this node, and this node has replaced it.
+    /// Ends the imports that were running on the former primary when this node replaced it.
     fn end_inherited_jobs(&mut self, world: &mut World) {
         let copied = world.migrations.running().filter(|job| job.is_inherited);
         let copied = copied.map(|job| (job.name, job.slots.clone()));
@@ -185,11 +185,12 @@ impl Moves {
                 announce_end(world, name, Stage::Failed, why);
             }
         }
-        // The end of a move says that its keys are deleted. But this node may keep them for now.
+        // For replicas, the end of a move means that its keys are deleted. But this node may keep them for now, so
+        // announce them again.
         self.imports.announce_again(world);
     }
 
-    /// Holds back writes to the slots that need it, and lets the others go on.
+    /// Holds back writes to the slots whose export needs that, and lets writes to other slots go on.
     pub(super) fn hold_slots(&mut self, world: &mut World) {
         let mut held = HeldSlots::default();
         for export in &self.exports.all {
@@ -211,8 +212,8 @@ impl Moves {
     }
 }
 
-/// Shows the keys of slots that this node has taken over, as soon as it cannot forget this any more. The replicas learn it,
-/// too. Deletes those that it has lost again before.
+/// Makes the keys of imported slots visible as soon as `nodes.conf` records the takeover, and tells the replicas.
+/// Deletes the keys of slots that this node has lost again meanwhile.
 pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
     let adopted = world.migrations.slots.adopted();
     let Some(bus) = world.cluster.as_deref().filter(|_| !adopted.is_empty()) else {
@@ -234,8 +235,9 @@ pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
     hide_arriving_keys(world);
 }
 
-/// Ends imports that cannot succeed in a new view: this node owns the slots although the source has not given them away,
-/// or a replica has replaced the source. If that has lost its power, the connection would not tell it for a long time.
+/// Ends imports that cannot succeed in a new view: this node owns the slots although the source has not given them
+/// away, or a replica has replaced the source. If the source has lost power, its connection would look open for a
+/// long time.
 pub(super) fn fail_overtaken_imports(world: &mut World, view: &ClusterView) {
     let is_replica = |id| {
         view.nodes

@@ -1,8 +1,8 @@
-//! Tells the replicas which keys of this node belong to other nodes. Clients may not see them, and a replica that replaces this
-//! node must know that they are only copies.
+//! Tells the replicas which keys of this node belong to other nodes. Clients may not see these keys, and a replica
+//! that replaces this node must know that they are only copies.
 //!
-//! Shape: each change is announced when it happens, with the words of Valkey. A replica that begins to follow hears `MOVES`,
-//! which only Dovetail knows: all that is open or left at this moment.
+//! Shape: each change is announced when it happens, with Valkey's commands. A replica that begins to follow gets
+//! `MOVES`, which only Dovetail knows: it lists the open slots and the leftover keys at that moment.
 
 use super::import::Imports;
 use super::jobs::{write_establish, write_sync};
@@ -13,14 +13,15 @@ use dovetail_context::replication::{Replica, Stage as SyncStage};
 use dovetail_context::slot_migration::Stage;
 
 impl Imports {
-    /// Replicas begin to follow this node. They do not know what was announced before, or have forgotten it.
+    /// Announces all moves again for replicas that begin to follow this node: they have missed or forgotten earlier
+    /// announcements.
     pub(crate) fn announce_again(&self, world: &mut World) {
         if (world.replication.replicas.servers()).all(|it| it.reads_element_deadlines) {
             announce_former_moves(world);
         } else {
             announce_open_slots(world);
         }
-        // The others hear it twice, which only Dovetail allows.
+        // Replicas that were following already get the announcement twice, which only Dovetail accepts.
         let gets_snapshot = |row: &Replica| {
             let is_sent = matches!(row.stage, SyncStage::ReceivingSnapshot(_));
             is_sent || matches!(row.stage, SyncStage::WaitingForFile(_))
@@ -41,7 +42,7 @@ fn tell_replicas(world: &mut World, words: &[&[u8]]) {
     }
 }
 
-/// The slots of a job begin to arrive.
+/// Tells the replicas that the slots of the job `name` begin to arrive.
 pub(super) fn announce_import(world: &mut World, name: NodeId) {
     if let Some(job) = world.migrations.find(name)
         && world.replication.streams()
@@ -90,7 +91,8 @@ fn announce_former_moves(world: &mut World) {
     tell_replicas(world, &words);
 }
 
-/// If a replica replaces this node while slots move key by key, clients must find the keys that the other node has.
+/// Tells the replicas which slots move key by key. If a replica replaces this node, it must redirect clients to the
+/// keys that the other node has.
 fn announce_open_slots(world: &mut World) {
     let Some(bus) = world.cluster.as_deref() else {
         return;

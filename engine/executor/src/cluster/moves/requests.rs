@@ -68,7 +68,7 @@ impl SlotRequests {
         });
     }
 
-    /// Gives up requests that take too long.
+    /// Fails the requests that take too long.
     pub(super) fn check_requests(&mut self, world: &mut World) {
         let late = self.all.iter();
         let late = late.filter(|it| world.now.monotonic.minus(it.began_at) > ANSWER_TIME_MAX);

@@ -14,7 +14,8 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
     match event {
         ConnectionEvent::Open => greet_target(world, export),
         ConnectionEvent::Drained => {}
-        // It has probably taken over. Some servers tell that to all nodes only with the next heartbeat.
+        // This node has granted the slots, so the target probably owns them. Ask it now: it may not announce that
+        // before its next heartbeat.
         ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
             let target = export.target;
             if let Some(bus) = world.cluster.as_deref_mut() {

@@ -18,9 +18,9 @@ use request::{HEAD_BYTES_MAX, Parsed};
 pub(crate) use response::{Response, Status};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The maximum number of connections. One more, and the server closes one: a refused one, or else the one that has
-/// been quiet for the longest time. They fit into the descriptors that the server reserves, so visitors take none from
-/// clients.
+/// The maximum number of connections. For each further one, the server closes a refused connection, or else the one
+/// that has been quiet for longest. They fit into the descriptors that the server reserves, so visitors take none
+/// from clients.
 const CONNECTIONS_MAX: usize = 16;
 /// The time for sending a whole request.
 const REQUEST_TIME: Micros = Micros::from_secs(10);
@@ -51,7 +51,7 @@ enum Stage {
 #[derive(Debug)]
 struct Connection {
     stage: Stage,
-    /// It comes from this machine, over an address that others cannot reach.
+    /// The connection comes from this machine, over an address that other machines cannot reach.
     is_local: bool,
     /// Bytes that belong to no complete request yet.
     input: Vec<u8>,
@@ -133,7 +133,7 @@ impl HttpServer {
         }
     }
 
-    /// A visitor sends nothing more. It may still wait for a response.
+    /// Handles the end of a visitor's input. The visitor may still wait for a response.
     pub(crate) fn on_finished(&mut self, now: Micros, conn: ConnId, actions: &mut Vec<Action>) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.has_finished = true;
@@ -144,7 +144,7 @@ impl HttpServer {
         }
     }
 
-    /// The poller has this many unsent bytes of a connection.
+    /// Notes how many bytes of a connection the poller has not sent yet.
     pub(crate) fn on_unsent(&mut self, now: Micros, conn: ConnId, unsent: usize) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
@@ -213,8 +213,8 @@ impl HttpServer {
         }
     }
 
-    /// The request that waits for the longest time, or why it was refused. `None` if there is none, or if the last
-    /// response was made a moment ago.
+    /// The oldest waiting request, or why it was refused. `None` if there is none, or if the pause after the last
+    /// response is not over.
     pub(crate) fn next_request(
         &mut self,
         now: Micros,
@@ -231,7 +231,7 @@ impl HttpServer {
         None
     }
 
-    /// Makes no response for a while after one that has taken the time `cost`.
+    /// Begins the pause after a response that has taken the time `cost`.
     pub(crate) fn rest(&mut self, now: Micros, cost: Micros) {
         let pause = Micros(cost.0 * PAUSE_FACTOR).max(PAUSE_MIN);
         self.next_response = now.plus(pause);
@@ -306,7 +306,7 @@ impl HttpServer {
 }
 
 impl Connection {
-    /// Whether the poller closes it at once.
+    /// Whether the poller closes the connection at once.
     fn is_closed(&self) -> bool {
         self.stage == Stage::Closing && self.deadline == Micros::NEVER
     }

@@ -107,9 +107,9 @@ fn without_port(host: &str) -> &str {
 }
 
 impl Request {
-    /// Whether the visitor knows the server by a name that only this machine gives it: an address, `localhost`, or a name
-    /// without a dot. A web page can let its own name lead to this machine, and then read the answers through the
-    /// browser of whoever visits the page.
+    /// Whether the request's host is an IP address, `localhost`, or a name without a dot. Other names allow DNS
+    /// rebinding: a web page points its own name at this machine, and reads the responses through the user's
+    /// browser.
     pub(super) fn names_this_machine(&self) -> bool {
         let host = self.host.trim_end_matches('.');
         let address = host.trim_matches(['[', ']']);

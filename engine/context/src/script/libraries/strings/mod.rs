@@ -1,8 +1,7 @@
-//! The functions of the `string` library whose work can be far longer than their arguments, in a form that counts its
-//! steps.
+//! Interruptible versions of the `string` functions that can run very long even for short arguments.
 //!
-//! Lua's own functions for patterns cannot be interrupted, but a call of them costs less. So the prelude gives them the
-//! texts up to the length that [`quick_len`] names, and the longer ones to the functions here.
+//! Lua's own pattern functions are cheaper to call, but cannot be interrupted. So the prelude uses them for texts up
+//! to the length that [`quick_len`] returns, and the functions here, which count their steps, for longer texts.
 
 mod pattern;
 #[cfg(test)]
@@ -18,7 +17,8 @@ use std::ops::Range;
 
 /// How many steps Lua's own functions may need for one call in the worst case: about half a millisecond.
 const QUICK_STEPS: usize = 200_000;
-/// The same for a search that passes the text once. Only a long string needs so many, and then ticks come soon anyway.
+/// The step limit for a search that reads the text only once. Only a long string needs so many steps, and with long
+/// strings ticks are frequent anyway.
 const LINEAR_STEPS: usize = 8_000_000;
 
 /// The functions that the prelude uses for long texts.
@@ -53,7 +53,8 @@ pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
     Ok(repeated)
 }
 
-/// How long a text may be if a search for this pattern must be quick, whatever the text is. -1 if no text may.
+/// The longest text for which a search for this pattern is quick even in the worst case. -1 if there is no such
+/// length.
 fn quick_len(pattern: &[u8]) -> i64 {
     // The search also chooses where the match begins.
     let choices = 1 + pattern::choices(pattern);
@@ -71,7 +72,7 @@ fn quick_len(pattern: &[u8]) -> i64 {
     quick.last().map_or(-1, |len| len.cast_signed() as i64)
 }
 
-/// A number as the count that C makes of it.
+/// Converts a number to a count as Lua's C code does: it keeps 32 bits, and a negative count becomes 0.
 #[expect(clippy::cast_possible_truncation, reason = "Lua keeps 32 bits, too")]
 fn as_count(number: f64) -> usize {
     usize::try_from(truncated(number) as i32).unwrap_or(0)
@@ -154,8 +155,8 @@ fn first_match(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
     }
 }
 
-/// For `gmatch`, and for `gsub` with a function or a table: how many bytes stand before the next match that skips at
-/// least `from`, where it ends, and its captures. Nothing if there is none.
+/// Finds the next match at offset `from` or later, for `gmatch`, and for `gsub` with a function or a table. Returns
+/// its start offset, its end and its captures, or nothing.
 fn next_match(
     lua: &Lua,
     (text, pattern, from, may_anchor): (LuaString, LuaString, usize, bool),

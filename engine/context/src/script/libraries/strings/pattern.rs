@@ -34,14 +34,14 @@ struct Place {
     open: u32,
 }
 
-/// Another way to go on. `place` is behind the item that has the choice.
+/// A point to backtrack to. `place` is just after the item that can match in another way.
 struct Choice {
     place: Place,
     change: Change,
 }
 
 enum Change {
-    /// Give back a byte, if the text then does not end before this position.
+    /// Match one byte fewer, but do not go back beyond this position in the text.
     Fewer(usize),
     /// Take another byte, if it is in the class at this range of the pattern.
     More(Range<usize>),
@@ -151,7 +151,7 @@ impl<'a> Matcher<'a> {
         Ok(true)
     }
 
-    /// Takes the other way of the last choice that has one.
+    /// Backtracks to the last choice that has an alternative left. `None` if there is none.
     fn go_back(&mut self) -> mlua::Result<Option<Place>> {
         while let Some(Choice { mut place, change }) = self.choices.pop() {
             match &change {
@@ -165,7 +165,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Passes one item of the pattern. False if the text does not match it.
+    /// Matches one item of the pattern and moves past it. False if the text does not match.
     #[inline]
     fn advance(&mut self, place: &mut Place) -> mlua::Result<bool> {
         let (len, end) = match self.pattern[place.item..] {
@@ -189,7 +189,7 @@ impl<'a> Matcher<'a> {
         Ok(end.is_some())
     }
 
-    /// Passes a class of bytes, with the sign that says how many of them there may be.
+    /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`).
     #[inline]
     fn repeat(&mut self, place: &mut Place) -> mlua::Result<bool> {
         let class = self.class_at(place.item)?;
@@ -261,7 +261,7 @@ impl<'a> Matcher<'a> {
         Ok(Some(place.at))
     }
 
-    /// `%1` to `%9`: the end of the text of that capture, if it comes again.
+    /// `%1` to `%9`: matches the text of that capture again, and returns the end of the match.
     fn again(&mut self, place: &Place, digit: u8) -> mlua::Result<Option<usize>> {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
         if index >= place.captures || place.open & 1 << index != 0 {
@@ -275,7 +275,7 @@ impl<'a> Matcher<'a> {
         Ok(is_there.then_some(place.at + end - start))
     }
 
-    /// `%b`: the end of a text that begins with `first`, and has as many of `last`.
+    /// `%b`: the end of a text that begins with `first` and ends with the `last` that balances it.
     fn balanced(&mut self, at: usize, first: u8, last: u8) -> mlua::Result<Option<usize>> {
         if self.text.get(at) != Some(&first) {
             return Ok(None);
@@ -293,7 +293,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%f`: the position, if a run of bytes of the set begins there. Zero bytes stand around the text.
+    /// `%f`: returns `at` if a run of bytes of the set begins there. The text counts as surrounded by zero bytes.
     fn frontier(&self, at: usize, set: Range<usize>) -> Option<usize> {
         let is_in_set = |at| is_in(&self.pattern[set.clone()], *self.text.get(at).unwrap_or(&0));
         (!is_in_set(at.wrapping_sub(1)) && is_in_set(at)).then_some(at)
@@ -320,12 +320,12 @@ fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
     Err("malformed pattern (missing ']')")
 }
 
-/// How many items of a pattern can make a search pass the same text again, at most.
+/// An upper bound for the number of items in a pattern that can cause backtracking.
 pub(super) fn choices(pattern: &[u8]) -> usize {
     let (mut at, mut choices) = (0, 0);
     let last = pattern.iter().rposition(|byte| *byte != b')').unwrap_or(0);
     while at < pattern.len() {
-        // Nothing can fail behind the last item, so it never gives bytes back.
+        // Nothing can fail after the last item, so it never backtracks.
         let is_sign = b"*+-?".contains(&pattern[at]) && at < last;
         let is_scan = matches!(pattern[at..], [b'%', b'b' | b'0'..=b'9', ..]);
         choices += usize::from(is_sign || is_scan);

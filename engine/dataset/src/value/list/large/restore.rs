@@ -9,13 +9,13 @@ use dovetail_memory::listpack::Listpack;
 use std::ops::Range;
 
 impl List {
-    /// The data of the nodes from number `from` on as it is in memory, in order.
+    /// The nodes from number `from` on, in order and in their stored form.
     pub fn stored_nodes(&self, from: usize) -> impl ExactSizeIterator<Item = StoredNode<'_>> {
         self.nodes.range(from..).map(Node::stored)
     }
 
-    /// The next nodes from number `from` on that have at least `wanted` elements together, if there are so many. Also returns
-    /// how many elements they have.
+    /// The range of nodes from number `from` on that holds at least `wanted` elements, or all remaining nodes. Also
+    /// returns the number of elements in the range.
     pub(in crate::value) fn part(&self, from: usize, wanted: usize) -> (Range<usize>, usize) {
         let (mut end, mut elements) = (from, 0);
         for node in self.nodes.range(from..) {
