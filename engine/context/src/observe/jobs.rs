@@ -1,38 +1,38 @@
 //! The time that each kind of background work has taken.
 
-/// Work that the executor does in slices, between the requests of clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
-    /// Removing expired keys.
-    Expiry,
-    /// Evicting keys beyond those that commands evict themselves.
-    Eviction,
-    /// Compacting the databases.
-    Defrag,
-    /// Writing a snapshot without a child process.
-    Snapshot,
-    /// Computing a long result, such as that of BITOP.
-    Computation,
-    /// Sending the keys of hash slots to another node.
-    SlotExport,
-    /// Storing the keys that another node sends.
-    SlotImport,
-    /// Deleting the keys of hash slots.
-    SlotDeletion,
+/// Makes [`Job`] from rows: the variant, and its name in `INFO debug`.
+macro_rules! jobs {
+    ($($(#[$doc:meta])* $job:ident $name:literal,)*) => {
+        /// Work that the executor does in slices, between the requests of clients.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Job {
+            $($(#[$doc])* $job,)*
+        }
+
+        impl Job {
+            /// All jobs, each with its field in `INFO debug`.
+            pub const ALL: &[(Self, &str)] = &[$((Self::$job, concat!("eventloop_duration_", $name, "_sum")),)*];
+        }
+    };
 }
 
-impl Job {
-    /// All jobs, each with its field in `INFO debug`.
-    pub const ALL: [(Self, &str); 8] = [
-        (Self::Expiry, "eventloop_duration_expiry_sum"),
-        (Self::Eviction, "eventloop_duration_eviction_sum"),
-        (Self::Defrag, "eventloop_duration_defrag_sum"),
-        (Self::Snapshot, "eventloop_duration_snapshot_sum"),
-        (Self::Computation, "eventloop_duration_computation_sum"),
-        (Self::SlotExport, "eventloop_duration_slot_export_sum"),
-        (Self::SlotImport, "eventloop_duration_slot_import_sum"),
-        (Self::SlotDeletion, "eventloop_duration_slot_deletion_sum"),
-    ];
+jobs! {
+    /// Removing expired keys.
+    Expiry "expiry",
+    /// Evicting keys beyond those that commands evict themselves.
+    Eviction "eviction",
+    /// Compacting the databases.
+    Defrag "defrag",
+    /// Writing a snapshot without a child process.
+    Snapshot "snapshot",
+    /// Computing a long result, such as that of BITOP.
+    Computation "computation",
+    /// Sending the keys of hash slots to another node.
+    SlotExport "slot_export",
+    /// Storing the keys that another node sends.
+    SlotImport "slot_import",
+    /// Deleting the keys of hash slots.
+    SlotDeletion "slot_deletion",
 }
 
 /// The nanoseconds of each [`Job`].

@@ -1,9 +1,8 @@
 //! The time that background work gets in a turn.
 //!
-//! Shape: a job works in slices, one in each turn, and says how long a slice may be when the job is alone. The jobs that used
-//! up their slices in the last turn share the budget: each of `n` gets the `n`-th part of its slice. So clients wait no
-//! longer for all jobs together than for the longest one alone.
-//! Only `expiry-cycle sampled` keeps a time of its own, as in Redis.
+//! Shape: a job works in slices, one in each turn, and says how long a slice may be when the job is alone. If `n`
+//! jobs used up their slices in the last turn, each gets `1/n` of its slice. So clients wait no longer for all jobs
+//! together than for the longest one alone. Only `expiry-cycle sampled` has its own time limit, as in Redis.
 //! Invariant: each job does at least one step in its slice.
 
 use super::World;
@@ -30,7 +29,7 @@ impl Budget {
         self.busy = std::mem::take(&mut self.busy_now);
     }
 
-    /// Into how many parts the budget is divided if this job takes one.
+    /// The number of jobs that share the budget, including `job`.
     const fn shares(&self, job: Job) -> u32 {
         (self.busy | 1 << job as u32).count_ones()
     }
@@ -38,6 +37,7 @@ impl Budget {
 
 /// The work of a job in one turn. [`Self::finish`] counts its time.
 #[derive(Debug)]
+#[must_use]
 pub(crate) struct Slice {
     job: Job,
     stopwatch: Stopwatch,
@@ -68,8 +68,8 @@ impl Slice {
         }
     }
 
-    /// Limits the slice to its share of `nanos` and of `steps`. The steps end it in simulations, where the stopwatch does not
-    /// move.
+    /// Limits the slice to its share of `nanos` and of `steps`. The limit on steps ends the slice in simulations,
+    /// where the stopwatch does not move.
     pub(crate) fn limited(mut self, nanos: u64, steps: u32) -> Self {
         self.ends = self.begun + nanos / u64::from(self.shares);
         self.steps_left = self.share_of(steps);
@@ -108,10 +108,10 @@ impl Slice {
     }
 }
 
-/// When the next slice of a job may begin that pauses between its slices.
+/// The earliest time for the next slice of a job that pauses between its slices.
 ///
-/// A thread that never sleeps gets the processor late when it needs it at once, and so do the threads that share the
-/// processor with it. Without the pauses, clients would wait some milliseconds for their replies while hash slots move.
+/// The system's scheduler delays a thread that never sleeps, and also the threads that share its processor. Without
+/// the pauses, clients would wait some milliseconds for their replies while hash slots move.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pace {
     next: Micros,
@@ -128,7 +128,7 @@ impl Pace {
         now.monotonic >= self.next
     }
 
-    /// A slice of this turn has taken so many nanoseconds, and there is more to do.
+    /// Schedules the next slice after a pause. `nanos` is how long this turn's slice has taken.
     pub(crate) fn rest(&mut self, now: Now, nanos: u64) {
         self.next = now.monotonic.plus(Micros(nanos / 1_000)).plus(REST);
     }

@@ -137,7 +137,7 @@ pub(super) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     out.put("eventloop_duration_aof_sum", stats.log_nanos / 1000);
     out.put("eventloop_duration_cron_sum", stats.cron_nanos / 1000);
-    for (job, name) in Job::ALL {
+    for &(job, name) in Job::ALL {
         out.put(name, stats.jobs.nanos(job) / 1000);
     }
     out.put("eventloop_duration_max", stats.turn_us_max);
