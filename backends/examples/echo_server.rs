@@ -42,7 +42,7 @@ fn command_len(bytes: &[u8]) -> Option<usize> {
     (at <= bytes.len()).then_some(at)
 }
 
-/// The number of a header line at `at`, and where the next line starts.
+/// Parses the number in the RESP header line (`*N` or `$N`) at `at`. Returns it and the start of the next line.
 fn number(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let mut value = 0;
     let mut at = at + 1;

@@ -36,7 +36,7 @@ struct InMemory {
     step: Step,
     /// The request of the client.
     request: Vec<u8>,
-    /// The reply that it has received.
+    /// The reply that the client has received.
     reply: Vec<u8>,
 }
 
@@ -77,7 +77,7 @@ impl Poller for InMemory {
     /// Required: close the listener and keep its connections.
     fn unlisten(&mut self, _listener: ListenerId) {}
 
-    /// May stay empty if connections have no options.
+    /// May stay empty if the poller has no socket options.
     fn set_options(&mut self, _options: SocketOptions) {}
 
     /// Required for replication, `MIGRATE` and Sentinel, which open connections.
@@ -137,7 +137,7 @@ impl Poller for InMemory {
         self.reply.extend(std::mem::take(reply).to_vec());
     }
 
-    /// Required: the bytes that the kernel has refused so far.
+    /// Required: return the number of reply bytes that the kernel has not accepted yet.
     fn unsent(&self, _conn: ConnId) -> usize {
         0
     }
@@ -158,7 +158,7 @@ impl Poller for InMemory {
         Arc::new(NoWaker)
     }
 
-    /// May stay at zero; INFO shows it.
+    /// May return zeros: the counts of system calls are only shown in INFO.
     fn calls(&self) -> CallCounts {
         CallCounts::default()
     }

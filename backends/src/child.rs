@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::{fmt, io};
 
-/// Three words: keys written, private memory in bytes, time of the report.
+/// The size of a progress message. It has three `u64`: keys written, private memory in bytes, and the time.
 const MESSAGE_BYTES: usize = 24;
-/// The first word of a failure message, instead of the key count. No real count is this high.
+/// Marks a failure message: it takes the place of the key count, which is never this high.
 const FAILURE_MARK: u64 = u64::MAX;
 /// Shortest time between two progress messages.
 const PROGRESS_EVERY: Micros = Micros::from_millis(100);
@@ -31,7 +31,7 @@ const PROGRESS_EVERY: Micros = Micros::from_millis(100);
 /// at least `MEMORY_COST_FACTOR` times as long as the last one took.
 const MEMORY_EVERY: Micros = Micros::from_secs(1);
 const MEMORY_COST_FACTOR: u64 = 100;
-/// The nice value of a child for which no replica waits.
+/// The nice value of a child whose output does not go straight to a replica.
 const NICE: i32 = 5;
 /// Longest failure text that is sent.
 const FAILURE_TEXT_BYTES: usize = 2048;
@@ -42,7 +42,7 @@ const PIPE_BYTES: i32 = 1 << 20;
 /// Chunks that may wait for the event loop. When the queue is full, the pipe fills and the child blocks.
 const CHUNKS_MAX: usize = 8;
 
-/// The child of this process, if there is one.
+/// Manages the forked child that runs a job. There is at most one at a time.
 #[derive(Default)]
 pub struct Child {
     running: Option<RunningChild>,
@@ -70,7 +70,7 @@ struct RunningChild {
     failure: Option<String>,
     /// Chunks from the output pipe; `None` without one, or after its end.
     output: Option<Receiver<Vec<u8>>>,
-    /// How the process has ended. From then on its process id may belong to another process.
+    /// The exit status, once the child has ended. Its process id may then belong to another process.
     exit: Option<Result<Exit, SystemError>>,
 }
 
@@ -162,8 +162,8 @@ impl Child {
         }
     }
 
-    /// The child's last progress report, and how it ended. The end is reported once: a failure at once, and
-    /// a success after all output was taken.
+    /// Returns the child's last progress report, and its result if it has ended. The result is returned only once: a
+    /// failure immediately, a success after the caller has taken all output.
     pub fn poll_status(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         let Some(running) = &mut self.running else {
             return (ChildProgress::default(), None);
@@ -285,12 +285,13 @@ fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, wake: &dyn Fn()) {
     }
 }
 
-/// Cuts a forked child off from its parent. It keeps only the descriptors `kept` and the standard ones.
+/// Sets up a newly forked child: it dies with its parent, and closes all descriptors but `kept` and the standard
+/// ones.
 pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
     // Failures are ignored here: the child also works without these settings.
     process::die_with_parent();
     if std::os::unix::process::parent_id() != parent {
-        // The parent ended before the call above took effect, so no signal will come.
+        // The parent ended before `die_with_parent` took effect, so the kernel will not kill this child.
         process::exit_now(1);
     }
     let _ignored = signal::restore();
@@ -362,8 +363,7 @@ impl PipeReporter<'_> {
             bytes.extend_from_slice(&word.to_le_bytes());
         }
         bytes.extend_from_slice(text);
-        // The kernel writes so few bytes completely or not at all. A full pipe drops this report; the
-        // next one has newer numbers anyway.
+        // A pipe write this small is atomic. If the pipe is full, the report is lost; the next one replaces it.
         let _ignored = file::write(self.progress.as_fd(), &bytes);
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// A limit above this means "no limit": cgroup version 1 shows a huge number for that.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
-/// The limits of the control groups of this process. `None`: as much as the machine has.
+/// The cgroup limits of this process. A field is `None` if there is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
     /// Bytes of memory. When the processes of the group need more, the kernel kills one of them.
@@ -21,9 +21,9 @@ pub struct Allowance {
 /// A hierarchy of control groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hierarchy {
-    /// Version 2, for all resources.
+    /// The single hierarchy of cgroup version 2, which covers all resources.
     Unified,
-    /// Version 1, for this resource.
+    /// The cgroup version 1 hierarchy of the named controller, such as `memory`.
     Of(&'static str),
 }
 
@@ -40,7 +40,7 @@ impl Allowance {
         let (groups, mounts) = (text("proc/self/cgroup"), text("proc/self/mountinfo"));
         let least = |hierarchy, limit: fn(&Path) -> Option<u64>| {
             let folders = folders(root, &groups, &mounts, hierarchy);
-            // The limits of a group also hold for the groups in it.
+            // Take the lowest limit: the limit of a parent cgroup also applies to its children.
             folders.iter().filter_map(|folder| limit(folder)).min()
         };
         let (unified, memory, cpu) = (
@@ -79,7 +79,8 @@ fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec
     own.map(Path::to_path_buf).collect()
 }
 
-/// The mounted group and its mount point, if this line of `mountinfo` is about `hierarchy`.
+/// Parses a line of `mountinfo`. If it mounts `hierarchy`, returns the path of the mounted cgroup and the mount
+/// point.
 fn mounted(line: &str, hierarchy: Hierarchy) -> Option<(&str, &str)> {
     let (place, system) = line.split_once(" - ")?;
     let mut place = place.split(' ').skip(3);
@@ -103,7 +104,7 @@ fn memory_max(folder: &Path) -> Option<u64> {
     limits.into_iter().flatten().min()
 }
 
-/// The limit of version 1.
+/// The memory limit under cgroup version 1.
 fn memory_limit(folder: &Path) -> Option<u64> {
     number_in(&folder.join("memory.limit_in_bytes")).filter(|bytes| *bytes < UNLIMITED_BYTES)
 }

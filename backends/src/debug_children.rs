@@ -60,7 +60,7 @@ impl DebugChildren {
         }
     }
 
-    /// Forks a child, for a conversation with `client`. The child keeps the descriptor `log`.
+    /// Forks a child for the SCRIPT DEBUG session of `client`. The descriptor `log` stays open in the child.
     ///
     /// # Errors
     /// When there are too many children, or processes, memory or descriptors have run out.
@@ -117,7 +117,7 @@ impl DebugChildren {
     /// Sends bytes to the child of `client`. Does not wait: returns how many bytes the pipe had room for.
     pub fn send(&mut self, client: ConnId, bytes: &[u8]) -> usize {
         let input = self.of(client).and_then(|child| child.input.as_ref());
-        // A write fails if the pipe is full or the child has ended. The end of the child shows in its output.
+        // A write fails if the pipe is full or the child has ended. `take_output` reports the child's end.
         input.map_or(0, |input| file::write(input.as_fd(), bytes).unwrap_or(0))
     }
 
@@ -161,7 +161,7 @@ impl Drop for DebugChildren {
     }
 }
 
-/// The child's side of the conversation with its client.
+/// The pipes through which a process forked for SCRIPT DEBUG talks to its client.
 struct PipedConversation {
     input: Fd,
     output: Fd,
@@ -203,7 +203,7 @@ impl Conversation for PipedConversation {
 }
 
 impl Drop for PipedConversation {
-    /// A panic must not let the child return to the event loop.
+    /// Exits the child, so that it never returns to the event loop, not even after a panic.
     fn drop(&mut self) {
         process::exit_now(1);
     }

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 type Garbage = Box<dyn Send>;
 
-/// The thread's queue. The thread starts with the first value and runs until the process ends.
+/// The queue of the thread that frees large values. The thread starts with the first value and never ends.
 #[derive(Debug, Default)]
 pub struct Lazyfree {
     queue: Option<Sender<Garbage>>,
@@ -17,8 +17,8 @@ pub struct Lazyfree {
 }
 
 impl Lazyfree {
-    /// Queues a value to be freed. If no thread can be started, the value is freed here.
-    /// The freed memory counts for the account of the thread that made the first call.
+    /// Queues a value for the lazyfree thread, or frees it here if that thread cannot start. The freed bytes are
+    /// credited to the memory `Account` of the thread that made the first call.
     pub fn take(&mut self, garbage: Garbage) {
         if self.queue.is_none() {
             self.queue = self.start();

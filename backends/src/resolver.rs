@@ -22,12 +22,12 @@ const UNREAD_ANSWER_TTL: Micros = Micros::from_secs(60);
 /// The maximum number of lookups at the same time. Other names wait until the caller asks again.
 const LOOKUPS_MAX: usize = 16;
 
-/// The address of a host name, as far as it is known.
+/// The result of a host name lookup, which may still be pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The host name has this address.
     Address(IpAddr),
-    /// No name server knows it.
+    /// No name server knows the host name.
     Unknown,
     /// The lookup has not finished; the event loop is woken when it has.
     Pending,

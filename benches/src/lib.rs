@@ -53,13 +53,14 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// The built-in parts only.
+    /// A lab with only Dovetail's built-in parts.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an eviction policy. It replays traces like those of the server: `compare policy=lru,NAME`.
+    /// Adds an eviction policy. Traces are replayed through it as through the built-in ones: `compare
+    /// policy=lru,NAME`.
     #[must_use]
     pub fn policy(
         self,
@@ -92,8 +93,8 @@ impl Lab {
         self
     }
 
-    /// Adds a way to store the dataset: `compare persistence=aof-everysec,NAME-everysec`. The end of the value is
-    /// that of `appendfsync`, or `rdb` for snapshots without a log.
+    /// Adds a way to store the dataset: `compare persistence=aof-everysec,NAME-everysec`. The suffix after `NAME-`
+    /// is a value of `appendfsync`, or `rdb` for snapshots without a log.
     #[must_use]
     pub fn persistence(
         mut self,

@@ -1,4 +1,4 @@
-//! `dovetail-bench list`: what can be measured, and with which words.
+//! `dovetail-bench list`: prints the available benchmarks and their parameters.
 
 use anyhow::Result;
 

@@ -49,7 +49,7 @@ pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
     Ok(())
 }
 
-/// One listener and the clocks.
+/// The host for the null responder's event loop. It provides only one listener and the clocks.
 #[derive(Debug)]
 struct ListenHost {
     listeners: Vec<(ListenerId, ListenSocket)>,
@@ -84,7 +84,7 @@ struct Connection {
 }
 
 impl Default for NullResponder {
-    /// The values have 16 bytes until a SET has another length.
+    /// A responder that answers GET with 16 bytes, until a SET sends a value of another length.
     fn default() -> Self {
         Self {
             connections: Vec::new(),

@@ -16,9 +16,9 @@ use dovetail_server::{Backends, OpenLink};
 
 use crate::subjects::eviction::reference::ReferencePolicy;
 
-/// The value of the word `link` for a server without an added link.
+/// The value of the parameter `link` for a server without an added link.
 pub(crate) const NO_LINK: &str = "none";
-/// The values of the word `ack` that need no other crate.
+/// The built-in values of the parameter `ack`.
 pub(crate) const BUILT_IN_ACKS: [&str; 4] = ["async", "wait", "quorum", "all"];
 
 /// The option of [`serve`] that names an added persistence.
@@ -49,10 +49,10 @@ pub(crate) struct Own {
 }
 
 impl Own {
-    /// Adds the parts.
+    /// Registers the parts for this process.
     ///
     /// # Errors
-    /// If a name is taken, or cannot be a value of a word of `compare`.
+    /// If a name is already in use, or is not valid as the value of a parameter of `compare`.
     pub(crate) fn add(self) -> Result<()> {
         self.check_names()?;
         let set = OWN.set(self);
@@ -72,7 +72,7 @@ impl Own {
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
     }
 
-    /// Whether there are parts that only run in a server.
+    /// Whether any added part can be measured only inside a running server.
     pub(crate) fn needs_server(&self) -> bool {
         self.pollers.len() + self.persistence.len() + self.acks.len() + self.links.len() > 0
     }
@@ -100,12 +100,12 @@ pub(crate) fn added() -> &'static Own {
     OWN.get_or_init(Own::default)
 }
 
-/// All policies.
+/// All eviction policies, built-in and added.
 pub(crate) fn policies() -> impl Iterator<Item = &'static PolicyEntry> {
     POLICIES.iter().chain(&added().policies)
 }
 
-/// All pollers.
+/// All pollers, built-in and added.
 pub(crate) fn pollers() -> impl Iterator<Item = &'static PollerEntry> {
     POLLERS.iter().chain(&added().pollers)
 }

@@ -1,4 +1,4 @@
-//! The runner: one round of a subject measures every system under every load, in an order that changes.
+//! Runs one round of a benchmark: measures every system under every load, in an order that changes between rounds.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::server::systems::System;
 use crate::trace::facts::Facts;
 use crate::words::{Load, Role, Word, Words, values_of};
 
-/// Something that can be measured.
+/// A kind of benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
 pub(crate) struct Subject {
     /// The name on the command line.
@@ -28,18 +28,18 @@ pub(crate) struct Subject {
     pub(crate) words: &'static [Word],
     /// Whether the subject measures servers. Otherwise it runs in this process.
     pub(crate) has_servers: bool,
-    /// The usual number of rounds.
+    /// The default number of rounds.
     pub(crate) rounds: u32,
     /// Measures one round.
     pub(crate) measure: fn(&mut Round) -> Result<()>,
 }
 
-/// One round of a subject. The subject may change the words and the systems before it measures them.
+/// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
 pub(crate) struct Round {
     /// The subject.
     pub(crate) subject: &'static Subject,
-    /// All words with their values, including the defaults.
+    /// All parameters with their values, including the defaults.
     pub(crate) words: Words,
     /// The systems to measure.
     pub(crate) systems: Vec<System>,
@@ -57,7 +57,7 @@ pub(crate) struct Round {
     pub(crate) found: Findings,
 }
 
-/// What a round has found.
+/// The results of a round.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// A row for each system under each load.
@@ -92,7 +92,8 @@ impl Trial<'_> {
 }
 
 impl Round {
-    /// Replaces each system by one copy for each value of `word`. [`System::variant`] holds that value.
+    /// Replaces each system by one copy for each value of the parameter `word`. [`System::variant`] holds that
+    /// value.
     pub(crate) fn split_systems_by(&mut self, word: &str) {
         let mut all = Vec::new();
         for system in &self.systems {
@@ -106,7 +107,7 @@ impl Round {
         self.systems = all;
     }
 
-    /// The loads: all combinations of the values of the words. Loads that need the same data are adjacent.
+    /// All combinations of the parameters' values. Loads that need the same data are adjacent.
     pub(crate) fn loads(&self) -> Vec<Load> {
         let mut words: Vec<&Word> = self.subject.words.iter().collect();
         words.retain(|word| {
@@ -139,8 +140,8 @@ impl Round {
     }
 
     /// Like [`Self::measure_each`], but prepares all systems before it measures a load, so that their measurements
-    /// follow each other closely. If the load needs the same data as the previous one, `prepare` gets its earlier
-    /// result, such as a filled server.
+    /// follow each other closely. If the load needs the same data as the previous one, `prepare` gets what it
+    /// returned then, such as a filled server, and can reuse it.
     pub(crate) fn measure_prepared<T>(
         &mut self,
         mut prepare: impl FnMut(Trial<'_>, Option<T>) -> Result<T>,
@@ -233,7 +234,7 @@ impl Round {
         result.ok()
     }
 
-    /// Adds a detail to every row for which `value` can compute it from all rows of this round.
+    /// Adds a detail to each row of this round. `value` computes it from that row and all rows, or returns `None`.
     pub(crate) fn derive_detail(
         &mut self,
         what: &str,

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-/// Words with their values, in the order in which they were given.
+/// Parameters with their values, in the order in which they were given.
 pub(crate) type Words = Vec<(String, Vec<String>)>;
 
-/// Parses texts of the form `WORD=VALUE,VALUE`. A text with a space has one value, such as a command, and its word may be
-/// repeated.
+/// Parses parameters of the form `NAME=VALUE,VALUE`. A text with a space, such as a command, is not split at commas;
+/// to give several such values, repeat the parameter.
 pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Words> {
     let mut words = Words::new();
     for text in texts {
@@ -49,7 +49,7 @@ pub(crate) fn texts_of(words: &Words) -> Vec<String> {
     texts
 }
 
-/// The values of a word; none if the word is missing.
+/// The values of the parameter `word`; empty if it is missing.
 pub(crate) fn values_of<'a>(words: &'a Words, word: &str) -> &'a [String] {
     let found = words.iter().find(|(known, _)| known == word);
     found.map_or(&[], |(_, values)| values)
@@ -76,32 +76,32 @@ fn with_unit(value: f64) -> String {
     format!("{}{unit}", value / factor)
 }
 
-/// A word that a subject understands.
+/// The definition of a parameter that a benchmark accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Word {
     /// The text before `=`.
     pub(crate) name: &'static str,
     /// The default values, separated by commas; empty if there are none.
     pub(crate) usual: &'static str,
-    /// What the word means.
+    /// The help text of the parameter.
     pub(crate) help: &'static str,
-    /// What its values are for.
+    /// How the benchmark uses the values.
     pub(crate) role: Role,
-    /// The name of another word whose default values are dropped if this word is given.
+    /// The name of another parameter whose default values are dropped if this one is given.
     pub(crate) replaces: &'static str,
     values: Values,
 }
 
-/// What the values of a word are for.
+/// How a benchmark uses the values of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Each value has its own rows.
+    /// Each value is measured separately, and gets its own rows of results.
     Rows,
-    /// Each value has its own rows, and needs different data in the servers.
+    /// Each value gets its own rows of results, and needs different data in the servers.
     Data,
-    /// There is one value, which holds for all rows.
+    /// The parameter has one value, which applies to all rows of results.
     Setting,
-    /// The subject uses all values in each row: as systems that are compared, or as steps of a measurement.
+    /// The benchmark uses all values together: as the systems to compare, or as the steps of one measurement.
     List,
 }
 
@@ -115,7 +115,7 @@ enum Values {
 }
 
 impl Word {
-    /// A word with any text as its value.
+    /// A parameter with any text as its value.
     pub(crate) const fn text(name: &'static str, usual: &'static str, help: &'static str) -> Self {
         Self {
             name,
@@ -127,7 +127,7 @@ impl Word {
         }
     }
 
-    /// A word with a whole number above 0.
+    /// A parameter whose values are whole numbers above 0.
     pub(crate) const fn whole(name: &'static str, usual: &'static str, help: &'static str) -> Self {
         Self {
             values: Values::Whole(1.0, u32::MAX as f64),
@@ -142,7 +142,7 @@ impl Word {
             .with_role(Role::Setting)
     }
 
-    /// Allows only the numbers in a range. They may have decimals unless the word has whole numbers.
+    /// Allows only numbers from `least` to `most`. They may have decimals, unless the parameter takes whole numbers.
     pub(crate) const fn within(mut self, least: f64, most: f64) -> Self {
         self.values = match self.values {
             Values::Whole(..) => Values::Whole(least, most),
@@ -151,7 +151,7 @@ impl Word {
         self
     }
 
-    /// Allows only some names.
+    /// Allows only the values that `names` returns.
     pub(crate) const fn one_of(self, names: fn() -> Vec<&'static str>) -> Self {
         Self {
             values: Values::OneOf(names),
@@ -159,22 +159,22 @@ impl Word {
         }
     }
 
-    /// The word with other default values. `all` stands for all names that the word allows.
+    /// Sets the default values. `all` stands for all names that the parameter allows.
     pub(crate) const fn usually(self, usual: &'static str) -> Self {
         Self { usual, ..self }
     }
 
-    /// The word with another role.
+    /// Sets how the benchmark uses the values.
     pub(crate) const fn with_role(self, role: Role) -> Self {
         Self { role, ..self }
     }
 
-    /// The word as an alternative to another one.
+    /// Makes this parameter an alternative to `replaces`: giving it drops the default values of that one.
     pub(crate) const fn instead_of(self, replaces: &'static str) -> Self {
         Self { replaces, ..self }
     }
 
-    /// The names that the word allows; none if its values are numbers or any text.
+    /// The names that the parameter allows; empty if its values are numbers or any text.
     pub(crate) fn allowed_names(&self) -> Vec<&'static str> {
         match self.values {
             Values::OneOf(names) => names(),
@@ -182,7 +182,7 @@ impl Word {
         }
     }
 
-    /// The default values, which apply if the word is not given.
+    /// The default values, which apply if the parameter is not given.
     pub(crate) fn usual_values(&self) -> Vec<String> {
         let values = match self.usual {
             "all" => self.allowed_names(),
@@ -191,7 +191,7 @@ impl Word {
         values.into_iter().map(str::to_owned).collect()
     }
 
-    /// Checks values, writes each in its usual form, and drops duplicates.
+    /// Validates the values, normalizes their spelling, and drops duplicates.
     pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
         let mut checked = Vec::new();
         for text in values {
@@ -240,29 +240,29 @@ impl Word {
     }
 }
 
-/// The parameters of one row: one value for each word. The values were checked, and a missing number counts as 0.
+/// The parameters of one measurement, each with one validated value. A missing numeric parameter counts as 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
 pub(crate) struct Load(pub(crate) Vec<(String, String)>);
 
 impl Load {
-    /// The value of a word, if the load has that word.
+    /// The value of the parameter `word`, if the load has it.
     pub(crate) fn given(&self, word: &str) -> Option<&str> {
         let found = self.0.iter().find(|(known, _)| known == word);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The value of a word; empty if there is none.
+    /// The value of the parameter `word`; empty if there is none.
     pub(crate) fn text_of(&self, word: &str) -> &str {
         self.given(word).unwrap_or_default()
     }
 
-    /// The value of a word as a number.
+    /// The value of the parameter `word` as a number.
     pub(crate) fn number_of(&self, word: &str) -> f64 {
         number(self.text_of(word)).unwrap_or(0.0)
     }
 
-    /// The value of a word with whole numbers.
+    /// The value of the parameter `word` as a whole number.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -272,17 +272,17 @@ impl Load {
         self.number_of(word) as u32
     }
 
-    /// The same as a size or an index.
+    /// The value of the parameter `word` as a size or an index.
     pub(crate) fn size_of(&self, word: &str) -> usize {
         self.whole_of(word) as usize
     }
 
-    /// The value of a word with seconds.
+    /// The value of the parameter `word`, which is in seconds, as a duration.
     pub(crate) fn time_of(&self, word: &str) -> Duration {
         Duration::from_secs_f64(self.number_of(word))
     }
 
-    /// The words that `keep` selects.
+    /// A copy with only the parameters that `keep` selects.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
         Self(
             self.0
@@ -293,7 +293,8 @@ impl Load {
         )
     }
 
-    /// A name for a table, such as `get, clients 16`: numbers come after their words.
+    /// A name for a table, such as `get, clients 16`. Only numeric values are preceded by the name of their
+    /// parameter.
     pub(crate) fn short_name(&self) -> String {
         let texts = self.0.iter().map(|(word, value)| match number(value) {
             Some(_) => format!("{word} {value}"),
@@ -329,7 +330,7 @@ impl fmt::Display for Load {
     }
 }
 
-/// A command line for a shell.
+/// Joins `words` into a command line for a shell.
 pub(crate) fn shell_line(words: &[String]) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=,.:/+%@".contains(letter);
     let quoted = words.iter().map(|word| {
@@ -342,7 +343,7 @@ pub(crate) fn shell_line(words: &[String]) -> String {
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// The load of a text such as `clients=1 keys=5`.
+/// Parses a load from a text such as `clients=1 keys=5`.
 #[cfg(test)]
 pub(crate) fn load(text: &str) -> Load {
     Load::from(text.split(' ').map(str::to_owned).collect::<Vec<_>>())

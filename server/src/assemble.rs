@@ -46,7 +46,7 @@ use std::sync::Arc;
 
 /// The maximum number of connections for which the poller reserves memory at the start. It grows when there are more.
 const EXPECTED_CONNECTIONS_MAX: u32 = 1024;
-/// Random bytes of a run id.
+/// The number of random bytes in a run id.
 const RUN_ID_BYTES: usize = 20;
 
 /// Everything that is needed to create a server.
@@ -56,11 +56,11 @@ pub(crate) struct Settings {
     /// The configuration file, if there is one.
     pub(crate) config_file: Option<PathBuf>,
     pub(crate) log: Rc<Log>,
-    /// Where requests to stop come from.
+    /// Where shutdown requests come from: signals, or the program that embeds the server.
     pub(crate) stop_source: StopSource,
     /// The supervisor to notify when the server accepts clients.
     pub(crate) supervisor: Option<Supervisor>,
-    /// How to start this program again.
+    /// How this process was started, so that DEBUG RESTART can start it again.
     pub(crate) invoked: Option<Invoked>,
     /// The title of the process, if the server may change it.
     pub(crate) title: Option<Title>,
@@ -68,19 +68,19 @@ pub(crate) struct Settings {
     pub(crate) backends: Backends,
 }
 
-/// Opens a replication link. With the waker, a thread of the link wakes the event loop.
+/// Opens a replication link. A thread of the link uses the waker to wake the event loop.
 pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
 
-/// The implementations of the seams that another program can replace. The default has the built-in ones.
+/// The implementations that a program embedding the server can replace. The default has the built-in ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Backends {
     /// A poller that is used instead of the configured one.
     pub poller: Option<&'static PollerEntry>,
-    /// The table of the kinds of persistence. The configuration selects `rdb`, `aof` or `hybrid`.
+    /// The available persistence implementations. The configuration selects `rdb`, `aof` or `hybrid`.
     pub persistence: &'static [PersistenceEntry],
-    /// The table from which `replication-mode` selects a policy.
+    /// The available policies for acknowledging writes. `replication-mode` selects one.
     pub ack_policies: &'static [AckPolicyEntry],
-    /// An additional replication link, which gets the changes like the configured ones.
+    /// Opens an additional replication link, which receives all writes just as the configured links do.
     pub link: Option<OpenLink>,
 }
 
@@ -200,12 +200,12 @@ impl Assembly {
         self.sockets.waker()
     }
 
-    /// The lines for the log about memory and processor time.
+    /// The startup lines for the server's log about the available memory and processor time.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
         self.resources.report(self.engine.config())
     }
 
-    /// The line for the log that names the poller.
+    /// The startup line for the server's log that names the poller in use.
     pub(crate) fn poller_line(&self) -> String {
         format!("Poller: {}", self.chosen)
     }
@@ -223,7 +223,7 @@ impl Assembly {
     /// Runs the server until it is stopped, and removes the file of the unix socket.
     ///
     /// # Errors
-    /// When the poller fails, a switch of the poller loses the sockets, or the stored dataset cannot be
+    /// When the poller fails, the sockets are lost while switching to another poller, or the dataset cannot be
     /// loaded.
     pub(crate) fn run(self) -> Result<()> {
         let Self {
@@ -255,7 +255,7 @@ fn choose_poller(config: &Config, given: Option<&'static PollerEntry>) -> Result
     chosen.map_err(|why| anyhow!("Can't start the poller: {why}"))
 }
 
-/// An engine with all backends.
+/// Creates the engine and connects it to the host, the disk, the replication links and the cluster bus.
 fn engine(
     config: Config,
     host: ServerHost,

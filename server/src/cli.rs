@@ -27,9 +27,9 @@ pub(crate) enum Invocation {
 /// The question that a health check asks the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
-    /// Whether the server serves its data.
+    /// `--check-ready`: whether the server is ready to serve its data.
     IsReady,
-    /// Whether the server answers at all.
+    /// `--check-alive`: whether the server answers at all.
     IsAlive,
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn help() -> String {
     command_line::server::command().render_help().to_string()
 }
 
-/// The output of `--version`, in the format of Redis, which tools parse. They compare `v=` with versions of Redis.
+/// The output of `--version`, in the format of Redis, because tools parse it and compare `v=` with Redis versions.
 pub(crate) fn version_line() -> String {
     format!(
         "Dovetail {} server v={} sha=00000000:0 malloc={} bits={}",

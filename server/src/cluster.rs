@@ -1,8 +1,8 @@
-//! This process as a node of a cluster: the file `nodes.conf`, and the cluster bus that is made from it.
+//! Runs this process as a cluster node: reads and writes `nodes.conf`, and creates the cluster bus from it.
 //!
 //! Invariant: a running node holds a lock on its file, so no other process can be the same node. A new file is
-//! locked before it is renamed, so there is no moment without a lock. Redis and Valkey lock their file as well, so
-//! they cannot start as a running node either.
+//! locked before it is renamed, so there is no moment without a lock. Redis and Valkey use the same lock, so they
+//! cannot start with the file of a running node either.
 //! Shape: a thread writes each new version into a journal file, while the event loop goes on. That takes the disk a
 //! fraction of a millisecond. Then another thread replaces `nodes.conf`; the next version does not wait for that.
 
@@ -26,24 +26,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// The delay between writing a version to the journal and replacing `nodes.conf`. It keeps the replacement from
-/// competing with the replies that have waited for the journal, and lets it skip versions in a burst of changes.
+/// The delay between writing a version to the journal and replacing `nodes.conf`. It lets the replies that waited
+/// for the journal go out first, and merges a burst of changes into one replacement.
 const REPLACEMENT_DELAY: Micros = Micros::from_millis(2);
 
-/// The log and the files of this process, for the cluster bus.
+/// Gives the cluster bus access to the server's log, `nodes.conf` and its journal.
 #[derive(Debug)]
 struct NodeHost {
     log: Rc<Log>,
-    /// The thread of this disk writes only the journal, so the journal waits for no other job.
+    /// Runs the writes to the journal in a thread of their own, so that they wait for no other disk job.
     journal_disk: Box<dyn Disk + Send>,
-    /// The thread of this disk replaces `nodes.conf`.
+    /// Runs the replacements of `nodes.conf` in a background thread.
     node_disk: Box<dyn Disk + Send>,
     path: PathBuf,
     files: Arc<Files>,
     journal: Journal,
-    /// The results of both threads. A result without a version is from a replacement of `nodes.conf`.
+    /// The channel for the results of both disk threads. A result without a version is from replacing `nodes.conf`.
     results: (Sender<Finished>, Receiver<Finished>),
-    /// The bus waits for a result.
+    /// Whether the cluster bus is waiting for a save to finish.
     is_saving: bool,
     /// Why `nodes.conf` could not be replaced. The reason is kept until the bus has asked for it.
     failure: Option<HostError>,
@@ -52,7 +52,7 @@ struct NodeHost {
     is_failing: bool,
 }
 
-/// The version that the bus has saved, and the result of the job.
+/// The result of a disk job, with the version if the cluster bus requested the save.
 type Finished = (Option<Arc<Version>>, Done);
 
 impl NodeHost {
@@ -118,7 +118,7 @@ impl NodeHost {
             && let Some(closing) = self.journal.closing_record()
         {
             self.journal_disk.start_job(Box::new(move || {
-                // A failure is harmless: the previous record has the same text as `nodes.conf`.
+                // A failure is harmless: the journal's previous record has the same text as `nodes.conf`.
                 let _ignored = files.close(&closing);
             }));
         }
@@ -133,7 +133,7 @@ impl ClusterHost for NodeHost {
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         self.journal_disk.finish_jobs();
         self.node_disk.finish_jobs();
-        // Discard the results of the threads: the version that is saved now supersedes theirs.
+        // Discard the results of the background saves: the version that is saved now supersedes them.
         let _ignored = self.finished_save();
         (self.is_saving, self.failure) = (false, None);
         let version = self.journal.next(text);
@@ -184,10 +184,10 @@ pub(crate) struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// Opens the file of the node. `None` if `config` describes no node of a cluster.
+    /// Locks and reads `nodes.conf`. `None` if `cluster-enabled` is off.
     ///
     /// # Errors
-    /// When the file is damaged, or another process is this node.
+    /// When the file is damaged, or another process has locked it.
     pub(crate) fn open(config: &Config, log: &Rc<Log>) -> Result<Option<Self>> {
         if !config.cluster.cluster_enabled {
             return Ok(None);

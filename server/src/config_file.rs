@@ -24,7 +24,7 @@ pub(crate) struct Loaded {
     pub(crate) file: Option<PathBuf>,
 }
 
-/// Reads the configuration from all `sources`. Also changes to the working directory in `dir`.
+/// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says.
 ///
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
@@ -37,8 +37,8 @@ pub(crate) fn load(sources: &Sources) -> Result<Loaded> {
     load_into(config, sources, catalog, &mut |_| Ok(()))
 }
 
-/// Like [`load`], but starts with other defaults. The rules of users may name the commands of `catalog`. `take` gets
-/// all lines first, and blanks those that it handles itself.
+/// Like [`load`], but starts with other defaults, and checks ACL rules against the commands in `catalog`. `take`
+/// gets all lines first, and blanks those that it handles itself.
 ///
 /// # Errors
 /// Those of [`load`], and those of `take`.
@@ -137,7 +137,7 @@ pub(crate) fn write_acl_file(path: &[u8], text: &[u8]) -> Result<(), HostError> 
 #[derive(Debug)]
 struct SourceFiles {
     commands: CommandTable,
-    /// The commands, as ACL rules name them.
+    /// The commands against which the ACL rules of `user` lines are checked.
     catalog: Catalog,
     /// Paths and texts of the files read so far, for error messages.
     read: Vec<ReadFile>,
@@ -320,10 +320,10 @@ pub(crate) fn replace(
     sync_folder(path)
 }
 
-/// Makes changes of file names durable in the folder of the file at `path`.
+/// Syncs the folder that contains `path`, so that a rename in it survives a power loss.
 ///
 /// # Errors
-/// Those of the system.
+/// When a system call fails.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     match File::open(folder)?.sync_all() {

@@ -13,18 +13,18 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 
-/// The report of a server that clients can connect to.
+/// The message through which the daemon tells the waiting parent process that clients can connect.
 const STARTED: &[u8] = b"\0";
 
-/// The pipe to the process that waits for the start of this server; empty if no process waits.
+/// The pipe to the parent process that waits for this daemon to start; `None` if no process waits.
 #[derive(Debug, Default)]
 pub(crate) struct Launcher(RefCell<Option<File>>);
 
 impl Launcher {
-    /// Continues in the background, without a terminal. Must be called before any thread is started.
+    /// Forks and continues in the background, without a terminal. Must be called before any thread is started.
     ///
     /// # Errors
-    /// When the process cannot be copied.
+    /// When the fork fails.
     pub(crate) fn daemonize() -> Result<Self, SystemError> {
         let (report, to) = process::pipe(PipeMode::Blocking)?;
         if let Forked::Parent(_) = process::fork()? {
@@ -53,7 +53,7 @@ impl Launcher {
     }
 }
 
-/// Waits for the report of the server. Returns the exit code.
+/// Waits in the parent process until the daemon reports success or failure. Returns the exit code.
 fn await_start(report: Fd) -> i32 {
     let mut text = Vec::new();
     let why = match File::from(report).read_to_end(&mut text) {

@@ -28,7 +28,7 @@ pub(crate) fn is_entrypoint(program: &OsStr) -> bool {
     program.as_bytes().ends_with(b"dovetail-entrypoint")
 }
 
-/// The program that `arguments` ask for. They do not include the name of this program.
+/// Decides which program the container's `arguments` ask for. They do not include the name of this program.
 pub(crate) fn wanted(arguments: Vec<OsString>) -> Wanted {
     let with_name = |name: &str, rest: &[OsString]| {
         let words = [&[OsString::from(name)], rest].concat();

@@ -22,10 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of replies that are read.
 const REPLY_BYTES_MAX: u64 = 1 << 16;
 
-/// Asks the server that `server` would start.
+/// Runs a health check against the running server that has the command line `server`.
 ///
 /// # Errors
-/// With the reason, when the answer is no.
+/// With the reason, when the check fails.
 pub(crate) fn check(question: Question, server: Invocation) -> Result<()> {
     let server = match server {
         Invocation::Server(sources) if sources == Sources::default() => {
@@ -46,7 +46,7 @@ pub(crate) fn check(question: Question, server: Invocation) -> Result<()> {
     }
 }
 
-/// Why clients should not be sent to the server yet.
+/// Why the server is not ready for clients; `None` if it is ready.
 fn obstacle(answer: &Answer) -> Option<&str> {
     let refusal = answer.pong.strip_prefix('-');
     let is_unready = |text: &&str| text.starts_with("LOADING") || text.starts_with("MASTERDOWN");

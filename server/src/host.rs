@@ -57,17 +57,17 @@ pub(crate) enum StopSource {
     Flag(Arc<AtomicBool>),
 }
 
-/// The process, as the engine sees it.
+/// Implements the engine's `Host`: its access to the operating system and the process.
 #[derive(Debug)]
 pub(crate) struct ServerHost {
     pub(crate) log: Rc<Log>,
     /// The listening sockets.
     pub(crate) listeners: Rc<RefCell<Listeners>>,
-    /// The source of the keyspace's memory.
+    /// Allocates the memory pages of the keyspace.
     pub(crate) pages: Rc<MappedPages>,
     /// Counts the memory of the engine and its threads.
     pub(crate) account: Account,
-    /// Where requests to stop come from.
+    /// Where shutdown requests come from: signals, or the program that embeds the server.
     pub(crate) stop_source: StopSource,
     /// Absolute path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
@@ -91,7 +91,7 @@ pub(crate) struct ServerHost {
     pub(crate) loading_reports: LoadingReports,
     /// The memory and processor time that the process may use.
     pub(crate) resources: Resources,
-    /// How to start this program again; `None` if that is not possible.
+    /// How this process was started, for DEBUG RESTART; `None` if it cannot be started again.
     pub(crate) invoked: Option<Invoked>,
     /// The title of the process, if the server may change it.
     pub(crate) title: Option<Title>,
@@ -191,10 +191,10 @@ pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
     received
 }
 
-/// Starts a thread that exits at the second SIGINT, because the event loop may be saving the dataset for minutes.
+/// Starts a thread that ends the process at the second SIGINT. The event loop cannot: it may be saving for minutes.
 fn await_second_interrupt(log: Log) {
     let thread = std::thread::Builder::new().name("interrupt".to_owned());
-    // If the thread cannot start, the third signal still ends the process.
+    // If the thread cannot start, a third SIGINT still ends the process.
     drop(thread.spawn(move || {
         while !signal::has_interrupt() {
             clock::sleep_for(Micros::from_millis(50));
@@ -342,7 +342,8 @@ impl Host for ServerHost {
         self.raise_descriptors(config)?;
         let maxmemory = config.memory.maxmemory;
         if maxmemory.is_auto && maxmemory.bytes == 0 {
-            // `maxmemory auto` was set just now. The limits of a container may have changed since the start.
+            // `maxmemory auto` was just set. Read the limits again: those of a container may have changed since the
+            // start.
             self.resources = Resources::now();
         }
         self.resources.choose(config);
@@ -442,7 +443,7 @@ impl Host for ServerHost {
     fn on_loading(&mut self, loaded: u64, total: u64) {
         if let Some(supervisor) = &self.supervisor {
             let now = clock::monotonic();
-            // Ignore a failure here: it is logged when the server reports that it is ready.
+            // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
             let _ignored = self
                 .loading_reports
                 .report(supervisor, now, (loaded, total));
@@ -522,10 +523,10 @@ impl Host for ServerHost {
         }
         self.child.kill();
         self.debug_children.end_all();
-        // With `io_uring` the listeners would stay open for some milliseconds, and keep the ports in use.
+        // Shut the listeners down first: `io_uring` would keep their ports in use for some milliseconds.
         self.listeners.borrow().refuse_connections();
         let error = invoked.run_again(pause);
-        // The server cannot continue, because it has stopped accepting clients.
+        // The restart has failed, and the listeners are shut down already, so the server must exit.
         let line = format!("Can't start again: {}", config_file::reason(&error));
         self.log.line(log_event::RESTART_FAILED, &line);
         system::exit_now(1)
@@ -564,10 +565,10 @@ pub(crate) fn resolve(resolver: &mut Resolver, name: &str, port: u16) -> Lookup 
     }
 }
 
-/// The process, as the event loop sees it.
+/// Gives the event loop access to the process, such as its clock, listeners and certificates.
 #[derive(Debug)]
 pub(crate) struct ServerLoopHost {
-    /// Shows that the event loop is not blocked.
+    /// Tells the watchdog that the event loop is not blocked.
     pub(crate) heartbeat: Heartbeat,
     pub(crate) log: Rc<Log>,
     /// The listening sockets.

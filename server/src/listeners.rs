@@ -1,7 +1,6 @@
-//! The listening sockets. At startup and at a change of the configuration, either all new ones are opened or
-//! nothing changes.
+//! The listening sockets. At startup and on CONFIG SET, either all new sockets are opened or nothing changes.
 //!
-//! Invariant: the listeners here are the ones that the poller has, or gets after this turn.
+//! Invariant: the poller watches exactly these listeners, at the latest after the current turn.
 
 use crate::config_file::reason;
 use crate::log::Log;
@@ -17,17 +16,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsFd as _, RawFd};
 use std::path::PathBuf;
 
-/// How many times the start retries an address in use, and the pause before each retry. After a server with
-/// `io_uring` was killed, the kernel closes its sockets with a delay. A supervisor may start the next server
-/// before that.
+/// How often startup retries an address that is in use, and the pause before each retry. The kernel closes the
+/// sockets of a killed `io_uring` server with a delay, and a supervisor may start the next server before that.
 const RETRIES: u32 = 650;
 const RETRY_PAUSE: Micros = Micros::from_millis(3);
 
-/// The lowest number of a listener's descriptor. The kernel closes the highest descriptors of a killed process first,
-/// and new connections must be refused before the old ones are closed. `select` watches numbers below 1024 only.
+/// The lowest descriptor number for a listener. The kernel closes the highest descriptors of a killed process first,
+/// so a disconnected client cannot reconnect to the dying server. `select` needs numbers below 1024.
 const DESCRIPTOR_MIN: RawFd = 1000;
 
-/// The groups of this machine.
+/// The file that maps group names to numbers, for `unixsocketgroup`.
 const GROUPS: &str = "/etc/group";
 
 /// Why the listeners cannot be opened.
@@ -97,8 +95,8 @@ impl Bind {
         }
     }
 
-    /// Whether the start may continue without this address. It may if the kernel does not support the address
-    /// family, even if the address is required.
+    /// Whether the server may start without this address after `fault`. An unsupported address family is always
+    /// skipped, even if the address is required.
     fn may_be_skipped(&self, fault: SystemError) -> bool {
         sys::is_unsupported_family(fault)
             || self.need == Need::Optional && sys::is_missing_address(fault)
@@ -139,7 +137,7 @@ struct Listener {
 #[derive(Debug)]
 struct UnixListener {
     id: ListenerId,
-    /// The file is removed together with the listener, so that clients see at once that no server listens.
+    /// Dropping the listener removes the socket file, so that clients see at once that no server listens.
     _file: SocketFile,
     /// A duplicate of the poller's descriptor.
     socket: Fd,
@@ -185,7 +183,7 @@ struct ListenerChange {
 struct Port<'a> {
     /// The directive that sets the port.
     directive: &'static str,
-    /// 0: the server does not listen.
+    /// The port number; 0 if the server does not listen on this port.
     number: u16,
     purpose: ListenerPurpose,
     /// The addresses of this machine to listen on.
@@ -197,9 +195,9 @@ struct Port<'a> {
 struct NewListener {
     addr: SocketAddr,
     purpose: ListenerPurpose,
-    /// For the poller.
+    /// The socket that is handed to the poller.
     listen_socket: ListenSocket,
-    /// A duplicate, for setting options.
+    /// A duplicate descriptor of the socket, for setting options.
     duplicate: Fd,
 }
 
@@ -304,7 +302,7 @@ impl Listeners {
             });
             self.new_sockets.push((id, new.listen_socket));
         }
-        // Stop sharing the new addresses too, so that another server cannot listen on them.
+        // Turn address sharing off on the new sockets too, so that no other server can listen on their addresses.
         self.set_sharing(Sharing::Exclusive);
         Ok(closed)
     }
@@ -342,7 +340,7 @@ impl Listeners {
         Ok(change)
     }
 
-    /// Opens the missing listeners of one port.
+    /// Opens a listener for each address of `port` that has none yet.
     fn open_missing_on(
         &self,
         port: &Port<'_>,
@@ -421,10 +419,10 @@ impl Listeners {
     }
 }
 
-/// The ports on which `config` lets the server listen.
+/// The ports for clients, TLS clients, the cluster bus and metrics.
 ///
 /// # Errors
-/// When this server cannot be a node of a cluster with its ports.
+/// When cluster mode is on, and `config` gives no valid port for the cluster bus.
 fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
     let (network, tls) = (&config.network, &config.tls);
     let port = |directive, number, purpose, bind| Port {
@@ -465,7 +463,7 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
     ])
 }
 
-/// Another descriptor of a listening socket, with a high number if the limit of the process allows that.
+/// Duplicates the descriptor of a listening socket, with a high number if the descriptor limit allows that.
 fn duplicate(socket: &Fd) -> Result<Fd, SystemError> {
     let high = socket::duplicate(socket.as_fd(), DESCRIPTOR_MIN);
     high.or_else(|_| socket::duplicate(socket.as_fd(), 0))

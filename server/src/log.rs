@@ -1,7 +1,7 @@
-//! The log: one line per event, in the configured format and from the configured level on.
+//! The server's log: one line per event, in the configured format, for events at `loglevel` or above.
 //!
-//! Shape: each line is written with one system call, so that lines of several processes in one file do not
-//! mix. Nothing is buffered.
+//! Shape: each line is written with one system call, so that lines of several processes in one file do not mix.
+//! Nothing is buffered.
 //! Not here: the report after a panic, which must work without the log (`panic.rs`).
 
 use crate::syslog::Syslog;
@@ -24,7 +24,7 @@ pub(crate) const MONTHS: [&str; 12] = [
 /// The role of the process. Lines in the format of Redis show it as a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The process reads its configuration; `C`.
+    /// The process is still reading its configuration; shown as `C`.
     Starting,
     /// A primary; `M`.
     Primary,
@@ -44,7 +44,7 @@ impl Role {
         }
     }
 
-    /// The name in the other formats.
+    /// The name of the role in the logfmt and JSON formats.
     const fn name(self) -> &'static str {
         match self {
             Self::Starting => "starting",
@@ -163,12 +163,12 @@ impl Log {
         self.present.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locked only for a moment, too.
+    /// Locks the shared log file. The lock is always held only briefly.
     fn file(&self) -> MutexGuard<'_, Option<Arc<LogFile>>> {
         self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same log for another thread. Its lines follow all later changes of level, format and role.
+    /// A handle to this log for another thread. Later changes of level, format and role apply to it too.
     pub(crate) fn for_thread(&self) -> Self {
         Self {
             path: self.path.clone(),
@@ -188,7 +188,7 @@ impl Log {
         self.path.as_deref()
     }
 
-    /// Whether lines have the format of Redis. In the other formats, a logo would break parsers.
+    /// Whether `log-format` is `legacy`. Only then may the logo be printed: it would break parsers of other formats.
     pub(crate) fn is_classic(&self) -> bool {
         self.present().line_format.format == LogFormat::Legacy
     }
@@ -368,7 +368,7 @@ fn time_text(entry: &Entry<'_>, line_format: LogTimestamp) -> String {
     }
 }
 
-/// The text for a quoted logfmt value. The format has no escapes, so quotes and control characters are
+/// Prepares `text` for a quoted logfmt value. The format has no escapes, so quotes and control characters are
 /// replaced.
 fn logfmt_text(text: &str) -> String {
     text.chars()

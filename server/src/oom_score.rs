@@ -41,7 +41,7 @@ impl OomScore {
         Ok(())
     }
 
-    /// Sets the score of a child process, from inside of it. The child works with any score, so a failure is
+    /// Sets the score of a child process; the child itself calls this. It works with any score, so a failure is
     /// ignored.
     pub(crate) fn apply_to_child(self, config: &Config) {
         let score = self

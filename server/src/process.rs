@@ -106,7 +106,7 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
 /// Raises the limit of open descriptors when `maxclients` is changed at runtime.
 ///
 /// # Errors
-/// The highest possible `maxclients`.
+/// When the system allows too few descriptors; the error is the highest possible `maxclients`.
 pub(crate) fn raise_descriptors(maxclients: u32) -> Result<(), u32> {
     let wanted = u64::from(maxclients) + u64::from(RESERVED_DESCRIPTORS);
     match system::raise_descriptor_limit(wanted) {
@@ -130,8 +130,8 @@ pub(crate) fn apply_kernel_settings(config: &Config) {
     system::set_timer_slack(TIMER_SLACK_NANOS);
     let huge_pages = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
     let is_unasked = huge_pages.is_ok_and(|text| text.contains("[always]"));
-    // With the system setting `madvise`, only the key table uses huge pages, which is wanted. Disable them only
-    // where the system uses them for all memory.
+    // Disable huge pages only if the system setting is `always`. With `madvise`, only the key table uses them, as
+    // intended.
     if config.process.disable_thp && is_unasked {
         system::set_transparent_huge_pages(HugePages::Never);
     }
@@ -167,7 +167,7 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
         let tried = sets.len();
         sets.retain(|(other, _)| *other != part);
         if sets.len() == tried {
-            // The system cannot even report which CPUs the process may use.
+            // The error is about none of the CPU lists: the system cannot report the usable CPUs, so pin nothing.
             sets.clear();
         }
         let name = lists.iter().find(|(_, other, _)| *other == part);

@@ -1,4 +1,4 @@
-//! The log through which changes travel to other servers (`replication-log`).
+//! Opens the external log that carries writes to other servers (`replication-log`).
 
 use anyhow::Result;
 use dovetail_backends::sys::eventfd::Waker;
@@ -6,10 +6,10 @@ use dovetail_config::Replication;
 use dovetail_seam::replication::ReplicationLink;
 use std::sync::Arc;
 
-/// The links that the configuration asks for.
+/// Opens the replication links that the configuration asks for.
 ///
 /// # Errors
-/// When the address is invalid, or this program was built without the client for it.
+/// When the address is invalid, or this program was built without the client library for it.
 pub(crate) fn open(
     config: &Replication,
     waker: &Arc<Waker>,

@@ -60,19 +60,20 @@ impl Resources {
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
             let share = all / 100 * percent(config);
-            // 0 would be no limit.
+            // Use at least 1 MiB, because 0 would mean no limit.
             config.memory.maxmemory.bytes = (share / MIB).max(1) * MIB;
         }
         if let MemoryOrPercent::Auto(clients) = &mut config.limits.maxmemory_clients {
             *clients = match config.memory.maxmemory.bytes {
                 0 => all / 4,
-                // If `maxmemory` leaves nothing, clients still need some memory.
+                // Clients get half of what `maxmemory` leaves, but at least a sixteenth of all memory.
                 bytes => (all.saturating_sub(bytes) / 2).max(all / 16),
             };
         }
     }
 
-    /// The lines for the log: the resources of the server, and the limits that follow from them.
+    /// The lines for the server's log about the available memory and processor time, and the limits derived from
+    /// them.
     pub(crate) fn report(&self, config: &Config) -> Vec<(LogEvent, String)> {
         let memory = memory_text(self.memory_bytes() / MIB * MIB);
         let source = match self.limit() {
@@ -111,7 +112,7 @@ impl Resources {
     }
 }
 
-/// Whether snapshots or the log are written while clients change data.
+/// Whether persistence is on: `appendonly` is set, or there are save points.
 fn saves(config: &Config) -> bool {
     config.persistence.appendonly || !config.persistence.save.0.is_empty()
 }

@@ -43,16 +43,16 @@ impl Invoked {
         })
     }
 
-    /// Checks that the program is still there.
+    /// Checks that the program's executable still exists.
     ///
     /// # Errors
-    /// Those of the system.
+    /// The error of the system call.
     pub(crate) fn check(&self) -> io::Result<()> {
         std::fs::metadata(&self.program).map(drop)
     }
 
-    /// Replaces the program that runs, which closes all its files and connections. The new one waits for `pause`
-    /// first. Returns only if that fails.
+    /// Executes the program again in this process, which closes all files and connections. The new program waits for
+    /// `pause` first. Returns only on failure.
     pub(crate) fn run_again(&self, pause: Micros) -> io::Error {
         let mut command = Command::new(&self.program);
         match pause.as_millis() {

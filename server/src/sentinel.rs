@@ -42,7 +42,7 @@ const SIMULATED_FAILURE: i32 = 99;
 const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Leave this setting out; clients can \
     log in with AUTH.";
 
-/// Reads the configuration of a sentinel: the `sentinel` directives, and those of every server.
+/// Reads the configuration of a sentinel: the `sentinel` directives, and the ordinary server directives.
 ///
 /// # Errors
 /// With the full text for standard error.
@@ -174,7 +174,7 @@ impl SentinelProcess {
     }
 }
 
-/// The process, as the sentinel sees it.
+/// Implements `SentinelHost`: the sentinel's access to the operating system and the process.
 struct HostProcess {
     log: Rc<Log>,
     resolver: Resolver,

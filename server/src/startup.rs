@@ -36,7 +36,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     main_with(arguments, Backends::default())
 }
 
-/// Like [`main`], with other implementations of the seams. Another program can run its own implementations this way.
+/// Like [`main`], but with the given `backends`. Another program can plug in its own poller or persistence this way.
 #[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
     let words: Vec<OsString> = arguments.into_iter().collect();
@@ -289,7 +289,8 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     }
 }
 
-/// The setting that would let clients on other machines connect, if they cannot yet.
+/// If only local clients can connect, the setting that would let in clients on other machines, for a hint in the
+/// log.
 fn remedy_for_others(config: &Config) -> Option<&'static str> {
     let this_machine = Config::default().network.bind;
     if config.network.port == 0 {

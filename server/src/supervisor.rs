@@ -78,7 +78,7 @@ impl Supervisor {
         }
     }
 
-    /// The name in INFO.
+    /// The name of the supervisor, as INFO shows it.
     pub(crate) const fn word(&self) -> &'static str {
         match self {
             Self::Unsupervised => "no",

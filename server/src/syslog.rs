@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// The socket of the system's log.
 const SOCKET: &str = "/dev/log";
 
-/// The way to the system's log.
+/// The connection to syslog.
 #[derive(Debug)]
 pub(crate) struct Syslog {
     socket: UnixDatagram,
@@ -51,7 +51,7 @@ impl Syslog {
         })
     }
 
-    /// Sends a line. The system's log may restart at any time, so its socket is looked up each time.
+    /// Sends a line. Syslog may restart at any time, so the path of its socket is looked up for each line.
     pub(crate) fn send(&self, level: LogLevel, time: &LocalTime, text: &str) {
         let line = self.line(level, time, std::process::id(), text);
         let _missed = self.socket.send_to(line.as_bytes(), &self.path);
@@ -90,7 +90,7 @@ const fn facility_number(facility: SyslogFacility) -> u8 {
     }
 }
 
-/// The severities warning, notice, informational and debug.
+/// The syslog severity number for a log level: warning, notice, informational or debug.
 const fn severity(level: LogLevel) -> u8 {
     match level {
         LogLevel::Warning => 4,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A new, empty folder, which is removed in the end.
+/// A new, empty folder. Dropping the value removes it.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {

@@ -1,7 +1,8 @@
-//! The certificates in use: reads them at the start, after CONFIG SET, and when their files change. Logs why encrypted
-//! connections fail.
+//! The TLS certificates in use: reads them at the start, after CONFIG SET, and when their files change. Logs why
+//! encrypted connections fail.
 //!
-//! Invariant: the certificates in use were complete and consistent when they were read. Wrong new files change nothing.
+//! Invariant: the certificates in use were complete and consistent when they were read. Invalid new files are
+//! ignored.
 
 use crate::log::Log;
 use dovetail_backends::tls::{Credentials, Peer, TlsHost};
@@ -17,25 +18,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// the log otherwise.
 const FAILURES_EVERY: Micros = Micros::from_secs(1);
 
-/// The part that logs the failure of an outgoing connection.
+/// Who logs the TLS failure of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutgoingFailures {
-    /// The machine does.
+    /// The `Machine` that opened the connection logs the failure.
     LoggedByMachine,
-    /// This module does.
+    /// The TLS module logs the failure.
     LoggedHere,
 }
 
-/// The certificates in use. The event loop, the machine and the I/O threads share them.
+/// The certificates in use. The event loop, the engine or sentinel, and the I/O threads share them.
 pub(crate) struct ServerTls(Mutex<State>);
 
 struct State {
     log: Log,
     outgoing: OutgoingFailures,
-    /// The directives from which the certificates were made.
+    /// The `tls-*` directives with which the current certificates were loaded.
     settings: Tls,
     credentials: Option<Arc<Credentials>>,
-    /// Why the present files cannot be used. Logged once, not at every check.
+    /// Why the certificate files on disk cannot be used. It is stored so that it is logged once, not at every check.
     problem: Option<String>,
     now: Micros,
     /// When to look for changed files.
@@ -79,7 +80,7 @@ impl ServerTls {
         Ok(Arc::new(Self(Mutex::new(state))))
     }
 
-    /// Uses the certificates that `settings` names from now on. Reads files again that have changed.
+    /// Switches to the certificates that `settings` names, and rereads files that have changed.
     ///
     /// # Errors
     /// With the text for the client. The former certificates stay in use.
@@ -87,7 +88,7 @@ impl ServerTls {
         self.state().apply(settings)
     }
 
-    /// Whether the event loop must be able to encrypt.
+    /// Whether TLS is enabled, so that the event loop must support encrypted connections.
     pub(crate) fn is_on(&self) -> bool {
         self.state().credentials.is_some()
     }
@@ -117,7 +118,7 @@ impl State {
         Ok(())
     }
 
-    /// Logs why certificates cannot be used, unless the last refusal had the same reason.
+    /// Logs why certificates cannot be used, unless the reason is the same as last time. Returns it as an error.
     fn refuse(&mut self, why: String) -> HostError {
         if self.credentials.is_some() && self.problem.as_ref() != Some(&why) {
             let line =

@@ -30,7 +30,7 @@ impl Heartbeat {
     }
 }
 
-/// The thread that watches the event loop, while there is a period.
+/// The thread that detects a blocked event loop. It runs only while `watchdog-period` is not 0.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     heartbeat: Heartbeat,
@@ -51,10 +51,10 @@ impl Watchdog {
         }
     }
 
-    /// Watches with this period from now on; 0 stops the watchdog.
+    /// Sets the period from now on; 0 stops the watchdog.
     ///
     /// # Errors
-    /// When the system starts no thread.
+    /// When the thread cannot be started.
     pub(crate) fn set_period(&mut self, period_ms: u32, log: &Log) -> io::Result<()> {
         if period_ms == self.period_ms {
             return Ok(());

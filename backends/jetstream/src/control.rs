@@ -19,7 +19,7 @@ struct Reports {
 /// The state that the engine and the JetStream thread share.
 pub(crate) struct Control {
     reports: Mutex<Reports>,
-    /// `None` when the server ends.
+    /// The replication role of the server. `None` when the server shuts down.
     role: watch::Sender<Option<LinkRole>>,
     waker: Arc<dyn Wake>,
 }
@@ -59,23 +59,24 @@ impl Control {
         self.role.send_replace(role);
     }
 
-    /// Waits until the server is a primary or, without `is_primary`, a replica. Also returns if the server shuts
+    /// Waits until the server is a primary (if `is_primary`) or a replica (if not). Also returns if the server shuts
     /// down.
     pub(crate) async fn until_primary(&self, is_primary: bool) {
         let mut changes = self.role.subscribe();
         let is_reached = |role: &Option<LinkRole>| {
             role.is_none_or(|role| (role != LinkRole::Replica) == is_primary)
         };
-        // The sender lives as long as this.
+        // This cannot fail: `self` owns the sender of the channel.
         let _always = changes.wait_for(is_reached).await;
     }
 
-    /// Whether the server may lack changes that it has written to the log.
+    /// Whether this primary may have lost changes that it wrote to the log, and so must compare its data with the
+    /// log.
     pub(crate) fn must_compare(&self) -> bool {
         *self.role.borrow() == Some(LinkRole::ReturnedPrimary)
     }
 
-    /// Whether the server ends.
+    /// Whether the server is shutting down.
     pub(crate) fn has_ended(&self) -> bool {
         self.role.borrow().is_none()
     }
@@ -97,7 +98,7 @@ impl Control {
         self.lock().status.sequence = sequence;
     }
 
-    /// Reports a problem in INFO, and in the log of the server if it is a new one.
+    /// Shows a problem in INFO. Also writes it to the server's log, unless it is the same as the last problem.
     pub(crate) fn report_problem(&self, state: &'static str, problem: String) {
         let mut reports = self.lock();
         let status = &mut reports.status;
@@ -135,7 +136,7 @@ impl Control {
         task
     }
 
-    /// The next connection to the engine.
+    /// Takes the next connection that the engine has not accepted yet.
     pub(crate) fn accept(&self) -> Option<EngineEnd> {
         self.lock().opened.pop_front()
     }

@@ -17,7 +17,7 @@ use dovetail_seam::replication::Boundary;
 /// A message has at most about this many bytes: the servers of NATS refuse more than 1 MiB.
 const MESSAGE_BYTES: u64 = 256 << 10;
 
-/// The bytes that were not put into a message yet.
+/// Buffers the replication stream and cuts it into messages.
 #[derive(Debug)]
 pub(crate) struct Cutter {
     id: ReplicationId,
@@ -38,7 +38,7 @@ pub(crate) struct Cutter {
 #[derive(Debug)]
 struct Search {
     reader: Reader,
-    /// The offset after the last byte that the reader was given.
+    /// The stream offset up to which `reader` has been given bytes.
     fed: u64,
     /// The database that is selected after the last command.
     db: DbIndex,
@@ -59,7 +59,7 @@ impl Cutter {
         }
     }
 
-    /// Adds a part of the stream, and appends the messages to `out` that are complete now.
+    /// Adds bytes of the replication stream, and appends all completed messages to `out`.
     ///
     /// # Errors
     /// When the bytes are not commands.
@@ -90,7 +90,7 @@ impl Cutter {
         self.complete = boundary;
     }
 
-    /// Finds the ends of changes before offset `end`, if there are too many bytes for a message.
+    /// Parses the bytes before offset `end` to find where changes end. Starts only if they would fill two messages.
     fn search_before(&mut self, end: u64, out: &mut Vec<Changes>) -> Result<()> {
         let Boundary { offset, db } = self.complete;
         let mut search = match self.search.take() {
@@ -125,14 +125,14 @@ impl Cutter {
         Ok(())
     }
 
-    /// The index in the pending bytes for an offset of the stream.
+    /// Converts a stream offset to an index into `pending`.
     fn place(&self, offset: u64) -> usize {
         usize::try_from(offset - self.start).unwrap_or(usize::MAX)
     }
 
     /// Puts all complete changes into messages.
     fn cut(&mut self, out: &mut Vec<Changes>) {
-        // If this is too long for a message, it is a single change: shorter ones would have been cut before.
+        // Bytes that are still too long for a message are one long change: shorter changes were cut off earlier.
         self.cut_long_change(self.complete.offset, out);
         let part = match self.is_inside_change {
             true => Part::Last,
@@ -143,7 +143,8 @@ impl Cutter {
         (self.is_inside_change, self.db) = (false, db);
     }
 
-    /// If the bytes before offset `end` are a long change, puts its beginning into messages.
+    /// Cuts messages off the front of a long change, until less than two messages' worth remains before offset
+    /// `end`.
     fn cut_long_change(&mut self, end: u64, out: &mut Vec<Changes>) {
         while end - self.start >= 2 * MESSAGE_BYTES {
             let part = match std::mem::replace(&mut self.is_inside_change, true) {

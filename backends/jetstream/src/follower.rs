@@ -1,8 +1,8 @@
-//! Reads changes from the log for a server that follows it.
+//! Reads changes from the JetStream log for a replica.
 //!
-//! Shape: to the engine this is a primary. It answers `PSYNC` with the messages behind the requested position, or with the
-//! last announced snapshot. A message that the engine has already is skipped by its offset, and so is the known part of
-//! another one. If a message is missing, the engine stops before the gap, and gets a new snapshot.
+//! Shape: the follower acts as the engine's primary. It answers `PSYNC` with the messages after the requested
+//! position, or with the last announced snapshot. It compares offsets to skip messages, or parts of messages, that
+//! the engine has already. If a message is missing, the engine stops before the gap, and gets a new snapshot.
 //! Invariant: the engine gets each byte of the stream once, and in order.
 
 use crate::control::Control;
@@ -33,7 +33,7 @@ const PIECE_BYTES: usize = 256 << 10;
 pub(crate) struct Gap {
     /// The follower has everything before this offset.
     offset: u64,
-    /// The first message behind the gap.
+    /// The sequence of the first message after the gap.
     sequence: u64,
 }
 
@@ -212,7 +212,7 @@ async fn send_changes(
                 bail!("it was replaced by an older one or an empty one");
             }
             if newest > last {
-                // The server that has sent the messages may have been killed.
+                // Messages exist but do not arrive: the NATS server that was sending them may have been killed.
                 control.note(format!("Reading the log again from message {}", last + 1));
                 messages = log.read_from(last + 1).await?;
             }
@@ -260,7 +260,7 @@ async fn send_changes(
             continue;
         }
         if changes.start.id != start.id {
-            // The engine learns the new replication id when it asks again.
+            // End this connection: the engine learns the new replication ID with its next PSYNC.
             control.note(format!(
                 "The log has another primary now, with id {}",
                 changes.start.id

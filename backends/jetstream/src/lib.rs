@@ -60,7 +60,7 @@ impl JetStream {
     pub fn start(addresses: &str, name: &str, waker: Arc<dyn Wake>) -> Result<Self> {
         let servers = addresses.split(',').map(|address| {
             let server = address.trim().parse::<ServerAddr>();
-            // The address may have a password.
+            // The error does not quote the address, which may contain a password.
             server.context("replication-log must be nats://host:port, several separated by commas")
         });
         let servers: Vec<ServerAddr> = servers.collect::<Result<_>>()?;
@@ -120,7 +120,7 @@ impl ReplicationLink for JetStream {
         "jetstream"
     }
 
-    /// The log gets the changes through connections, as a replica does.
+    /// Always false: the log gets the changes over a connection, as a replica does, and not through `send`.
     fn is_active(&self) -> bool {
         false
     }

@@ -29,40 +29,40 @@ pub(crate) struct Log {
     name: String,
 }
 
-/// The sequences of the messages that the log has.
+/// The range of sequence numbers of the messages in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// The first message.
+    /// The sequence of the first message.
     pub(crate) first: u64,
     /// The sequence of the last message. Lower than `first` if the log is empty.
     pub(crate) last: u64,
 }
 
-/// Where a publisher continues the log.
+/// The end of the log, where a publisher appends its next message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     /// Where the last complete change ends. `None` if the log has no valid message.
     pub(crate) position: Option<Position>,
-    /// The selected database there.
+    /// The database that is selected at `position`.
     pub(crate) db: u32,
-    /// The last message, valid or not.
+    /// The sequence of the last message, valid or not.
     pub(crate) last: u64,
 }
 
 /// Where a follower continues to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
-    /// The first message to read.
+    /// The sequence of the first message to read.
     pub(crate) sequence: u64,
     /// The replication ID of the next changes.
     pub(crate) id: dovetail_context::replication::ReplicationId,
 }
 
 impl Log {
-    /// Opens the log `name`, and creates what is missing.
+    /// Opens the log `name`. Creates its stream and its object store if they are missing.
     ///
     /// # Errors
-    /// When the servers do not answer, or refuse that.
+    /// When the NATS servers do not answer, or refuse the request.
     pub(crate) async fn open(client: &Client, name: &str) -> Result<Self> {
         let context = jetstream::new(client.clone());
         let config = |copies| Config {
@@ -107,22 +107,22 @@ impl Log {
         })
     }
 
-    /// The subject of changes.
+    /// The NATS subject of the messages with changes.
     pub(crate) fn changes_subject(&self) -> String {
         changes_subject(&self.name)
     }
 
-    /// The subject of announcements.
+    /// The NATS subject of the messages that announce snapshots.
     pub(crate) fn snapshots_subject(&self) -> String {
         snapshots_subject(&self.name)
     }
 
-    /// The subject on which the publisher answers questions. It is not in the stream.
+    /// The NATS subject on which the publisher answers other servers. These requests are not stored in the log.
     pub(crate) fn publisher_subject(&self) -> String {
         format!("{}.publisher", self.name)
     }
 
-    /// Which messages the log has.
+    /// Returns the sequences of the first and the last message.
     ///
     /// # Errors
     /// When the servers do not answer, or the stream was deleted.
@@ -136,7 +136,7 @@ impl Log {
         })
     }
 
-    /// The message with this sequence. `None` if there is none, or no valid one.
+    /// Reads the message with this sequence. `None` if it is missing or invalid.
     ///
     /// # Errors
     /// When the servers do not answer.
@@ -183,7 +183,7 @@ impl Log {
         let Extent { first, last } = self.extent().await?;
         for sequence in (first.max(1)..=last).rev() {
             let (position, db) = match self.read(sequence).await? {
-                // The rest of a long change is missing: it is written again.
+                // Skip a long change whose last part is missing: the publisher writes that change again.
                 Some(Message::Changes(changes)) if changes.part.is_unfinished() => continue,
                 Some(Message::Changes(changes)) => (changes.end(), changes.next_db),
                 Some(Message::Snapshot(known)) if known.begin == sequence => (known.at, 0),
@@ -202,8 +202,8 @@ impl Log {
         })
     }
 
-    /// Finds where a follower continues to read, if it has executed everything before `position`. `None` if the log
-    /// lacks some of the changes since then.
+    /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
+    /// the log lacks some of the changes after `position`.
     ///
     /// # Errors
     /// When the servers do not answer.
@@ -221,7 +221,7 @@ impl Log {
                 id,
             }));
         }
-        // The last message that begins before this position has the last change that the follower knows.
+        // Binary search for the last message that begins before `position`: it has the follower's last change.
         let (mut low, mut high) = (known.begin.max(extent.first), extent.last + 1);
         let mut found = None;
         while low < high {

@@ -34,7 +34,7 @@ const CHECKSUM: &str = "Dovetail-Checksum";
 pub(crate) struct Position {
     /// The replication ID.
     pub(crate) id: ReplicationId,
-    /// Bytes of the stream before it.
+    /// The replication offset: the number of stream bytes before this position.
     pub(crate) offset: u64,
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum Part {
     Whole,
     /// The beginning of a long change.
     First,
-    /// More of it.
+    /// A middle part of a long change.
     Middle,
     /// Its end.
     Last,
@@ -94,7 +94,7 @@ pub(crate) struct Changes {
     pub(crate) db: u32,
     /// The database that is selected after the last byte, unless the message ends within a change.
     pub(crate) next_db: u32,
-    /// Whether it has whole changes.
+    /// Whether the message has whole changes, or which part of a long change it has.
     pub(crate) part: Part,
     /// Commands in the Redis protocol.
     pub(crate) bytes: Bytes,
@@ -103,16 +103,16 @@ pub(crate) struct Changes {
 /// Announces a snapshot in the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
-    /// Where the changes before this message end.
+    /// The position at which the changes in the earlier messages end.
     pub(crate) at: Position,
     /// The name of the object.
     pub(crate) object: String,
     /// The position of the dataset in the snapshot.
     pub(crate) snapshot: Position,
-    /// The first message with changes that are not in the snapshot.
+    /// The sequence of the first message with changes that are not in the snapshot.
     pub(crate) next_sequence: u64,
-    /// The sequence of the announcement after which the log has all changes without a gap. It is this announcement
-    /// itself if the earlier changes do not lead to its snapshot.
+    /// The sequence of the announcement since which the log has no gap. It is this announcement's own sequence if
+    /// the log starts over with this snapshot.
     pub(crate) begin: u64,
 }
 
@@ -126,7 +126,7 @@ pub(crate) enum Message {
 }
 
 impl Changes {
-    /// The position behind the last byte.
+    /// The stream position just after the last byte of these changes.
     pub(crate) fn end(&self) -> Position {
         Position {
             id: self.start.id,
@@ -158,10 +158,10 @@ impl Announcement {
 }
 
 impl Message {
-    /// Reads a message.
+    /// Parses and verifies a message.
     ///
     /// # Errors
-    /// Why it is not one of a Dovetail server, or is damaged.
+    /// When the message is damaged, or no Dovetail server has written it. The text gives the reason.
     pub(crate) fn read(headers: Option<&HeaderMap>, payload: &Bytes) -> Result<Self, &'static str> {
         let text = |name: &str| {
             let value = headers.and_then(|headers| headers.get(name));

@@ -18,11 +18,11 @@ const TO_ENGINE_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of empty buffers that are kept for the engine to reuse, and the maximum size of each.
 const SPARE_MAX: usize = 4;
 const SPARE_BYTES_MAX: usize = 512 << 10;
-/// The engine sends less while more than this many bytes are unsettled (may be needed again). It is woken when the
-/// number falls to this limit.
+/// The engine sends less while the task may still need more than this many of its bytes (they are "unsettled"). The
+/// engine is woken when the number falls to this limit.
 const UNSETTLED_BYTES_LOW: usize = 256 << 10;
 
-/// What the engine has sent.
+/// Bytes that the engine has sent to the task, with the boundaries between changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) bytes: Vec<u8>,
@@ -31,7 +31,7 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// Adds what was received later.
+    /// Appends the bytes and boundaries of `later`.
     pub(crate) fn append(&mut self, mut later: Self) {
         self.bytes.append(&mut later.bytes);
         self.boundaries.append(&mut later.boundaries);
@@ -46,7 +46,7 @@ struct Queues {
     to_engine: VecDeque<LinkEvent>,
     /// Bytes in `to_engine`.
     to_engine_bytes: usize,
-    /// The number of bytes from the engine that the task may still need again.
+    /// The number of bytes that the engine has sent and that the task has not released with `settle` yet.
     unsettled: usize,
     /// The task sleeps until there are bytes for it.
     is_task_asleep: bool,
@@ -75,11 +75,11 @@ impl Shared {
     }
 }
 
-/// The end of the engine.
+/// The engine's end of the pipe.
 #[derive(Debug)]
 pub(crate) struct EngineEnd(Arc<Shared>);
 
-/// The end of the task.
+/// The async task's end of the pipe.
 #[derive(Debug)]
 pub(crate) struct TaskEnd(Arc<Shared>);
 
@@ -168,7 +168,7 @@ impl TaskEnd {
         }
     }
 
-    /// Keeps the memory of `bytes` for the engine, if nothing else uses it.
+    /// Gives the buffer of `bytes` back to the engine for reuse, unless it is still shared.
     pub(crate) fn reuse(&self, bytes: Bytes) {
         if bytes.is_unique() {
             let mut memory = Vec::from(bytes);
@@ -180,7 +180,7 @@ impl TaskEnd {
         }
     }
 
-    /// Notes that the task will not need this many of the engine's bytes again.
+    /// Records that the task is done with this many of the bytes that the engine has sent.
     pub(crate) fn settle(&self, bytes: usize) {
         let mut queues = self.0.lock();
         debug_assert!(bytes <= queues.unsettled, "these bytes were never sent");
@@ -219,7 +219,7 @@ impl TaskEnd {
         Ok(())
     }
 
-    /// Tells the engine that the log can be reached although there are no changes.
+    /// Tells the engine that the log is still reachable, while no changes arrive.
     pub(crate) fn report_alive(&self) {
         self.0.lock().to_engine.push_back(LinkEvent::Alive);
         self.0.waker.wake();
@@ -271,7 +271,7 @@ pub(crate) mod tests {
         assert_eq!(engine.unsent(), 0);
         let memory = received.bytes.as_ptr();
         task.reuse(received.bytes.into());
-        // The engine gets the reused buffer with the exchange after the next one.
+        // The buffer comes back with the second `receive` from now.
         let mut buffers = Vec::new();
         for _ in 0..2 {
             engine.send(&output(b"three"), None);

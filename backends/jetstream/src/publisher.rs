@@ -1,10 +1,10 @@
-//! Writes the changes of a primary to the log.
+//! Writes the changes of a primary to the JetStream log.
 //!
-//! Shape: to the engine this is a replica, which asks for all changes behind the end of the log. If the engine does not
-//! have them any more, or has another dataset, it sends a snapshot first. Messages are sent without waiting for the ones
-//! before; each names the sequence that the log must have before it, so that another writer is noticed at once.
-//! Invariants: the engine keeps a change until the log has confirmed it. Of two primaries only one can write: the other
-//! notices that by its next message, and stops.
+//! Shape: the publisher acts as a replica of the engine, and asks for all changes after the end of the log. If the
+//! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined. Each states
+//! the sequence that it expects the log to end with, so a second writer is noticed at once.
+//! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
+//! other one's next message is refused, and it stops.
 
 use crate::control::Control;
 use crate::cutter::Cutter;
@@ -38,11 +38,12 @@ const ACK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the publisher acknowledges even without progress, because the engine drops a replica that is silent for
 /// long.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The time until the next attempt.
+/// The pause before the publisher tries again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// The time until it is asked again.
+/// The pause before the publisher tries again after a refusal, for example because another primary writes to the
+/// log.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// How long the log may take to say where it ends.
+/// The timeout for looking up the end of the log.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of messages that wait for their confirmation.
 const IN_FLIGHT_MAX: usize = 64;
@@ -76,7 +77,7 @@ struct Sent {
     sequence: u64,
 }
 
-/// The confirmation of a message: its sequence.
+/// A future that gives the sequence of a message once the log has stored it.
 type Confirmation = BoxFuture<'static, Result<u64>>;
 
 /// A snapshot that was stored while the publisher kept writing changes.
@@ -86,17 +87,17 @@ struct Stored {
     object: ObjectInfo,
 }
 
-/// Where a publisher continues the log.
+/// The state with which a publisher starts to append to the log.
 struct Beginning {
     /// The replication ID of the next changes.
     id: ReplicationId,
     /// Where the log ends.
     confirmed: Position,
-    /// The selected database there.
+    /// The database that is selected at the end of the log.
     db: u32,
     next_sequence: u64,
     last_snapshot: Option<Announcement>,
-    /// The length of the last snapshot.
+    /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
 }
 
@@ -119,14 +120,14 @@ struct Publisher<'a> {
     begin: u64,
     /// The last snapshot.
     last_snapshot: Option<Announcement>,
-    /// Its length.
+    /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
     /// Bytes of changes since the last snapshot.
     since_snapshot: u64,
     running_snapshot: Option<JoinHandle<Result<Stored>>>,
     /// The tasks that remove old messages and snapshots in the background.
     removal: JoinSet<()>,
-    /// The first offset and the sequence of each message since the running snapshot began.
+    /// The start offset and the sequence of each message sent since the snapshot in progress began.
     marks: VecDeque<(u64, u64)>,
     requests: Requests,
 }
@@ -141,7 +142,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
                  two, or make it a replica of the other; datasets of their own need a replication-log-name each"
             ),
         );
-        // Only an operator can help.
+        // Retry slowly: only an operator can resolve this conflict.
         sleep(REFUSED_RETRY).await;
         return Ok(());
     }
@@ -152,7 +153,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         && let Some(why) = objection(control, &log, position).await?
     {
         control.report_problem(LinkStatus::REFUSED, why);
-        // This task ends if the server adopts the data of the log. Otherwise only an operator can help.
+        // Retry slowly. Either the server adopts the log's data, which ends this task, or an operator must act.
         sleep(REFUSED_RETRY).await;
         return Ok(());
     }
@@ -181,7 +182,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
             control.note(format!("Writing a snapshot of {position} to the log"));
             let object = source.store_snapshot(&log, position, snapshot_end).await?;
             let beginning = begin_with_snapshot(&log, &end, position, object).await?;
-            // Followers that have asked for a snapshot meanwhile can use this one.
+            // This snapshot also serves the followers that have asked for one meanwhile.
             requests.wants_snapshot.store(false, Ordering::Relaxed);
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
                 // The engine sends changes only when it knows that the snapshot has arrived.
@@ -198,8 +199,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
         .await
 }
 
-/// Announces the snapshot of `position`. The log continues with the changes after that snapshot, regardless of its
-/// earlier content.
+/// Announces the snapshot taken at `position`. The log starts over from that snapshot, whatever it held before.
 async fn begin_with_snapshot(
     log: &Log,
     end: &End,
@@ -229,7 +229,7 @@ async fn begin_with_snapshot(
     })
 }
 
-/// Writes an announcement, which must become the message `sequence`.
+/// Writes a snapshot announcement to the log, where it must get the sequence number `sequence`.
 async fn announce(log: &Log, known: &Announcement, sequence: u64) -> Result<()> {
     let message = PublishMessage::build()
         .headers(known.headers())
@@ -367,13 +367,13 @@ impl<'a> Publisher<'a> {
         Ok(())
     }
 
-    /// A message was not confirmed. Waits until the log can be reached, and continues where it ends.
+    /// Recovers from an unconfirmed message: waits until the log is reachable, and resends what it lacks.
     ///
     /// # Errors
     /// When the log does not end with a message of this server.
     async fn recover(&mut self, error: &anyhow::Error) -> Result<()> {
         let mut problem = format!("{error:#}");
-        // The log may answer and refuse all messages, for example because it is full.
+        // Pause after a repeated failure: a reachable log may refuse every message, for example when it is full.
         let mut must_pause = std::mem::replace(&mut self.is_waiting, true);
         if must_pause && is_timeout(error) {
             // The connected NATS server may be cut off from its leader, although it still answers requests.
@@ -400,7 +400,7 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    /// Sends all messages again that the log does not have. The inner result is that of sending.
+    /// Resends the unconfirmed messages that the log lacks. The inner `Result` says whether the sending succeeded.
     async fn resume(&mut self, end: &End) -> Result<Result<()>> {
         while let Some(sent) = self.unconfirmed.front()
             && end
@@ -430,8 +430,8 @@ impl<'a> Publisher<'a> {
         Ok(Ok(()))
     }
 
-    /// Begins a snapshot if it is time, and announces it when it is stored. New followers begin there, and the log can
-    /// forget what is older.
+    /// Starts a snapshot when one is due, and announces it once it is stored. New followers start from that
+    /// snapshot, so older messages can be removed.
     async fn continue_snapshot(&mut self) -> Result<()> {
         if let Some(running) = self
             .running_snapshot
@@ -448,7 +448,7 @@ impl<'a> Publisher<'a> {
             return Ok(());
         }
         let is_large = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
-        // A running removal would mistake the new snapshot for an old one.
+        // Start no snapshot while old ones are being removed: the removal would delete the new one too.
         if self.running_snapshot.is_some()
             || !self.removal.is_empty()
             || !(is_large || self.requests.wants_snapshot.load(Ordering::Relaxed))
@@ -504,7 +504,7 @@ impl<'a> Publisher<'a> {
             let (control, log) = (Arc::clone(self.control), self.log.clone());
             self.removal.spawn(async move {
                 if let Err(error) = remove_before(&log, &former, &known).await {
-                    // The next snapshot tries it again.
+                    // The removal is tried again after the next snapshot.
                     let text = format!("Old messages and snapshots stay in the log: {error:#}");
                     control.report_problem("publishing", text);
                 }
@@ -514,7 +514,7 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// Whether the log has not confirmed a message in time.
+/// Whether `error` says that the log has not confirmed a message in time.
 fn is_timeout(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<PublishError>();
     error.is_some_and(|error| error.kind() == PublishErrorKind::TimedOut)

@@ -64,7 +64,7 @@ impl Requests {
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
                         .clone();
-                    // The other server asks again.
+                    // If this reply is lost, the other server asks again.
                     let _ignored = client.publish(reply, id.into()).await;
                 }
             }

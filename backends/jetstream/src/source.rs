@@ -25,7 +25,7 @@ const OLDER: &str = "The log has changes that this server has lost, or has never
 const OTHER: &str = "The log has the data of another server. Datasets of their own need a replication-log-name each. \
     REPLICAOF replication-log 0 takes over the data of the log. REPLICAOF NO ONE writes those of this server to it instead";
 
-/// A connection to the engine that has answered the request for changes.
+/// A connection to the engine, after the engine has answered PSYNC.
 #[derive(Debug)]
 pub(crate) struct Source {
     /// The connection.
@@ -36,20 +36,20 @@ pub(crate) struct Source {
     pub(crate) answer: Answer,
 }
 
-/// What the engine sends.
+/// The engine's answer to PSYNC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The changes behind the requested position, under this replication ID.
+    /// Partial resync: the changes after the requested position follow, under this replication ID.
     Changes(ReplicationId),
-    /// A snapshot of this position first.
+    /// Full resync: a snapshot taken at this position comes first.
     Snapshot(Position, SnapshotEnd),
 }
 
-/// Asks the engine for the changes behind `position`, or for a snapshot and the changes after it. With
-/// `wants_snapshot_only`, no changes follow the snapshot.
+/// Sends PSYNC to the engine, for the changes after `position`. The engine may answer with a snapshot and the
+/// changes after it. With `wants_snapshot_only`, no changes follow the snapshot.
 ///
 /// # Errors
-/// When the engine has none to give now.
+/// When the engine cannot serve a replica now.
 pub(crate) async fn ask(
     control: &Control,
     position: Option<Position>,
@@ -106,8 +106,8 @@ pub(crate) async fn ask(
     }
 }
 
-/// Compares the data of the engine with those of the log, which ends at `position`. If the log has more, offers them to the
-/// engine. Returns why the engine must not write to the log; `None` if it has everything.
+/// Returns the reason why the engine must not write to the log, which ends at `position`; `None` if the engine has
+/// all changes in the log. If the log has more, also offers its data to the engine.
 ///
 /// # Errors
 /// When the engine or the log do not answer now.
@@ -134,7 +134,7 @@ pub(crate) async fn objection(
         source: None,
         place: Some((position.id, position.offset)),
         ancestors,
-        // The log does not count its keys. With 0 it would count as empty, and any server could overwrite it.
+        // The log's key count is unknown. Report 1, because any server may overwrite a dataset with 0 keys.
         keys: 1,
         keys_min_percent: 100,
         are_acknowledged: true,
@@ -142,7 +142,7 @@ pub(crate) async fn objection(
     let Some(objection) = holdings.objection(&report, Sacrifice::Nothing) else {
         return Ok(None);
     };
-    // Data of an unknown origin may exist nowhere else.
+    // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
     if !objection.is_offer || !has_origin {
         return Ok(Some(OTHER.to_owned()));
@@ -174,7 +174,8 @@ async fn read_reply(
 }
 
 impl Source {
-    /// Stores the snapshot that follows, under the name of its position. Returns this name and the length.
+    /// Stores the snapshot that the engine sends next, in an object named after `position`. Returns its name and
+    /// length.
     ///
     /// # Errors
     /// When the engine or the log fail. Nothing remains in the object store then.
@@ -193,7 +194,7 @@ impl Source {
         let stored = stored.map_err(|error| anyhow!("{error}"));
         let stored = fed.and(stored);
         if stored.is_err() {
-            // Deleting fails if the log has stored no part of the snapshot.
+            // Delete the partial snapshot. This fails, harmlessly, if no part was stored.
             let _ignored = log.snapshots.delete(&name).await;
         }
         stored.context("cannot store a snapshot in the log")

@@ -17,15 +17,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use worker::{Job, Worker};
 
-/// An open file, shared with the jobs on it.
+/// An open file, shared with the background jobs that use it.
 #[derive(Debug)]
 struct OpenFile {
     fd: Fd,
     path: PathBuf,
 }
 
-/// Sets the waker that the disk calls when a sync or a job has ended. Get this handle before the engine
-/// takes the disk.
+/// A handle for setting the waker that the disk calls after a sync or a job. Get it before the engine owns the disk.
 #[derive(Clone, Debug)]
 pub struct DiskWaker(Arc<worker::LoopWaker>);
 
@@ -75,13 +74,13 @@ impl SystemDisk {
         }
     }
 
-    /// The handle that sets the waker for the end of a sync or job.
+    /// Returns the handle for setting the waker that is called when a sync or a job ends.
     #[must_use]
     pub fn waker(&self) -> DiskWaker {
         DiskWaker(Arc::clone(&self.waker))
     }
 
-    /// Runs `call` with the descriptor of file `id`, again if a signal interrupts it.
+    /// Runs `call` with the descriptor of file `id`. Repeats the call if a signal interrupts it.
     fn with<T>(
         &self,
         id: FileId,
@@ -110,7 +109,8 @@ impl Disk for SystemDisk {
             file::expect_sequential(fd.as_fd());
         }
         if how == Open::Create {
-            // `is_being_written` checks this lock. On file systems without locks it always answers no.
+            // The lock tells `is_being_written` that the file is in use. Some file systems have no locks: ignore
+            // that.
             let _is_locked = file::try_lock(fd.as_fd());
         }
         self.last_id += 1;
@@ -139,7 +139,7 @@ impl Disk for SystemDisk {
         }
         let taken = self.with(file, "write", |fd| file::write(fd, bytes))?;
         if taken == 0 {
-            // Should not happen. Reporting success would make the caller retry forever.
+            // Treat a write of 0 bytes as an error: otherwise the caller would retry forever.
             let path = &self.files[&file].path;
             return Err(error_at(path, system_error("write", libc::EIO)));
         }
@@ -216,7 +216,7 @@ impl Disk for SystemDisk {
     }
 
     fn start_removal(&mut self, path: &Path) {
-        // While the file is open, `remove` deletes only its name. The thread frees the blocks by closing it.
+        // Open the file first, so `remove` only unlinks it. A worker thread closes it, which frees the blocks.
         let kept = retry_interrupted(|| file::open(path, file::Purpose::Keep));
         if self.remove(path).is_ok()
             && let Ok(fd) = kept

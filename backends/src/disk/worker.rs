@@ -17,7 +17,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How often a caller that waits for the thread checks whether it has panicked.
+/// How often a caller that waits for the worker thread checks whether that thread has panicked.
 const PANIC_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A requested sync.
@@ -75,7 +75,7 @@ impl LoopWaker {
         }
     }
 
-    /// Uses `wake` from now on, and calls it at once if something has ended already.
+    /// Sets the waker, and calls it at once if a sync or a job has ended already.
     pub(super) fn set(&self, wake: Arc<dyn Wake>) {
         let mut state = lock(&self.0);
         if std::mem::take(&mut state.is_late) {
@@ -106,13 +106,13 @@ impl FinishedSyncs {
         }
     }
 
-    /// Adds one and wakes the event loop.
+    /// Queues the result of a sync, and wakes the event loop.
     pub(super) fn push(&self, end: FinishedSync) {
         lock(&self.queue).push_back(end);
         self.waker.wake();
     }
 
-    /// Takes the oldest.
+    /// Takes the oldest sync result.
     pub(super) fn pop(&self) -> Option<FinishedSync> {
         lock(&self.queue).pop_front()
     }
@@ -130,7 +130,8 @@ struct JobQueue {
 struct JobQueueState {
     jobs: VecDeque<Job>,
     is_running: bool,
-    /// Files with a queued or running sync, and the merged request that arrived since.
+    /// One entry for each file with a queued or running sync. The value is the next sync, if one was requested
+    /// since.
     syncing: BTreeMap<FileId, Option<SyncRequest>>,
     is_closing: bool,
 }
@@ -151,7 +152,7 @@ impl JobQueueState {
         }
     }
 
-    /// Queues the sync of `file` that was requested while another one ran.
+    /// Called when a sync of `file` has ended. Queues the next sync of that file, if one was requested meanwhile.
     fn sync_finished(&mut self, file: FileId) {
         if let Some(Some(again)) = self.syncing.remove(&file) {
             self.take(Job::Sync(again));
@@ -159,7 +160,7 @@ impl JobQueueState {
     }
 }
 
-/// Owns the thread.
+/// A background thread for disk jobs, and its queue.
 pub(super) struct Worker {
     name: &'static str,
     queue: Arc<JobQueue>,

@@ -14,20 +14,20 @@ use std::mem;
 
 /// Keys per table in [`ExactLru::seen`].
 const TABLE_KEYS: usize = 1024;
-/// and the largest number of tables.
+/// The maximum number of tables in `seen`.
 const TABLES_MAX: usize = 1 << 14;
 
-/// The policy `exact-lru`.
+/// The eviction policy `exact-lru`: evicts the least recently used key, without sampling.
 #[derive(Debug, Default)]
 pub(super) struct ExactLru {
     queue: RadixQueue,
     /// Entries that the running compaction has not checked yet.
     to_compact: RadixQueue,
-    /// A clock below all clocks in `to_compact`.
+    /// A time of last use that is lower than that of every entry in `to_compact`.
     floor: u64,
-    /// Keys that the running compaction has found already. A key that was deleted and created again has
-    /// several entries, of which one is kept. There are many small tables, each for a range of locators, so
-    /// that growing or freeing one never takes long.
+    /// The keys that the running compaction has met, to drop duplicates: a key that was deleted and created again
+    /// has several queue entries. The set is split into many small tables by the key's locator, so that growing or
+    /// freeing a table never takes long.
     seen: Vec<HashSet<Locator>>,
     /// The sum of the capacities of the tables in `seen`.
     seen_capacity: usize,
@@ -42,7 +42,7 @@ impl ExactLru {
         self.to_compact = mem::take(&mut self.queue);
     }
 
-    /// Whether the running compaction finds the key for the first time.
+    /// Records `key` as seen by the running compaction. Returns false if it was seen before.
     fn is_first(&mut self, key: Locator) -> bool {
         let wide = u128::from(key.bits()) * self.seen.len() as u128;
         let nth = usize::try_from(wide >> Locator::BITS).unwrap_or(0);
@@ -55,8 +55,8 @@ impl ExactLru {
         is_first
     }
 
-    /// Continues a compaction: queues entries by their keys' present clocks, and drops entries of deleted
-    /// keys and duplicates.
+    /// Continues a compaction: requeues each key by its current time of last use, and drops duplicates and deleted
+    /// keys.
     fn compact(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
         while *steps > 0
             && let Some(key) = self.to_compact.take_any()
@@ -65,8 +65,8 @@ impl ExactLru {
             if let Some(resident) = keys.find(key)
                 && self.is_first(key)
             {
-                // The queue is slow to insert below its lowest clock. So the first entry gets the lowest
-                // clock of all.
+                // Inserting below the queue's lowest clock is slow. So the first entry gets `floor`, which is below
+                // all other clocks.
                 let clock = match self.queue.is_empty() {
                     true => self.floor,
                     false => resident.clock,

@@ -1,13 +1,14 @@
-//! Recently evicted keys ("ghosts"), as a table of 4-byte fingerprints in sets of eight.
+//! Recently evicted keys ("ghosts"), as a hash table of 4-byte entries in sets of eight.
 //!
-//! Some bits of the key's locator select the set. The fingerprint has 16 other bits, and the time of the
-//! eviction in steps of a sixteenth of the span. A full set drops its oldest fingerprint. This needs no
-//! queue beside the table; in return, one lookup in some thousands matches a key that was never evicted.
+//! Some bits of the key's locator select the set. An entry has 16 other bits as a fingerprint, and the time of the
+//! eviction. Time counts in sixteenths of the span: the number of evictions for which a key is remembered. A full
+//! set drops its oldest entry. This needs no queue, but one lookup in some thousands matches a key that was never
+//! evicted.
 
 use dovetail_seam::eviction::Locator;
 
 const WAYS: usize = 8;
-/// Time steps per span.
+/// The number of time steps for which an evicted key is remembered.
 const TICKS: u64 = 16;
 /// Smallest number of sets.
 const SETS_MIN: usize = 64;
@@ -17,7 +18,7 @@ const SETS_MIN: usize = 64;
 pub(super) struct Ghosts {
     /// Each entry has the fingerprint in its high half and the time in its low half. 0 is a free entry.
     ways: Vec<[u32; WAYS]>,
-    /// The current time: whole steps in the high half, the fraction of a step in the low half.
+    /// A clock that advances with each eviction. It is a fixed-point number of steps, with 32 fraction bits.
     time: u64,
 }
 
@@ -30,7 +31,7 @@ impl Ghosts {
         (set, u32::try_from(mixed >> 16 & 0xffff).unwrap_or(0) << 16)
     }
 
-    /// The time in whole steps, as 16 bits that are never 0.
+    /// The current time in whole steps, cut to 16 bits. Never 0, which marks a free entry.
     fn tick(&self) -> u32 {
         u32::try_from((self.time >> 32) % 0xffff).unwrap_or(0) + 1
     }
@@ -38,7 +39,7 @@ impl Ghosts {
     /// Records an evicted key. It is remembered until about `span` more keys were evicted.
     pub(super) fn insert(&mut self, key: Locator, span: usize) {
         self.fit(span);
-        // Time counts in spans, so earlier evictions keep their age when the span changes.
+        // Each eviction advances the clock by `1 / span` of `TICKS`, so old entries stay valid if `span` changes.
         let step = (TICKS << 32) / (span as u64).max(TICKS);
         self.time = self.time.wrapping_add(step);
         let now = self.tick();
@@ -53,7 +54,7 @@ impl Ghosts {
         }
     }
 
-    /// Whether the key was evicted recently. Forgets it.
+    /// Removes the key from the table. Returns whether it was there, that is, whether it was evicted recently.
     pub(super) fn take(&mut self, key: Locator) -> bool {
         if self.ways.is_empty() {
             return false;
@@ -71,14 +72,14 @@ impl Ghosts {
         u64::from(age) <= TICKS
     }
 
-    /// Resizes the table for a new span, but only if the table is in use.
+    /// Resizes the table to remember `span` keys, but only if the table is in use.
     pub(super) fn refit(&mut self, span: usize) {
         if !self.ways.is_empty() {
             self.fit(span);
         }
     }
 
-    /// Makes the table large enough for a span. A resize forgets all keys, so it happens rarely.
+    /// Makes the table large enough to remember `span` keys. A resize forgets all keys, so it happens rarely.
     fn fit(&mut self, span: usize) {
         let sets = (span * 5 / 4 / WAYS).max(SETS_MIN);
         if self.ways.len() < sets || self.ways.len() > 4 * sets {

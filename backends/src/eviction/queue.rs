@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 const BLOCK_ENTRIES: usize = 126;
 /// Queues with fewer entries than this are never compacted.
 const COMPACTION_MIN: usize = 4096;
-/// Bits of an entry that belong to the policy.
+/// The number of bits in a queue entry that the eviction policy may use for its own data (the tag).
 pub(super) const TAG_BITS: u32 = u64::BITS - Locator::BITS;
 
 /// A key's locator and a tag of the policy, in one word.
@@ -18,7 +18,7 @@ pub(super) const TAG_BITS: u32 = u64::BITS - Locator::BITS;
 pub(super) struct QueueEntry(u64);
 
 impl QueueEntry {
-    /// `tag` has at most [`TAG_BITS`] bits.
+    /// Packs `key` and `tag` into an entry. `tag` must fit in [`TAG_BITS`] bits.
     pub(super) fn new(key: Locator, tag: u32) -> Self {
         Self(key.bits() << TAG_BITS | u64::from(tag) & ((1 << TAG_BITS) - 1))
     }
@@ -73,7 +73,7 @@ impl List {
     }
 }
 
-/// The queue.
+/// A first-in, first-out queue of keys, stored in blocks.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     compacted: List,
@@ -98,8 +98,8 @@ impl Queue {
         self.compacted.front().or_else(|| self.rest.front())
     }
 
-    /// Continues a pass over all entries, for at most `steps` entries, and drops those that are not valid.
-    /// Returns whether the pass is complete.
+    /// Continues a compaction: checks at most `steps` entries, and drops the invalid ones. Returns whether all
+    /// entries have been checked.
     pub(super) fn compact(
         &mut self,
         steps: &mut u32,

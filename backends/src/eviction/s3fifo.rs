@@ -1,7 +1,7 @@
-//! S3-FIFO: new keys enter a small queue, with a tenth of the bytes. At its end, keys with two or
-//! more hits move to the main queue; the others are evicted and remembered as ghosts. A key that is
-//! created again while its ghost is remembered enters the main queue directly. At the end of the
-//! main queue, each hit (up to three) keeps a key for another round.
+//! The eviction policy S3-FIFO. New keys enter a small queue, which holds a tenth of the bytes. A key that leaves it
+//! with two or more hits moves to the main queue; other keys are evicted and remembered as "ghosts". A key that is
+//! created again while it is remembered enters the main queue directly. A key that reaches the end of the main queue
+//! is requeued once for each hit, up to three times.
 
 use super::ghosts::Ghosts;
 use super::queue::{self, QueueEntry};
@@ -9,9 +9,9 @@ use super::sized_queue::{self, Serial};
 use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Resident, Residents, Victim};
 
 const HIT_BITS: u32 = 2;
-/// Highest hit count of a mark.
+/// The highest hit count that is stored with a key.
 pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
-/// Hits that move a key from the small queue to the main queue.
+/// The number of hits that a key needs to move from the small queue to the main queue.
 const HITS_TO_PROMOTE: u16 = 2;
 /// The small queue's share of the bytes is the total divided by this.
 const SMALL_SHARE: u64 = 10;

@@ -29,12 +29,12 @@ impl EvictionPolicy for Random {
 /// Scores a key, given the time since its last use; the key with the highest score is evicted.
 pub(super) type Score = fn(&Resident, u64, &PolicySettings) -> u64;
 
-/// LRU: the longest unused key has the highest score.
+/// The LRU score: highest for the key that has been idle the longest.
 pub(super) fn idlest(_resident: &Resident, since: u64, _settings: &PolicySettings) -> u64 {
     since
 }
 
-/// LFU: the least frequently used key has the highest score; among equals the longest unused one.
+/// The LFU score: highest for the least frequently used key. The longer idle time breaks ties.
 pub(super) fn least_frequent(resident: &Resident, since: u64, settings: &PolicySettings) -> u64 {
     let minutes = (since >> 16) / 60;
     let falls = minutes.checked_div(u64::from(settings.decay_minutes));

@@ -10,7 +10,7 @@ use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Resident, Resi
 use std::mem;
 
 const HIT_BITS: u32 = 1;
-/// Bit of the mark that a hit sets.
+/// The bit in a key's eviction data (its mark) that is set when the key is used.
 pub(super) const HITS: u16 = 1;
 
 type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;
@@ -53,8 +53,8 @@ impl EvictionPolicy for Sieve {
                 continue;
             };
             if resident.mark & HITS == 0 {
-                // The hand evicted the newest key, so its next round starts with the oldest. Swap the queues now:
-                // otherwise a key that is created meanwhile would come first.
+                // The scan has evicted the newest key, so it restarts at the oldest. Swap the queues now: otherwise
+                // a key that is created meanwhile would be checked first.
                 if self.before.len() == 0 {
                     mem::swap(&mut self.before, &mut self.passed);
                 }

@@ -13,7 +13,7 @@ pub(super) struct SizedQueue<const HIT_BITS: u32> {
     pub(super) bytes: u64,
 }
 
-/// Serial numbers for new keys.
+/// A counter that gives each new key a serial number, which ties the key to its queue entry.
 #[derive(Debug, Default)]
 pub(super) struct Serial<const HIT_BITS: u32>(u16);
 
@@ -25,12 +25,12 @@ impl<const HIT_BITS: u32> Serial<HIT_BITS> {
     }
 }
 
-/// The hit count of a mark.
+/// Extracts the hit count from a key's eviction data (its mark).
 pub(super) fn hits<const HIT_BITS: u32>(mark: u16) -> u16 {
     mark & ((1 << HIT_BITS) - 1)
 }
 
-/// The mark with its hit count set to 0.
+/// Returns a key's eviction data (its mark) with the hit count set to 0.
 pub(super) fn without_hits<const HIT_BITS: u32>(mark: u16) -> u16 {
     mark & (u16::MAX << HIT_BITS)
 }
@@ -45,8 +45,8 @@ pub(super) fn find<const HIT_BITS: u32>(
     (u32::from(resident.mark >> HIT_BITS) == serial).then_some(resident)
 }
 
-/// Picks a random key. Needed when the queues are empty but keys are left: two keys can share a locator,
-/// and only one of them has a queue entry.
+/// Picks a random key to evict. Needed when the queues are empty but keys remain, which happens because two keys
+/// with the same locator share one queue entry.
 pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
     loop {
         if keys.count() == 0 {
@@ -63,7 +63,7 @@ pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
     }
 }
 
-/// Names the key as the victim, ranked by how long it was unused.
+/// Builds the `Victim` that evicts `key`. The longer the key has been idle, the higher its rank.
 pub(super) fn victim(key: Locator, resident: &Resident) -> Victim {
     Victim {
         key,

@@ -9,14 +9,14 @@ use dovetail_seam::eviction::Locator;
 const ROWS: usize = 4;
 /// Highest value of a counter.
 const MOST: u32 = 15;
-/// Clears the bits that a shift of the whole word moves from one counter into the next.
+/// The mask for halving all 4-bit counters of a word by one shift: it clears the bits that come from a neighbour.
 const HALVED: u64 = 0x7777_7777_7777_7777;
 /// Counters per stored key.
 const COUNTERS_PER_KEY: usize = 8;
 const COUNTERS_PER_WORD: usize = 16;
 /// Smallest number of words.
 const WORDS_MIN: usize = 64;
-/// All counters are halved once in this many accesses per stored key.
+/// All counters are halved once every `ROUND * keys` accesses, where `keys` is the number of stored keys.
 const ROUND: u64 = 15;
 
 /// Approximate use counts of keys.
@@ -25,8 +25,8 @@ pub(super) struct Sketch {
     words: Vec<u64>,
     /// Index of the next word to halve.
     hand: usize,
-    /// The halving work that is due. Each access adds the number of words; halving one word subtracts the accesses
-    /// of a round.
+    /// Paces the halving: each access adds `words.len()`, and one word is halved for every `ROUND * keys` of the
+    /// sum.
     lag: u64,
     rounds: u32,
 }
@@ -95,7 +95,7 @@ impl Sketch {
         }
     }
 
-    /// Counts accesses, and halves the counters that are due.
+    /// Records that `accesses` more accesses have happened, and halves a proportional share of the counters.
     pub(super) fn age(&mut self, accesses: u32, keys: usize) {
         let round = ROUND * (keys as u64).max(1);
         self.lag += u64::from(accesses) * self.words.len() as u64;

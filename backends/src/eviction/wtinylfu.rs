@@ -19,25 +19,26 @@ use dovetail_seam::eviction::{
 };
 
 const HIT_BITS: u32 = 4;
-/// Highest hit count of a mark.
+/// The highest hit count that is stored with a key.
 pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
-/// Bits of an entry's tag: the key's serial number, its count, and the sketch's round at that time.
+/// A queue entry's tag has three fields: the key's serial number, its use count, and the sketch's halving round.
 const SERIAL_BITS: u32 = u16::BITS - HIT_BITS;
 const COUNT_BITS: u32 = 6;
 const ROUND_BITS: u32 = queue::TAG_BITS - SERIAL_BITS - COUNT_BITS;
 
-/// Unit of the window's share: this value is 100 %.
+/// The value of `share` that means 100 % of the bytes.
 const SHARE_WHOLE: u64 = 1 << 32;
 const SHARE_INITIAL: u64 = SHARE_WHOLE / 10;
 const SHARE_MIN: u64 = SHARE_WHOLE / 100;
 const SHARE_MAX: u64 = SHARE_WHOLE / 10 * 9;
-/// A miss that a larger main part would have avoided counts as much as this many misses of the window:
-/// more keys pass through the window, and they are requested again sooner.
+/// When the window's size adapts, a miss on a key evicted from the main part weighs this many times as much as one
+/// on a key evicted from the window. The window evicts more keys, and they are requested again sooner.
 const MAIN_WEIGHT: u64 = 2;
-/// Each part (window and main) remembers as many evicted keys as the number of stored keys divided by this.
+/// The window and the main part each remember `keys / GHOSTS_DIVISOR` evicted keys, where `keys` are the stored
+/// keys.
 const GHOSTS_DIVISOR: usize = 5;
-/// The window may exceed its share by all bytes divided by this. Beyond that, its keys may move to the main part
-/// without competing.
+/// The window may exceed its limit by the total bytes divided by this. Beyond that, its keys may move to the main
+/// part without a comparison of use counts.
 const WINDOW_SLACK_DIVISOR: u64 = 100;
 
 type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;
@@ -53,7 +54,7 @@ pub(super) struct WTinyLfu {
     window_ghosts: Ghosts,
     main_ghosts: Ghosts,
     serial: Serial<HIT_BITS>,
-    /// The window's share of all bytes, in parts of [`SHARE_WHOLE`].
+    /// The window's share of all bytes; [`SHARE_WHOLE`] means 100 %.
     share: u64,
     /// Index of the queue that is being compacted.
     turn: usize,
@@ -89,7 +90,7 @@ impl WTinyLfu {
         self.window.bytes + self.probation.bytes + self.protected.bytes
     }
 
-    /// How many evicted keys of each part are remembered.
+    /// How many evicted keys the window and the main part each remember.
     fn span(&self) -> usize {
         self.len() / GHOSTS_DIVISOR
     }
@@ -108,7 +109,7 @@ impl WTinyLfu {
         low_bits(tag, COUNT_BITS) >> low_bits(rounds, ROUND_BITS).min(COUNT_BITS)
     }
 
-    /// Moves the hits from a key's mark into a new queue entry. Returns the new entry and the number of hits.
+    /// Builds a new queue entry whose use count includes the key's recent hits. Returns it and the number of hits.
     fn collect_hits(
         &mut self,
         keys: &mut dyn Residents,
@@ -146,7 +147,7 @@ impl WTinyLfu {
         u64::try_from(wide).unwrap_or(u64::MAX)
     }
 
-    /// Checks or moves one key, and returns a victim if this found one.
+    /// Does one step of the search for a key to evict. Returns the key if the step found one.
     fn step(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
         let main = self.probation.bytes + self.protected.bytes;
         let is_full = self.protected.bytes > main / 5 * 4 || self.probation.len() == 0;
@@ -168,7 +169,7 @@ impl WTinyLfu {
         }
     }
 
-    /// Requeues the first protected key if it was used; otherwise puts it on probation.
+    /// Requeues the first key of the protected queue if it was used; otherwise moves it to the probation queue.
     fn step_protected(&mut self, keys: &mut dyn Residents) {
         let Some((entry, resident)) = self.protected.pop(keys) else {
             return;
@@ -231,7 +232,7 @@ impl WTinyLfu {
         }
     }
 
-    /// Evicts the first key on probation.
+    /// Evicts the first key of the probation queue.
     fn evict_from_main(
         &mut self,
         keys: &dyn Residents,

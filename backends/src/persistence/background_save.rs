@@ -11,7 +11,7 @@ use dovetail_seam::save_file::{BackgroundSave, Packer, Part, RawData, SaveFile};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The file, as the jobs use it.
+/// The file of a save, with the state that a background job needs to write to it.
 #[derive(Debug)]
 struct FileWriter {
     disk: Box<dyn Disk + Send>,
@@ -49,14 +49,14 @@ impl FileWriter {
     }
 }
 
-/// A file that jobs of a disk write.
+/// A save whose file is written by background jobs on a thread of the disk.
 #[derive(Debug)]
 pub(super) struct JobSave {
     jobs: Jobs<(Box<FileWriter>, DiskResult<()>)>,
-    /// `None` while a job has it.
+    /// The file's writer. `None` while a running job owns it.
     writer: Option<Box<FileWriter>>,
     is_cancelled: Arc<AtomicBool>,
-    /// Bytes of the data that a job has.
+    /// The number of bytes that the running job was given to write.
     lent_bytes: usize,
 }
 

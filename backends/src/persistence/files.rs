@@ -16,7 +16,7 @@ impl Files {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// Only one thread uses the files at a time, so this does not wait.
+    /// Locks the disk. This never waits, because only one thread uses the files at a time.
     fn disk(&self) -> MutexGuard<'_, Box<dyn Disk + Send>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -189,15 +189,15 @@ impl Files {
                 continue;
             }
             match pid == own {
-                // Remove it at once: this process is about to use the name.
+                // The name has this process's id, so remove the file at once: the name is about to be reused.
                 true => self.discard(&path),
                 false => self.start_removal(&path),
             }
         }
     }
 
-    /// The unfinished files of ended processes in `dir`, each with its process id. Includes the files of an earlier
-    /// process that had the same id as this one, `own`.
+    /// Lists the unfinished files in `dir` whose writers have ended, each with the writer's process id. Includes
+    /// files that an earlier process with this process's id, `own`, has left.
     pub(super) fn unfinished(
         &self,
         dir: &Path,
@@ -211,7 +211,7 @@ impl Files {
             .collect()
     }
 
-    /// Whether another process writes this file, such as the child of a server that was killed.
+    /// Whether another process, such as the child of a killed server, is still writing this file.
     pub(super) fn is_being_written(&self, path: &Path) -> bool {
         self.disk().is_being_written(path)
     }

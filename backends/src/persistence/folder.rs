@@ -24,31 +24,31 @@ const EMPTY_MANIFEST: &[u8] = b"# This log has not begun.\n";
 #[derive(Debug)]
 #[must_use]
 pub(super) struct Committed {
-    /// The result of syncing the new manifest's name. After an error, a power loss may bring the old manifest back.
+    /// The result of the folder sync after the rename. After an error, a power loss may bring the old manifest back.
     pub(super) synced: DiskResult<()>,
 }
 
-/// Which increment stays after a new base is installed. The base replaces all other increments.
+/// Which incremental AOF file stays in the manifest after a rewrite. The new base file replaces all others.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum KeptIncrement {
-    /// No increment follows, because `appendonly` is off.
+    /// No incremental file stays, because `appendonly` is off.
     None,
-    /// The last increment of the manifest.
+    /// The last incremental file that the manifest lists.
     Last,
-    /// The temporary increment, which gets its final name.
+    /// The temporary incremental file, which then gets its final name.
     Temporary,
 }
 
-/// A base that the manifest lists.
+/// The result of adding a new base file to the manifest.
 #[derive(Debug)]
 pub(super) struct InstalledBase {
     pub(super) len: u64,
-    /// The final path of the increment that was temporary.
+    /// The new path of the temporary incremental file, if that file was renamed.
     pub(super) renamed_increment: Option<PathBuf>,
     pub(super) manifest: Committed,
 }
 
-/// The folder of the log.
+/// The AOF folder (`appenddirname`) and its manifest.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     files: Files,
@@ -85,7 +85,7 @@ impl Folder {
         self.path.join(name)
     }
 
-    /// The path of the temporary increment, which no manifest lists until a base is installed.
+    /// The path of the temporary incremental file. No manifest lists it until a new base file is installed.
     pub(super) fn temporary_increment(&self) -> PathBuf {
         self.at(&names::incr_temporary(&self.prefix))
     }
@@ -119,7 +119,7 @@ impl Folder {
         }
         let manifest = Manifest::parse(&text).map_err(|error| unusable(error.to_string()))?;
         if manifest.is_empty() && text != EMPTY_MANIFEST {
-            // An empty manifest that this server did not write: the other files may be a log.
+            // Refuse an empty manifest that this server did not write: the folder may still hold AOF data.
             return Err(unusable("it names no file".to_owned()));
         }
         Ok(manifest)
@@ -184,8 +184,8 @@ impl Folder {
         Ok(Some(old))
     }
 
-    /// Finishes the move of a single-file log that was interrupted: Redis writes the manifest first, and
-    /// then moves the file. Returns the old path of the file if it was moved now.
+    /// Finishes an interrupted upgrade of a single-file AOF: Redis writes the manifest first, and then moves the
+    /// file into this folder. Returns the file's old path if this call has moved it.
     pub(super) fn finish_adoption(&mut self) -> PersistResult<Option<PathBuf>> {
         let is_lone = self.manifest.incrs.is_empty();
         let base = self.manifest.base.as_ref().filter(|_| is_lone);
@@ -242,13 +242,13 @@ impl Folder {
         Ok(self.commit(Manifest::default())?.synced?)
     }
 
-    /// The next increment, with an unused name.
+    /// Returns the manifest entry for the next incremental file, with a name that is not in use.
     pub(super) fn next_incr(&self) -> DiskResult<ManifestEntry> {
         let listed = self.manifest.next_incr(&self.prefix);
         self.skip_used_names(listed, |seq| names::incr(&self.prefix, seq))
     }
 
-    /// The next base, with an unused name.
+    /// Returns the manifest entry for the next base file, with a name that is not in use.
     pub(super) fn next_base(&self, format: Format) -> DiskResult<ManifestEntry> {
         let format = match format {
             Format::Rdb => BaseFormat::Rdb,
@@ -270,8 +270,8 @@ impl Folder {
         }
     }
 
-    /// Replaces the older files in the manifest by a finished base, and removes them unless `keeps_history`. After
-    /// an error, the base is removed and the older files stay listed.
+    /// Lists the finished base file in the manifest in place of the older files, and removes those unless
+    /// `keeps_history`. After an error, the new base file is removed and the older files stay listed.
     pub(super) fn install_base(
         &mut self,
         save: &Save,
@@ -309,7 +309,8 @@ impl Folder {
         Ok((base, len))
     }
 
-    /// Makes the name of `base` durable, and lists the base. Also returns the new path of a temporary increment.
+    /// Syncs the name of `base`, and adds it to the manifest. Also returns the new path of a temporary incremental
+    /// file.
     fn list_base(
         &mut self,
         base: ManifestEntry,
@@ -331,7 +332,7 @@ impl Folder {
         self.files.rename(&from, &to)?;
         manifest.incrs.push(incr);
         let committed = self.sync_names().and_then(|()| self.commit(manifest));
-        // Undo the rename. If that fails too, no harm: the next attempt starts a new increment.
+        // On an error, undo the rename. If that fails too, the next attempt just starts a new incremental file.
         let committed = committed.inspect_err(|_| drop(self.files.rename(&to, &from)))?;
         Ok((committed, Some(to)))
     }
@@ -350,8 +351,8 @@ impl Folder {
         Ok(listed)
     }
 
-    /// Removes replaced files from the disk and from the manifest, unless `keeps_history`. A failure is
-    /// ignored: the next rewrite or start tries again.
+    /// Removes the files that a rewrite has replaced from the disk and the manifest, unless `keeps_history`. A
+    /// failure is ignored: the next rewrite or start tries again.
     pub(super) fn remove_replaced_files(&mut self, keeps_history: bool) {
         if keeps_history || self.manifest.history.is_empty() {
             return;
@@ -365,7 +366,7 @@ impl Folder {
             history: Vec::new(),
             ..self.manifest.clone()
         };
-        // If this fails, the manifest keeps a few useless lines.
+        // If this fails, the manifest still names the removed files, which is harmless.
         drop(self.commit(manifest));
     }
 
@@ -384,7 +385,7 @@ impl Folder {
         for name in self.files.names(&self.path).unwrap_or_default() {
             let part = names::file_kind(&self.prefix, &name);
             let is_left = match part {
-                // Remove it at once: the name will be used again.
+                // Remove the temporary file at once, not in the background: its name will be used again.
                 Some(Kind::Temporary) => {
                     self.files.discard(&self.at(&name));
                     continue;
@@ -403,7 +404,7 @@ impl Folder {
         }
     }
 
-    /// Removes unfinished bases of ended processes.
+    /// Removes the unfinished base files that ended processes have left. `own` is the id of this process.
     pub(super) fn remove_leftover_rewrites(&self, own: u32) {
         self.files.remove_leftovers(&self.dir, own, |name| {
             names::rewriting_process(&self.name, &self.prefix, name)
@@ -418,7 +419,7 @@ impl Folder {
     }
 }
 
-/// Whether a file of this kind has data of the dataset.
+/// Whether a file of this kind holds data: a base file or an incremental file.
 const fn is_data(part: Option<Kind>) -> bool {
     matches!(part, Some(Kind::Base(_) | Kind::Incr(_)))
 }

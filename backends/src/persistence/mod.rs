@@ -38,7 +38,7 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
     },
 ];
 
-/// Opens a log whose base files have `base_format`, until other settings are applied.
+/// Opens an AOF mode. Its base files have `base_format` until the settings change.
 fn open_log(
     disk: &SharedDisk,
     settings: &Settings,

@@ -44,7 +44,7 @@ pub(super) fn begin_save(files: &Files, settings: &Settings) -> Save {
     }
 }
 
-/// Removes the files of an aborted save. Their names are free at once, because the next save uses them again.
+/// Removes the files of an aborted save, without delay, because the next save uses the same names.
 pub(super) fn remove_aborted(files: &Files, save: &Save) {
     files.start_removal(&save.temporary);
     if save.purpose == SaveKind::Base {
@@ -65,7 +65,8 @@ pub(super) fn remove_leftovers(files: &Files, settings: &Settings) {
     files.remove_leftovers(&settings.dir, settings.pid, writer);
 }
 
-/// The process id in the name of an unfinished snapshot, if it belongs to the file `dbfilename` of this server.
+/// Parses the process id from the name of an unfinished snapshot. `None` unless the name has this server's
+/// `dbfilename`.
 fn own_writer(settings: &Settings, name: &str) -> Option<u32> {
     let rest = name
         .strip_prefix("temp-")?
@@ -74,7 +75,7 @@ fn own_writer(settings: &Settings, name: &str) -> Option<u32> {
     files::pid(words.rsplit('.').next()?)
 }
 
-/// The process id in the name of an unfinished snapshot of Redis. Such a name does not contain `dbfilename`.
+/// Parses the process id from the name of an unfinished snapshot that Redis has left. That name has no `dbfilename`.
 fn old_writer(name: &str) -> Option<u32> {
     let words = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
     let mut numbers = words.split('.').map(files::pid);
@@ -114,7 +115,7 @@ impl Rdb {
         Folder::new(self.files.clone(), &self.settings)
     }
 
-    /// Makes a finished base the only file of the log. A later start with `appendonly yes` loads it.
+    /// Makes a finished base file the only file of the AOF. A later start with `appendonly yes` loads it.
     fn install_base(&self, save: &Save) -> PersistResult<()> {
         let mut folder = self.folder();
         folder.load()?;
@@ -138,7 +139,7 @@ impl Persistence for Rdb {
         self.settings = settings.clone();
         if kept_history && !settings.keeps_history {
             let mut folder = self.folder();
-            // Without a readable manifest, the replaced files are unknown.
+            // Only the manifest says which files were replaced, so remove nothing if it is unreadable.
             if folder.load().is_ok() {
                 folder.remove_replaced_files(false);
             }
@@ -193,7 +194,7 @@ impl Persistence for Rdb {
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
         match purpose {
             SaveKind::Snapshot => Ok(begin_save(&self.files, &self.settings)),
-            // The base file of a log that a later start with appendonly yes loads.
+            // BGREWRITEAOF without an AOF: write a base file for a later start with `appendonly yes`.
             SaveKind::Base => Ok(self.folder().base_save(&self.settings)),
         }
     }

@@ -12,7 +12,8 @@ pub const AUTO: &str = "auto";
 pub struct Chosen {
     /// The poller's row in [`POLLERS`].
     pub entry: &'static PollerEntry,
-    /// For [`AUTO`]: the pollers that were tried before and are unavailable. `None` for a given name.
+    /// With [`AUTO`]: the preferred pollers that were skipped as unavailable. `None` if a poller was named
+    /// explicitly.
     pub unavailable: Option<Vec<Unavailable>>,
 }
 
@@ -79,8 +80,7 @@ fn join(members: &[Unavailable]) -> String {
     texts.join("; ")
 }
 
-/// Returns the poller called `name`, or for [`AUTO`] the first available one. A given name is never
-/// replaced by another poller.
+/// Returns the poller called `name`, or for [`AUTO`] the first available one. An explicit name has no fallback.
 ///
 /// # Errors
 /// When the name is unknown or the kernel does not support the poller.

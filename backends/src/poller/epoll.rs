@@ -35,8 +35,8 @@ impl ReadySource for Source {
         was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError> {
-        // epoll reports errors even of a descriptor without interests, again and again. So remove the
-        // descriptor instead of setting its interests to none.
+        // epoll keeps reporting errors even for a descriptor that is watched for no events. So remove such a
+        // descriptor from epoll instead of only clearing its events.
         if was == Interest::NONE {
             self.epoll.add(fd, token, wanted)
         } else if wanted == Interest::NONE {

@@ -33,10 +33,10 @@ use std::marker::PhantomData;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-/// The rest of a value is received directly into the engine's buffer if it has at least this many bytes. For
-/// fewer, copying costs less than cancelling and restarting the multishot receive.
+/// The rest of a large value is received directly into the engine's buffer if at least this many bytes are missing.
+/// For fewer, copying costs less than cancelling and restarting the multishot receive.
 const DIRECT_BYTES: usize = 8 * 1024;
-/// The token of the waker.
+/// The token that identifies completions of the waker's eventfd.
 const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
 /// Flag in the token of a request that waits for an outbound connection.
 const CONNECT_FLAG: u64 = 1 << 60;
@@ -73,9 +73,9 @@ pub struct Uring<C> {
     sockets: Sockets,
     done: VecDeque<Completion>,
     sent: Vec<FinishedSend>,
-    /// The pool bytes that the last event lends to the engine.
+    /// The range of the receive pool that the engine is reading: the last event borrows it.
     lease: Option<Lease>,
-    /// Input that a connection had buffered, while the last event lends it to the engine.
+    /// Holds a connection's buffered input while the engine reads it through the last event.
     kept: Vec<u8>,
     /// Number of the current batch: the requests between two waits. Starts at 1.
     batch: u64,
@@ -83,7 +83,7 @@ pub struct Uring<C> {
     closing: Vec<ConnId>,
     /// Connections that need a new receive request.
     to_receive: Vec<ConnId>,
-    /// Connections whose last receive found the pool empty. They get their new request first.
+    /// Connections whose last receive found no free buffer in the pool. Their receives are restarted first.
     starved: Vec<ConnId>,
     /// Connections to check after this batch: they have ended, or have more to send.
     after_batch: Vec<ConnId>,
@@ -160,7 +160,7 @@ impl<C: Choice> Uring<C> {
         self.report_end_when_released(id);
     }
 
-    /// Queues the last event of an ended connection, if the ring has no more requests for it.
+    /// Queues the `Closed` event of an ended connection, if the ring has no more requests for it.
     fn report_end_when_released(&mut self, id: ConnId) {
         let batch = self.batch;
         let Some(conn) = self.sockets.table.get_mut(id) else {
@@ -171,7 +171,7 @@ impl<C: Choice> Uring<C> {
         }
         let requests = &conn.requests;
         if requests.batch == batch {
-            // A queued try-send of this batch still uses the descriptor: check again after the batch.
+            // A non-blocking send in this batch still uses the descriptor: check again after the batch.
             self.after_batch.push(id);
         } else if !requests.is_receiving
             && !requests.is_filling
@@ -220,7 +220,8 @@ impl<C: Choice> Uring<C> {
         Ok(())
     }
 
-    /// Processes the end of a normal send, or of a try-send that did not send everything.
+    /// Processes the completion of a send. A non-blocking send (try-send) completes only if it has left bytes
+    /// unsent.
     fn on_sent(&mut self, over: FinishedSend) {
         let id = ConnId::from_bits(over.token);
         let Some(conn) = self.sockets.table.get_mut(id) else {
@@ -288,11 +289,11 @@ impl<C: Choice> Uring<C> {
 
     fn on_waker(&mut self, done: &Completion) -> Processed {
         self.is_waker_armed &= done.has_more;
-        // While the sockets move to another poller, leave the wake to that poller.
+        // During a switch to another poller, leave the waker's flag set, so that the new poller sees it.
         if self.is_releasing || matches!(done.outcome, Outcome::Result(result) if result < 0) {
             return Processed::Nothing;
         }
-        // The ring reports each write to the descriptor, so the descriptor need not be read.
+        // The ring reports every write to the eventfd, so there is no need to read the eventfd.
         match self.sockets.waker.take() {
             true => Processed::Woken,
             false => Processed::Nothing,
@@ -309,7 +310,7 @@ impl<C: Choice> Uring<C> {
             return;
         }
         if result < 0 {
-            // Cancelled, because the sockets move to another poller, which waits for the connection again.
+            // The request was cancelled for a switch of pollers. The new poller waits for the connect again.
             return;
         }
         self.ring.count_call();
@@ -360,7 +361,7 @@ impl<C: Choice> Uring<C> {
         }
     }
 
-    /// How to wait. Does not sleep while there are events to deliver, or replies to send after this batch.
+    /// Computes the parameters of the next wait. It must not sleep while events or replies are pending.
     fn ring_wait(&self, options: WaitOptions) -> Wait {
         let has_work = !self.done.is_empty() || !self.after_batch.is_empty();
         if has_work || !self.sockets.pending.is_empty() {
@@ -390,7 +391,7 @@ impl<C: Choice> Uring<C> {
     }
 }
 
-/// Bytes that the kernel has not taken so far.
+/// The number of reply bytes of `conn` that the kernel has not accepted yet.
 fn unsent(conn: &Conn) -> usize {
     conn.output.unsent + conn.requests.sending
 }
@@ -445,8 +446,8 @@ impl<C: Choice> Poller for Uring<C> {
     fn release(mut self) -> Sockets {
         self.is_releasing = true;
         self.give_back();
-        // Cancel all requests and process what they complete with. Received bytes are kept with their
-        // connections, for the next poller.
+        // Cancel all requests and process their completions. Received bytes stay buffered in their connections, for
+        // the next poller.
         let mut result = self.ring.cancel_all();
         while result.is_ok() {
             while let Some(done) = self.done.pop_front() {
@@ -620,7 +621,7 @@ impl<C: Choice> Poller for Uring<C> {
         };
         match (how, conn.phase) {
             (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
-                // Replies that the engine gives in this turn are still sent.
+                // Close at the end of the turn, so replies that the engine adds until then are still sent.
                 conn.begin_closing();
                 self.stop_receiving(id);
                 self.closing.push(id);

@@ -3,6 +3,7 @@
 //! Each row of [`POLLERS`] points to its own compiled copy of the event loop ([`run_event_loop`]), and to further
 //! copies with layers for encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). Those copies run only if the
 //! configuration needs them. Everything else in the program is compiled once.
+//! In the comments of these modules, "the engine" means any `Machine` that the event loop runs, Sentinel too.
 
 pub mod choose;
 pub mod epoll;
@@ -41,7 +42,7 @@ pub type Run = fn(
 pub struct PollerEntry {
     /// The name in the configuration and in INFO.
     pub name: &'static str,
-    /// Checks whether this kernel supports it.
+    /// Checks whether this kernel supports the poller.
     pub probe: fn() -> Result<(), SystemError>,
     /// The event loop, compiled for this poller.
     pub run: Run,
@@ -54,7 +55,7 @@ pub struct PollerEntry {
 }
 
 impl PollerEntry {
-    /// The row of `P`, with its event loops.
+    /// Builds the `POLLERS` entry for the poller type `P`.
     #[must_use]
     pub const fn of<P: SystemPoller>() -> Self {
         Self {
@@ -67,7 +68,7 @@ impl PollerEntry {
         }
     }
 
-    /// The event loop with the layers that are needed.
+    /// Selects the variant of the event loop to run: with or without TLS, and with or without I/O threads.
     fn choose_run(&self, start: &LoopStart<Sockets>, needs_encryption: bool) -> Run {
         let (encrypts, has_threads) = match start {
             LoopStart::Adopted(sockets, _) => {
@@ -105,13 +106,13 @@ fn probe<P: Poller>() -> Result<(), SystemError> {
     P::open(1).map(drop)
 }
 
-/// Runs `machine` until it is finished, and switches pollers when the machine asks for it.
+/// Runs `machine` (the engine or Sentinel) until it finishes, and switches pollers when it asks for that.
 ///
 /// `sockets` contains the waker with which threads and signals end a wait: [`Sockets::new`].
 /// If the new poller cannot be opened, the loop continues on the old one.
 ///
 /// # Errors
-/// When the first poller cannot be opened, or one can no longer wait.
+/// When the first poller cannot be opened, or a poller's wait fails.
 pub fn run_machine(
     first: &'static PollerEntry,
     sockets: Sockets,

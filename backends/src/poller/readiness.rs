@@ -33,7 +33,7 @@ use std::sync::Arc;
 const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
 /// How many times in one turn a connection may fill the receive buffer before the next connection is served.
 const FULL_RECEIVES_MAX: u32 = 4;
-/// The token of the waker.
+/// The token under which the waker's eventfd is registered.
 const WAKER_TOKEN: u64 = u64::MAX;
 
 /// Reports which descriptors are ready: epoll, poll or select.
@@ -45,11 +45,11 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// When the kernel does not support it.
     fn open(expected: usize) -> Result<Self, SystemError>;
-    /// Changes the interests of `fd` from `was` to `wanted`, which differ. `Interest::NONE` means that the
-    /// descriptor is not registered.
+    /// Changes the events that `fd` is watched for from `was` to `wanted`; the two always differ. `Interest::NONE`
+    /// means that the descriptor is not registered.
     ///
     /// # Errors
-    /// When the source cannot hold the descriptor.
+    /// When the descriptor cannot be registered.
     fn change(
         &mut self,
         fd: BorrowedFd<'_>,
@@ -57,10 +57,11 @@ pub trait ReadySource: Sized {
         was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError>;
-    /// Watches the descriptor of a waker. Returns whether each wake is reported once, even if the descriptor is not read.
+    /// Watches the eventfd of a waker. Returns true if it is edge-triggered: each wake is reported once, even if the
+    /// eventfd is never read.
     ///
     /// # Errors
-    /// When the source cannot hold the descriptor.
+    /// When the descriptor cannot be registered.
     fn watch_waker(&mut self, fd: BorrowedFd<'_>, token: u64) -> Result<bool, SystemError> {
         self.change(fd, token, Interest::NONE, Interest::READ)?;
         Ok(false)
@@ -82,8 +83,8 @@ pub struct Readiness<S> {
     source: S,
     sockets: Sockets,
     is_waker_armed: bool,
-    /// Whether the waker's descriptor is never read, because the source reports each wake once. A later wait may
-    /// drop that report, so the flag of the waker says whether there was a wake.
+    /// Whether the waker's eventfd is edge-triggered, and so is never read. A later wait may discard its event, so
+    /// the poller checks the waker's flag to learn of a wake.
     is_waker_unread: bool,
     ready: Vec<Ready>,
     /// Index of the next entry of `ready` to process.
@@ -97,7 +98,7 @@ pub struct Readiness<S> {
     /// When the paused listeners accept clients again.
     accept_paused_until: Option<Micros>,
     receive_buffer: Box<[u8]>,
-    /// Input that a connection had buffered, while the last event lends it to the machine.
+    /// Holds a connection's buffered input while the engine reads it through the last event.
     kept: Vec<u8>,
     calls: CallCounts,
 }
@@ -106,7 +107,7 @@ pub struct Readiness<S> {
 enum Processed {
     Nothing,
     Bytes(ConnId, usize),
-    /// The large value that the machine waits for is complete.
+    /// The large value that the engine waits for is complete.
     Value(ConnId, Vec<u8>),
 }
 
@@ -129,7 +130,7 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
-    /// Updates the registered interests if the state of the connection requires others.
+    /// Changes the events that the socket is watched for (read, write), if the connection's state now needs others.
     fn update_interest(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
@@ -151,7 +152,7 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
-    /// Ends a connection at once: unregisters and shuts down its socket, and queues its last event.
+    /// Ends a connection at once: unregisters and shuts down its socket, and queues its `Closed` event.
     fn end_connection(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
@@ -272,8 +273,8 @@ impl<S: ReadySource> Readiness<S> {
         self.flush(id);
     }
 
-    /// Moves on to the next ready connection. Stays at this one if it filled the buffer, because more bytes
-    /// probably wait.
+    /// Moves on to the next ready connection, unless this one has filled the receive buffer and probably has more
+    /// input.
     fn advance(&mut self, processed: &Processed) {
         let is_full = match processed {
             Processed::Bytes(_, len) => [RECEIVE_BUFFER_BYTES, SMALL_RECEIVE_BYTES].contains(len),
@@ -359,7 +360,7 @@ impl<S: ReadySource> Readiness<S> {
         Some(kept)
     }
 
-    /// Replaces a descriptor whose number is too high for the source by a duplicate with a lower number.
+    /// Replaces a descriptor whose number is too high for select(2) by a duplicate with a lower number.
     fn lower_descriptor(fd: &mut Fd) -> Result<(), SystemError> {
         if S::has_room_for(fd.as_fd()) {
             return Ok(());
@@ -406,7 +407,7 @@ impl<S: ReadySource> Readiness<S> {
     }
 }
 
-/// The interests that a connection needs in its present state.
+/// The events (read, write) that a connection must be watched for in its current state.
 fn wanted(conn: &Conn) -> Interest {
     let unsent = conn.output.unsent > 0;
     match conn.phase {
@@ -591,7 +592,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 return Ok(());
             }
         }
-        // There may have been a wake meanwhile, which is reported once only.
+        // Compute the timeout again: a wake may have come meanwhile, and the kernel reports it only once.
         self.wait_for_ready(self.timeout(options))
     }
 
@@ -693,7 +694,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         };
         match (how, conn.phase) {
             (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
-                // Replies that the engine gives in this turn are still sent.
+                // Close at the end of the turn, so replies that the engine adds until then are still sent.
                 conn.begin_closing();
                 self.closing.push(id);
             }

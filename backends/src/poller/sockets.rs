@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// How long a listener accepts no clients after a failure, unless a connection closes earlier.
 pub(super) const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
-/// The slot number in tokens of listeners and of the waker.
+/// The slot number in the tokens of listeners and of the waker. No connection has this slot.
 pub(super) const NO_CONN_SLOT: u32 = u32::MAX;
 /// Reply buffers larger than this are freed instead of reused.
 pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
@@ -32,7 +32,7 @@ const MERGED_BYTES: usize = 16 * 1024;
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
 
-/// Everything that moves to the next poller at a switch.
+/// All sockets and their state. When the server switches pollers, this moves to the new one.
 #[derive(Debug)]
 pub struct Sockets {
     pub(super) table: Table,
@@ -42,7 +42,7 @@ pub struct Sockets {
     pub(super) waker: Arc<Waker>,
     /// The state of the encrypted connections. It is stored here while no TLS layer owns it.
     pub(super) tls: Option<Box<TlsState>>,
-    /// Accepted clients go to another thread: this poller does not read from them.
+    /// Whether accepted clients are handed to I/O threads. If so, this poller does not read from them.
     pub(super) gives_clients_away: bool,
     /// Set if connections were lost during a switch of the poller. The process must end then.
     pub(super) failure: Option<SystemError>,
@@ -85,7 +85,7 @@ impl Sockets {
         self
     }
 
-    /// Whether there are encrypted connections, which only a poller that encrypts can serve.
+    /// Whether any TLS connection is open. Only a poller with the TLS layer can serve those.
     pub(super) fn are_encrypted(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_used())
     }
@@ -145,7 +145,7 @@ impl Sockets {
         }
     }
 
-    /// Adds a listener, and returns its position.
+    /// Adds a listener, and returns its index in `listeners`.
     pub(super) fn add_listener(&mut self, id: ListenerId, fd: Fd) -> usize {
         self.configure(&fd);
         let is_paused = false;
@@ -186,7 +186,7 @@ impl Sockets {
         }
     }
 
-    /// The position and the id of the listener with this number.
+    /// Returns the index in `listeners` and the id of the listener with this number.
     pub(super) fn find_listener(&self, number: u32) -> Option<(usize, ListenerId)> {
         let ids = self.listeners.iter().map(|listener| listener.id);
         ids.enumerate().find(|(_, id)| id.number == number)
@@ -282,7 +282,7 @@ pub(super) enum PendingEvent {
         conn: ConnId,
         result: Result<(), SystemError>,
     },
-    /// The connection has buffered input for the machine: see [`Conn::take_kept`].
+    /// The connection has buffered input for the engine: see [`Conn::take_kept`].
     Kept(ConnId),
 }
 
@@ -319,9 +319,9 @@ pub(super) enum Phase {
     Ended,
 }
 
-/// Size of the first receive from a connection that has recently sent large values.
+/// The size of the first receive from a client that has recently sent large values. It is small, to limit copying.
 pub(super) const SMALL_RECEIVE_BYTES: usize = 4 * 1024;
-/// Number of small receives after a large value.
+/// How many receives use a small buffer after a client has sent a large value.
 pub(super) const SMALL_RECEIVES: u8 = 16;
 
 /// A large value that is received directly into the engine's buffer.
@@ -363,13 +363,13 @@ pub(super) struct Conn {
     /// The interests that are registered with the kernel (epoll, poll and select only).
     pub(super) registered: Interest,
     pub(super) output: Output,
-    /// Bytes that were received early, before a switch of the poller for example, and are not delivered.
+    /// Input that was received but not yet delivered to the engine, for example just before a switch of pollers.
     pub(super) undelivered: Vec<u8>,
     pub(super) fill: Option<Box<Fill>>,
-    /// How many of the next receives use a small buffer, because the client has recently sent large values. Bytes of
-    /// such a value must be copied if they arrive before the engine provides its buffer.
+    /// How many more receives use a small buffer. Set after a large value, because another may follow, and its bytes
+    /// must be copied if they arrive before the engine provides a buffer for it.
     pub(super) small_receives: u8,
-    /// The peer's stream ends after the undelivered bytes.
+    /// The peer has ended its stream. The engine is told so after it has got `undelivered`.
     pub(super) is_at_end: bool,
     /// The error that ended the connection, if there was one.
     pub(super) fault: Option<SystemError>,
@@ -387,24 +387,24 @@ pub(super) struct RingRequests {
     pub(super) is_connecting: bool,
     /// Bytes of the reply that is being sent; 0 if no send is under way.
     pub(super) sending: usize,
-    /// The last batch with a try-send for this connection.
+    /// The number of the last submission batch that had a non-blocking send (try-send) for this connection.
     pub(super) batch: u64,
     /// The connection ended before it was established.
     pub(super) was_connecting: bool,
-    /// The last event was queued.
+    /// The final event of the connection has been queued.
     pub(super) is_end_reported: bool,
 }
 
-/// Input that a connection has buffered and not yet delivered to the machine.
+/// Input that a connection has buffered and not yet delivered to the engine.
 #[derive(Debug)]
 pub(super) enum Kept {
-    /// The complete large value that the machine waits for.
+    /// The complete large value that the engine waits for.
     Value(Vec<u8>),
     Bytes(Vec<u8>),
 }
 
 impl Kept {
-    /// The event for this input. `lent` holds the bytes while the machine reads them.
+    /// Turns this input into an event. The bytes move into `lent`, from which the event borrows them.
     pub(super) fn into_event(self, conn: ConnId, lent: &mut Vec<u8>) -> Event<'_> {
         match self {
             Self::Value(buffer) => Event::Filled { conn, buffer },
@@ -417,13 +417,13 @@ impl Kept {
 }
 
 impl Conn {
-    /// Whether there is buffered input that the machine must get before the connection receives more.
+    /// Whether there is buffered input that the engine must get before the connection receives more.
     pub(super) fn has_kept(&self) -> bool {
         !self.undelivered.is_empty() || self.fill.as_ref().is_some_and(|fill| fill.missing() == 0)
     }
 
-    /// Takes the next part of the buffered input, if the machine wants it now. A large value comes before the bytes
-    /// that follow it. All buffered input is delivered through here, so that its order does not depend on the
+    /// Takes the next part of the buffered input, if the engine wants it now: first a complete large value, then the
+    /// bytes after it. All buffered input goes through this function, so its order does not depend on the order of
     /// pending events.
     pub(super) fn take_kept(&mut self) -> Option<Kept> {
         if self.phase != Phase::Open || self.reading == Reading::Off || !self.has_kept() {
@@ -486,7 +486,7 @@ impl Conn {
 #[derive(Debug, Default)]
 pub(super) struct Output {
     queue: VecDeque<ReplyBuf>,
-    /// Bytes of the first reply that were sent.
+    /// How many bytes of the first reply have been sent already.
     sent: usize,
     /// Unsent bytes of all replies.
     pub(super) unsent: usize,
@@ -570,7 +570,7 @@ impl Output {
         *self = Self::default();
     }
 
-    /// Empty slices, for [`Self::pieces`] to fill.
+    /// Returns an array of empty slices, for [`Self::pieces`] to fill.
     pub(super) fn empty_pieces<'a>() -> [IoSlice<'a>; PIECES] {
         [IoSlice::new(&[]); PIECES]
     }
@@ -587,7 +587,7 @@ pub(super) struct Table {
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    /// The connection is in the table of another thread, under another id.
+    /// The connection is lent to an I/O thread, which has it in its own table under another id.
     is_lent: bool,
     conn: Option<Conn>,
 }
@@ -637,7 +637,8 @@ impl Table {
         id
     }
 
-    /// Takes a connection out for another thread. Its id stays in use until [`Self::remove`].
+    /// Takes a connection out of the table, to lend it to an I/O thread. Its id stays reserved until
+    /// [`Self::remove`].
     pub(super) fn lend(&mut self, id: ConnId) -> Option<Conn> {
         let slot = self.slots.get_mut(id.index())?;
         if slot.generation != id.generation {
@@ -648,7 +649,7 @@ impl Table {
         Some(conn)
     }
 
-    /// Puts a lent connection back under the id that it had before.
+    /// Puts a connection that an I/O thread has returned back into the table, under its old id.
     pub(super) fn put_back(&mut self, conn: Conn) {
         let slot = &mut self.slots[conn.id.index()];
         assert!(
@@ -686,7 +687,7 @@ impl Table {
         self.get_mut(id).filter(|conn| conn.phase == Phase::Open)
     }
 
-    /// Removes a connection, lent or not. Dropping the result closes its descriptor. The slot gets a new generation.
+    /// Removes a connection, even one lent to an I/O thread. Dropping the result closes it. Its id becomes invalid.
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Conn> {
         let slot = self.slots.get_mut(id.index())?;
         if slot.generation != id.generation {

@@ -1,12 +1,12 @@
-//! Lets several threads receive and send: a layer between a poller and the machine, itself a poller.
+//! I/O threads: a poller that wraps another poller, and lets several threads receive and send.
 //!
-//! Shape: one poller works on the thread of the event loop, as without this layer. Under load, threads with a poller of
-//! their own take over its connections, and give them back when the load is gone. New clients are accepted by the
-//! event loop, which also keeps the connections that the machine opens. The table of the event loop's poller gives
-//! every connection its id, so that ids stay the same wherever a connection is served.
-//! Invariants: the events of a connection come from one thread at a time. What was received before a connection has
-//! moved is delivered before anything that comes after.
-//! Cost: without threads at work, the number of received bytes is counted, and no more.
+//! Shape: one poller runs on the event loop's thread, as without this layer. Under load, I/O threads with their own
+//! pollers take over its connections, and give them back when the load is gone. The event loop accepts new clients,
+//! and keeps outgoing connections. Its table assigns all connection ids, so a connection keeps its id whichever
+//! thread serves it.
+//! Invariants: the events of a connection come from one thread at a time. Input received before a connection moves
+//! is delivered before any later input.
+//! Cost: while no I/O threads run, this layer only counts the received bytes.
 
 mod balance;
 mod batches;
@@ -39,28 +39,26 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use worker::{AT_ONCE, FAILED, HANGS};
 
-/// The locks and atomics of the mailboxes. `tests/model` replaces them.
+/// The locks and atomics that the threads communicate with. The model checker in `tests/model` replaces them.
 mod sync {
     pub(super) use std::sync::atomic::{AtomicBool, Ordering};
     pub(super) use std::sync::{Mutex, MutexGuard};
 }
 
-/// The longest wait while I/O threads serve the connections. After it, the event loop checks whether they are still
-/// needed.
+/// The longest time that the event loop sleeps while I/O threads run. It then checks whether they are still needed.
 const LONGEST_WAIT: Micros = Micros::from_millis(100);
 
 /// How long the event loop skips polling its own sockets, if they were idle and the I/O threads bring it work.
 const OWN_PAUSE: Micros = Micros(100);
 
-/// A poller over the sockets of the system, whose connections can move to another thread one at a time. While
-/// reading of a connection is paused, the poller buffers input that has arrived already, and [`Poller::fill`] uses
-/// that input first.
+/// A poller over real sockets, whose connections can move to another thread one by one. Input that arrives for a
+/// paused connection is buffered, and [`Poller::fill`] uses that input first.
 pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
     /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
     /// Begins to serve a connection that was added to its table.
     fn resume(&mut self, conn: ConnId);
-    /// The encrypted connections, if this is a layer that encrypts.
+    /// The TLS state of all connections. `None` unless this poller is the TLS layer.
     fn encryption(&mut self) -> Option<&mut TlsState> {
         None
     }
@@ -71,7 +69,7 @@ pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
 pub struct Threads<P> {
     /// The poller of the event loop's own thread.
     own: P,
-    /// When to poll `own` next, while the I/O threads bring work.
+    /// When the event loop next polls its own sockets. It skips them for a while when I/O threads keep it busy.
     own_due: Micros,
     expected: usize,
     options: SocketOptions,
@@ -85,25 +83,25 @@ pub struct Threads<P> {
     pending: VecDeque<PendingEvent>,
     /// The index of the I/O thread whose reports are being delivered.
     at: usize,
-    /// Bytes that `own` has received while I/O threads run. The last event lends them to the machine.
+    /// Holds input from the event loop's own poller while I/O threads run. The last event borrows these bytes.
     received: Vec<u8>,
     balance: Balance,
     /// The time that the event loop has spent inside the poller `own` while no I/O threads ran.
     waited: Micros,
     /// The bytes that all connections have received since the start, including parts of incomplete large values.
     received_bytes: u64,
-    /// The load of `own`. `loads` has those of all threads.
+    /// The load of the event loop's own thread. `loads` has the loads of all threads.
     own_load: ThreadLoad,
     own_meter: Meter,
     loads: Vec<ThreadLoad>,
-    /// The system calls of pollers that have ended.
+    /// The counts of system calls made by pollers that no longer exist.
     past_calls: CallCounts,
 }
 
-/// The next event for the machine.
+/// The next event for the engine.
 enum Step {
     Event(Event<'static>),
-    /// The next bytes of the batch, this many, are input of the connection.
+    /// The connection has input: this many bytes, next in the I/O thread's batch.
     Bytes(ConnId, usize),
     /// The event loop's own poller has received the bytes in `received`.
     OwnBytes(ConnId),
@@ -138,9 +136,9 @@ impl<P: SystemPoller> Threads<P> {
         fewest.orders.list.push(order);
     }
 
-    /// Whether the event loop may serve `own` connections itself. With a single I/O thread it keeps a third of them:
-    /// that thread alone would be a bottleneck, but the event loop also runs all commands. With several I/O threads
-    /// it keeps none.
+    /// Whether the event loop, which serves `own` connections, may keep one more. With a single I/O thread it keeps
+    /// a third of all connections, because that thread alone would be a bottleneck. With several I/O threads it
+    /// keeps none.
     fn may_keep(&self, own: usize) -> bool {
         matches!(self.io_threads.as_slice(), [only] if 2 * own <= only.connections)
     }
@@ -156,7 +154,7 @@ impl<P: SystemPoller> Threads<P> {
         let table = &mut self.own.sockets().table;
         let conn = table.get(id);
         if conn.is_none_or(|conn| conn.reading == Reading::On) {
-            // The event loop's thread has made the handshake, and keeps the connection.
+            // The event loop has done this client's TLS handshake itself, so it keeps the connection.
         } else if self.may_keep(self.own_connections()) {
             self.own.pause(id, Reading::On);
         } else if let Some(mut conn) = self.own.sockets().table.lend(id) {
@@ -185,7 +183,7 @@ impl<P: SystemPoller> Threads<P> {
         }
     }
 
-    /// Disconnects a client that has not finished its handshake, to make room for new clients.
+    /// Disconnects a client that has not finished its TLS handshake, to make room for new clients.
     fn make_room(&mut self) {
         let most = self.io_threads.iter_mut().max_by_key(|it| it.connections);
         if let Some(most) = most {
@@ -262,7 +260,7 @@ impl<P: SystemPoller> Threads<P> {
                 _ if conn.is_none_or(|id| served(&mut self.places, id).is_none()) => {
                     sockets.pending.push_back(event);
                 }
-                // The I/O thread finds the buffered input in the connection itself.
+                // Drop this event: the buffered input moves with the connection, and the I/O thread delivers it.
                 PendingEvent::Kept(_) => {}
                 _ => self.pending.push_back(event),
             }
@@ -272,7 +270,7 @@ impl<P: SystemPoller> Threads<P> {
         Ok(true)
     }
 
-    /// Serves all connections on the thread of the event loop again. Returns false if that is impossible now.
+    /// Ends the I/O threads, and takes their connections back. Returns false if that is impossible now.
     fn disengage(&mut self) -> Result<bool, SystemError> {
         let Ok(own) = P::open(self.expected) else {
             return Ok(false);
@@ -326,7 +324,7 @@ impl<P: SystemPoller> Threads<P> {
             true
         };
         if wants_threads && self.io_threads.is_empty() && !self.engage()? || !is_done {
-            // The system has no room for more threads or descriptors.
+            // Starting or ending the I/O threads has failed, for lack of threads or descriptors: try again later.
             self.balance.postpone(now);
         }
         Ok(())
@@ -342,7 +340,7 @@ impl<P: SystemPoller> Threads<P> {
         self.loads.extend(io_threads.map(|it| it.load(now)));
     }
 
-    /// Takes the next batch of each thread. Returns whether there is something to deliver.
+    /// Collects the next batch of reports from each I/O thread. Returns whether there are events to deliver.
     fn take_notes(&mut self, surely: bool) -> Result<bool, SystemError> {
         self.at = 0;
         let mut has_some = !self.pending.is_empty();
@@ -582,7 +580,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
-        // These bytes come without an event of their own.
+        // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
         let Some(place) = served(&mut self.places, id) else {
             return self.own.fill(id, buffer, wanted);

@@ -1,11 +1,11 @@
-//! Encrypts connections: a layer between any poller and the machine, itself a poller.
+//! The TLS layer: a poller that wraps any other poller, and encrypts its connections.
 //!
-//! Shape: the poller below moves encrypted bytes, the machine sees plain ones. Connections without TLS pass
-//! through. `TlsState` has everything that does not depend on the poller below, and moves with the sockets.
-//! The machine learns of a client when its handshake is complete. Unlike other pollers, this one has timeouts and
-//! limits: the machine cannot apply its own to a client that it does not know yet.
-//! Invariants: bytes of one connection leave in the order in which rustls has made them. Replies are encrypted only
-//! when the kernel has taken the ones before, so a slow reader costs as much memory as without TLS.
+//! Shape: the wrapped poller ("below") moves encrypted bytes, and the engine sees plain ones. Connections without
+//! TLS pass through. `TlsState` has everything that does not depend on the wrapped poller, and moves with the
+//! sockets. The engine learns of a client only when its handshake is complete, so this layer applies its own
+//! timeouts and limits until then.
+//! Invariants: the bytes of a connection are sent in the order in which rustls has made them. A reply is encrypted
+//! only when the kernel has taken the earlier ones, so a slow reader costs no more memory than without TLS.
 
 mod moving;
 mod session;
@@ -36,9 +36,9 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 pub struct Tls<P> {
     below: P,
     state: Box<TlsState>,
-    /// The decrypted bytes that the last event lends to the machine.
+    /// Holds decrypted input while the engine reads it through the last event.
     plain: Vec<u8>,
-    /// Replies of many pieces, gathered for encryption.
+    /// A buffer in which the pieces of a reply are joined before they are encrypted.
     gathered: Vec<u8>,
     /// Encrypted bytes for the poller below.
     records: ReplyBuf,
@@ -111,7 +111,8 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         }
     }
 
-    /// Continues sending after the kernel has taken all encrypted bytes that it had refused before.
+    /// Resumes sending on a connection whose send buffer was full, now that the kernel has taken all encrypted
+    /// bytes.
     fn on_drained(&mut self, conn: ConnId) -> Step {
         match self.state.sessions.get(conn) {
             None => return Step::Event(Event::Drained { conn }),
@@ -119,7 +120,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             Some(_) => {}
         }
         self.transmit(conn);
-        // Some pollers try to send only in the next wait.
+        // Check the result after the next wait: some pollers do not try to send before then.
         self.state.transmitted.push(conn);
         Step::Again
     }
@@ -171,7 +172,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             Event::Closed { conn, result } => self.state.on_closed(conn, result),
             Event::Filled { conn, buffer } => Step::Event(Event::Filled { conn, buffer }),
             Event::AcceptFailed { listener, error } => {
-                // The cause may be that no descriptors are left.
+                // The accept may have failed for lack of descriptors: drop a client that is still in its handshake.
                 self.state.make_room();
                 Step::Event(Event::AcceptFailed { listener, error })
             }
@@ -237,7 +238,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
 
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
         for conn in self.state.take_tried() {
-            // If the kernel has refused a part, another `Drained` of the poller below follows.
+            // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
             if self.unsent(conn) == 0
                 && let Step::Event(event) = self.finish_output(conn)
             {
@@ -282,7 +283,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         match session.phase {
             Phase::Ended => return reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::Closing => {}
-            // The replies follow after the handshake.
+            // Queue the reply until the handshake is complete.
             _ => return session.output.push(reply, 0),
         }
         let is_free = session.output.unsent == 0 && self.below.unsent(id) == 0;
@@ -291,7 +292,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             && (1..=CHUNK_BYTES).contains(&bytes.len())
             && session.codec.send(bytes, self.records.tail()).is_ok()
         {
-            // The usual case: no copy, and no new memory.
+            // The usual case: the reply was encrypted straight from its buffer, without a copy or an allocation.
             reply.clear(REPLY_KEPT_BYTES);
             self.below.send(id, &mut self.records);
         } else {

@@ -75,7 +75,7 @@ fn release_slot(counter: Counter) {
     }
 }
 
-/// Where a thread counts.
+/// The counter in which a thread's allocations are counted.
 #[derive(Clone, Copy)]
 enum Counter {
     /// The thread has not allocated yet.
@@ -162,7 +162,7 @@ fn take_slot(account: u32) -> Counter {
     }
     // Each index is handed out once. Indexes beyond the table mean that no slot is free.
     while let Some(slot) = TABLE.get(SLOTS_USED.fetch_add(1, Ordering::Relaxed)) {
-        // Another thread may have taken this slot in its search for released ones.
+        // Claim the new slot atomically: a thread that searches for released slots may have taken it.
         if !slot.taken.swap(true, Ordering::Acquire) {
             slot.account.store(account, Ordering::Relaxed);
             return Counter::Slot(slot);
@@ -189,7 +189,7 @@ impl Account {
         Self(ACCOUNTS_OPENED.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// The account for which this thread counts.
+    /// The account to which this thread's allocations are charged.
     #[must_use]
     pub fn current() -> Self {
         match CURRENT.get() {
@@ -198,7 +198,7 @@ impl Account {
         }
     }
 
-    /// Makes this thread count for the account until the returned value is dropped.
+    /// Charges this thread's allocations to this account until the returned guard is dropped.
     #[must_use]
     pub fn enter(self) -> AccountGuard {
         let before = CURRENT.replace(take_slot(self.0));
@@ -208,7 +208,7 @@ impl Account {
         }
     }
 
-    /// Bytes in use. Exact, except that threads without a slot (beyond 256) count for the process only.
+    /// The bytes in use in this account. Threads beyond the 256 counter slots count only towards the whole process.
     #[must_use]
     pub fn used(self) -> usize {
         let net = |slot: &Slot| slot.net.load(Ordering::Relaxed);
@@ -226,7 +226,7 @@ impl Account {
     }
 }
 
-/// Makes a thread count for an account; see [`Account::enter`].
+/// While this guard lives, the thread's allocations are charged to an account; see [`Account::enter`].
 pub struct AccountGuard {
     before: Counter,
     /// Keeps the value on its thread: it is not `Send`.
@@ -282,13 +282,13 @@ unsafe impl GlobalAlloc for Counting {
 /// The allocator's own figures, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// In use, rounded up to size classes.
+    /// Bytes in use, rounded up to size classes.
     pub allocated: usize,
-    /// In pages with at least one allocation.
+    /// Bytes in pages with at least one allocation.
     pub active: usize,
-    /// In pages with physical memory.
+    /// Bytes in pages that are backed by physical memory.
     pub resident: usize,
-    /// In unused pages that the kernel may reclaim when it needs them.
+    /// Bytes in unused pages that the kernel may reclaim when it needs them.
     pub muzzy: usize,
 }
 

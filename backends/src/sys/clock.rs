@@ -61,7 +61,7 @@ pub fn thread_time() -> Micros {
     Micros(nanos(read(libc::CLOCK_THREAD_CPUTIME_ID)) / 1_000)
 }
 
-/// The clock of the processor time of another thread.
+/// A clock that measures the processor time of another thread.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadClock(libc::clockid_t);
 
@@ -106,7 +106,7 @@ pub struct LocalTime {
 /// The local date and time at `unix_secs`, in the time zone of the process.
 ///
 /// # Panics
-/// Never: the years of 64-bit seconds that a clock gives fit the structure.
+/// Never in practice: the year of any real clock reading fits into `libc::tm`.
 #[must_use]
 pub fn local_time(unix_secs: u64) -> LocalTime {
     let secs = libc::time_t::try_from(unix_secs).unwrap_or(0);

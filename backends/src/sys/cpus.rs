@@ -7,7 +7,7 @@ use super::{checked, process};
 use dovetail_seam::poller::SystemError;
 use std::sync::OnceLock;
 
-/// A part of the server that can have processors of its own.
+/// A group of threads or child processes that can be pinned to its own processors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The event loop and the I/O threads.
@@ -70,14 +70,14 @@ impl CpuSet {
     }
 }
 
-/// The processors of background threads, of saves and of rewrites. Not set if every part may use all.
+/// The processor sets of background threads, saves and rewrites, in that order. Unset if nothing is pinned.
 static OTHERS: OnceLock<[CpuSet; 3]> = OnceLock::new();
 
-/// Assigns processors to the parts of this process. A part without a set keeps the processors of the calling thread.
-/// The calling thread becomes the first thread of [`Part::Server`].
+/// Pins each `Part` of this process to its set of processors. A part without a set keeps the processors of the
+/// calling thread. The calling thread itself is pinned as [`Part::Server`].
 ///
 /// # Errors
-/// When a part may use none of its processors. Then nothing has changed.
+/// When the system allows none of the processors in a set. Then nothing has changed.
 pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
     let before = CpuSet::of_this_thread().map_err(|error| (Part::Server, error))?;
     let of = |part| {
@@ -86,7 +86,7 @@ pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
     };
     for (part, set) in sets {
         if let Err(error) = set.enter() {
-            // These were in use a moment ago.
+            // Restore the previous processors. That should not fail: they were in use a moment ago.
             let _ignored = before.enter();
             return Err((*part, error));
         }
@@ -101,7 +101,7 @@ pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
 /// Restricts the calling thread, which has just started, to the processors of `part`.
 pub fn enter(part: Part) {
     if part == Part::Background {
-        // Undo an inherited `set_patient`, because clients may be waiting for the background work.
+        // Undo the scheduling policy inherited from `set_patient`: clients may be waiting for this work.
         process::set_patient(false);
     }
     let Some([background, save, rewrite]) = OTHERS.get() else {
@@ -113,7 +113,7 @@ pub fn enter(part: Part) {
         Part::Save => save,
         Part::Rewrite => rewrite,
     };
-    // `assign` has checked this set. If the system has taken the processors away since, the thread uses others.
+    // `assign` has checked this set. If the system has withdrawn it since, the thread just runs on other processors.
     let _ignored = set.enter();
 }
 

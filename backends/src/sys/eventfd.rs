@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Wakes an event loop. Several wakes before [`Waker::take`] count as one.
 ///
-/// The flag `woken` saves the system call of every wake but the first. A nudge also ends the wait, but does not
-/// count as a wake: the event loop and the I/O threads use it to tell each other that there is work.
+/// Only the first wake makes a system call; later ones see that the flag `woken` is set. `nudge` also ends a wait,
+/// but does not set the flag: the event loop and the I/O threads use it to signal work to each other.
 #[derive(Debug)]
 pub struct Waker {
     fd: Fd,
@@ -45,28 +45,28 @@ impl Waker {
         self.woken.load(Ordering::SeqCst)
     }
 
-    /// Makes the waker ready for the next wake. Afterwards the caller sees everything that other threads did before
-    /// their wakes. Returns whether there was a wake; nudges do not count.
+    /// Clears the wake flag, and returns whether it was set (`nudge` does not set it). Afterwards the caller sees
+    /// everything that other threads did before their wakes.
     pub fn take(&self) -> bool {
         self.is_woken() && self.woken.swap(false, Ordering::SeqCst)
     }
 
-    /// Like [`Self::take`], and also empties the descriptor. Not needed if each write to the descriptor is reported once.
+    /// Like [`Self::take`], and also reads the eventfd to empty it. Not needed if the eventfd is edge-triggered.
     ///
-    /// The order matters: first read the counter, then clear the flag. A wake between the two steps writes
-    /// nothing, but the caller sees that thread's work anyway. In the other order, such a wake would set the
-    /// flag and its count would be read at once: the flag would stay set and no later wake would work.
+    /// It must read the eventfd first and clear the flag second. A wake between the two steps writes nothing, but
+    /// the caller sees that thread's work anyway. In the other order, such a wake would set the flag and its write
+    /// would be consumed at once: the flag would stay set, and no later wake would work.
     pub fn reset(&self) -> bool {
         let mut count = 0_u64;
         let at = (&raw mut count).cast();
         // SAFETY: the pointer refers to eight writable bytes.
         let got = unsafe { libc::read(self.fd.as_raw_fd(), at, size_of::<u64>()) };
-        // An empty counter is no error: an earlier call has read it.
+        // Ignore `EAGAIN`: an earlier call has emptied the eventfd already.
         let _ = checked_len("read", got);
         self.take()
     }
 
-    /// Waits for a wake or a nudge, and makes the waker ready for the next one. A signal ends the wait too.
+    /// Blocks until the waker is woken or nudged, or a signal arrives. Then resets the waker.
     pub fn sleep(&self) {
         let mut watched = [poll::Entry::new(self.fd.as_raw_fd(), Interest::READ)];
         // Only a signal can make this fail.
@@ -74,7 +74,7 @@ impl Waker {
         self.reset();
     }
 
-    /// Ends the wait of the thread that watches this waker, without an event for its machine.
+    /// Ends the wait of the thread that watches this waker. Unlike a wake, it causes no `Woken` event.
     pub fn nudge(&self) {
         let count = 1_u64;
         let at = (&raw const count).cast();

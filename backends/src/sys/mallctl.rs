@@ -24,7 +24,7 @@ const SETTINGS: &[&str] = &["_decay_ms", ".retain_grow_limit"];
 /// The suffixes of the names of allowed actions. Other actions free memory that is in use.
 const ACTIONS: &[&str] = &["thread.tcache.flush", "thread.idle", ".purge", ".decay"];
 
-/// Asks the allocator. Numbers that are not as wide as an address are refused, as Redis does.
+/// Reads, sets or runs the jemalloc control `name`. As in Redis, numbers must be as wide as a pointer.
 ///
 /// # Errors
 /// When there is no such name, or it does not allow the request.

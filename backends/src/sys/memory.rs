@@ -22,7 +22,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 /// Size and alignment of a huge page.
 const HUGE: usize = 2 << 20;
-/// With this many table chunks, a thread starts to prepare the next one. One chunk in reserve is then small
+/// Once the key table has this many chunks, a thread keeps one huge page prepared. That reserve is then small
 /// compared to the memory in use.
 const CHUNKS_BEFORE_SUPPLY: usize = 8;
 /// Size of a normal page.
@@ -36,7 +36,7 @@ pub struct MappedPages {
     huge_chunks: Cell<usize>,
     /// Released chunks that are still mapped.
     released: RefCell<Vec<Mapping>>,
-    /// The thread that prepares huge pages, once it was started; `None` inside if that failed.
+    /// The thread that prepares huge pages. Unset until it is needed; holds `None` if it could not start.
     supply: OnceCell<Option<HugeChunkSupply>>,
 }
 
@@ -58,7 +58,7 @@ impl MappedPages {
         self.bytes.get()
     }
 
-    /// A chunk of [`HUGE`] bytes with that alignment: a huge page if one is prepared.
+    /// Returns a chunk whose size and alignment are [`HUGE`]. It is a huge page if one has been prepared.
     fn take_huge_chunk(&self) -> Option<NonNull<u8>> {
         let in_use = self.huge_chunks.get();
         let supply = (in_use >= CHUNKS_BEFORE_SUPPLY)
@@ -71,10 +71,9 @@ impl MappedPages {
         Some(chunk)
     }
 
-    /// Takes the last released chunk of this size and kind. It searches all released chunks, not only the
-    /// last one: when a turn allocates and frees chunks of alternating sizes, the last one would rarely fit,
-    /// and the mapped memory would grow until the turn ends. The kind must match because only table chunks
-    /// use huge pages.
+    /// Reuses the most recently released chunk of this size and kind. It searches all released chunks: if sizes
+    /// alternate, the last one would rarely fit, and the mapped memory would grow until the turn ends. The kind must
+    /// match because only chunks of the key table use huge pages.
     fn take_released(&self, bytes: usize, kind: ChunkKind) -> Option<NonNull<u8>> {
         let mut released = self.released.borrow_mut();
         let fits = |one: &Mapping| one.bytes == bytes && one.kind == kind;

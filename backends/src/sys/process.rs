@@ -146,10 +146,9 @@ pub fn set_timer_slack(nanos: u32) {
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, libc::c_ulong::from(nanos)) };
 }
 
-/// Sets whether this thread is patient: when it wakes up, it waits for a free processor or the end of another
-/// thread's time slice, instead of preempting that thread. With few processors, cooperating threads then find more
-/// work each time. Changes nothing if the operator has chosen a scheduling policy, or if a system call filter would
-/// kill the process.
+/// Sets whether this thread is "patient": on waking up, it does not preempt another thread, but waits for a free
+/// processor or the end of that thread's time slice. With few processors, threads then work in larger batches. Does
+/// nothing if the operator has chosen a scheduling policy, or if a system call filter would kill the process.
 pub fn set_patient(is_patient: bool) {
     if may_change_priority() {
         change_patience(is_patient);
@@ -157,7 +156,7 @@ pub fn set_patient(is_patient: bool) {
 }
 
 fn change_patience(is_patient: bool) {
-    /// Whether this process has made a thread patient. If not, a patient scheduling policy is the operator's choice.
+    /// Whether this function has ever changed a thread's policy. If not, `SCHED_BATCH` is the operator's choice.
     static HAS_CHANGED: AtomicBool = AtomicBool::new(false);
     let (now, wanted) = match is_patient {
         true => (libc::SCHED_OTHER, libc::SCHED_BATCH),
@@ -191,10 +190,10 @@ pub enum HugePages {
     Never,
 }
 
-/// The process in which `fork` has returned.
+/// The result of `fork`: whether the code now runs in the parent or in the child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forked {
-    /// The caller; with the child's process id.
+    /// This is the parent. The number is the child's process id.
     Parent(u32),
     /// The new process.
     Child,
@@ -229,9 +228,9 @@ pub fn set_nice(value: i32) {
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, value) };
 }
 
-/// Whether a process here survives [`set_nice`] and [`set_patient`]. The system call filters of many services (seccomp, systemd's
-/// `SystemCallFilter=~@resources`) kill a process that calls them. If there is a filter, the first call forks a child that tries
-/// them out: make it before the process has much memory.
+/// Whether this process may call [`set_nice`] and [`set_patient`]. The system call filters of many services
+/// (seccomp, systemd's `SystemCallFilter=~@resources`) kill a process that does. If there is a filter, the first
+/// call forks a child to try them, so call this before the process has much memory.
 #[must_use]
 pub fn may_change_priority() -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
@@ -263,7 +262,7 @@ pub fn die_with_parent() {
     set_signal_at_end_of_parent(libc::SIGKILL);
 }
 
-/// Takes [`die_with_parent`] back.
+/// Undoes [`die_with_parent`]: this process keeps running when its parent ends.
 pub fn outlive_parent() {
     set_signal_at_end_of_parent(0);
 }
@@ -284,7 +283,7 @@ pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     kept.sort_unstable();
     let mut from = libc::STDERR_FILENO.unsigned_abs() + 1;
     for end in kept.into_iter().chain([u32::MAX]) {
-        // `end` itself is kept. The last `end`, u32::MAX, is never a descriptor.
+        // Close the descriptors from `from` to `end - 1`. The last `end`, `u32::MAX`, is never a descriptor.
         if from < end {
             // SAFETY: takes no pointers; the owners of these descriptors do not run in this process.
             unsafe { libc::syscall(libc::SYS_close_range, from, end - 1, 0) };
@@ -431,10 +430,10 @@ fn to_pid_t(pid: u32) -> libc::pid_t {
     libc::pid_t::try_from(pid).expect("the kernel counts processes with 22 bits")
 }
 
-/// Leaves the terminal: begins a new session, and connects the standard descriptors to /dev/null.
+/// Detaches from the terminal: begins a new session, and connects the standard descriptors to /dev/null.
 ///
 /// # Errors
-/// When the process leads its group. A process that a shell has started does; a forked child does not.
+/// When the process is a process group leader, as one started by a shell is. A forked child never is.
 pub fn detach() -> Result<(), SystemError> {
     // SAFETY: takes no pointers.
     checked("setsid", unsafe { libc::setsid() })?;

@@ -138,9 +138,9 @@ fn open_stream(family: libc::c_int) -> Result<Fd, SystemError> {
 /// Whether other sockets of the same user may listen on the same address (`SO_REUSEPORT`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sharing {
-    /// No other socket may.
+    /// No other socket may listen on the address.
     Exclusive,
-    /// Other shared sockets may.
+    /// Other sockets that also set `SO_REUSEPORT` may listen on the address.
     Shared,
 }
 
@@ -202,7 +202,7 @@ pub fn listen_unix(path: &str, perm: u32, backlog: u32) -> Result<Fd, SystemErro
         _ => chmod(path, perm),
     };
     if let Err(fault) = is_open.and_then(|()| listen(fd.as_fd(), backlog)) {
-        // Report the first error, not one of the removal.
+        // Remove the socket file. Ignore a failure to do so, and report the original error.
         let _ignored = unlink(path);
         return Err(fault);
     }
@@ -254,7 +254,7 @@ pub fn connect(peer: &Endpoint, source: Option<IpAddr>) -> Result<Fd, SystemErro
     if let (Endpoint::Ip(to), Some(from)) = (peer, source)
         && to.is_ipv4() == from.is_ipv4()
     {
-        // As in Redis, a machine that does not have the address connects from another one.
+        // As in Redis, if this host does not have the source address, connect from another address.
         let _ignored = bind(fd.as_fd(), &Endpoint::Ip(SocketAddr::new(from, 0)));
     }
     let address = Address::new(peer)?;

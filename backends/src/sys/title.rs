@@ -9,8 +9,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::ptr::NonNull;
 use std::time::Duration;
 
-/// The numbers of the fields in `/proc/self/stat` that give the bounds of the command line and of the environment.
-/// The first field after the name of the program, which may contain spaces, is number 3.
+/// Field numbers in `/proc/self/stat`. `FIRST_FIELD` is the first one after the program's name, which may contain
+/// spaces. The bounds of the command line and of the environment start at `ARGUMENTS_BEGIN`.
 const FIRST_FIELD: usize = 3;
 const ARGUMENTS_BEGIN: usize = 48;
 /// The name of the allocator's thread.
@@ -26,9 +26,9 @@ pub struct ProcessTitle {
 }
 
 impl ProcessTitle {
-    /// Takes over the memory of the command line and of the environment. Later, [`std::env::args`] returns parts of
-    /// the title. `None` if this process has other threads already, if the name of a variable cannot be copied, or
-    /// if `/proc` does not say where that memory is.
+    /// Takes over the memory of the command line and of the environment; [`std::env::args`] then returns parts of
+    /// the title. `None` if this process has other threads already, if the name of an environment variable cannot be
+    /// copied, or if `/proc` does not say where that memory is.
     #[must_use]
     pub fn take() -> Option<Self> {
         let (at, len) = place()?;
@@ -66,7 +66,7 @@ fn is_alone() -> Option<bool> {
         let mut others = others.iter().filter(|name| name.trim_end() != ALLOCATOR);
         match others.next() {
             None => return Some(true),
-            // A new thread inherits the name of this thread until it sets its own.
+            // This may be the allocator's new thread, which has not set its own name yet: wait and check again.
             Some(name) if *name == own => std::thread::sleep(Duration::from_millis(1)),
             Some(_) => return Some(false),
         }

@@ -34,7 +34,7 @@ impl CertificateFacts {
         })
     }
 
-    /// What INFO shows.
+    /// The serial number and the expiry time, as INFO shows them.
     pub(super) fn for_info(&self) -> Certificate {
         Certificate {
             serial: self.serial.clone(),
@@ -103,7 +103,7 @@ impl<'a> Fields<'a> {
                 if let [kind, name] = elements(attribute.value())?[..]
                     && kind.value() == COMMON_NAME
                 {
-                    // A name with two or four bytes per character could be mistaken for another name.
+                    // Ignore a name in UTF-16 or UTF-32: read as bytes, it could be mistaken for another name.
                     return Ok(is_text_of_bytes(name.tag()).then(|| name.value()));
                 }
             }
@@ -177,7 +177,7 @@ fn take_rest<'a>(fields: &mut SliceReader<'a>) -> Result<&'a [u8]> {
     fields.read_slice(fields.remaining_len())
 }
 
-/// The digits of a positive number. DER puts a zero before a first byte above 127.
+/// Formats a positive DER integer in hexadecimal, without the zero byte that DER puts before a first byte above 127.
 fn hexadecimal(number: &[u8]) -> String {
     let number = match number {
         [0, rest @ ..] if !rest.is_empty() => rest,

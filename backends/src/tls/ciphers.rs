@@ -56,10 +56,10 @@ const ABSENT: &[&str] = &[
     "RC4", "IDEA", "SEED", "CAMELLIA", "ARIA", "MD5", "SHA", "SHA1", "SSLv3", "TLSv1", "CBC",
 ];
 
-/// The versions that `tls-protocols` allows.
+/// The TLS versions that `tls-protocols` allows.
 ///
 /// # Errors
-/// With the text for the operator.
+/// When the value is not valid. The error is a message for the operator.
 pub(super) fn versions(words: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let mut versions = Vec::new();
     for word in words.split_whitespace() {
@@ -80,10 +80,10 @@ pub(super) fn versions(words: &str) -> Result<Vec<&'static SupportedProtocolVers
     Ok(versions)
 }
 
-/// The groups for the exchange of keys that `tls-groups` allows, in its order.
+/// The key exchange groups that `tls-groups` allows, in its order.
 ///
 /// # Errors
-/// With the text for the operator.
+/// When the value is not valid. The error is a message for the operator.
 pub(super) fn groups(list: &str) -> Result<Vec<&'static dyn SupportedKxGroup>, String> {
     let names = list.split([':', ',', ' ']).filter(|name| !name.is_empty());
     let group = |name: &str| match name.to_ascii_lowercase().as_str() {
@@ -104,14 +104,15 @@ pub(super) fn groups(list: &str) -> Result<Vec<&'static dyn SupportedKxGroup>, S
 /// The cipher suites that `tls-ciphers` (TLS 1.2) and `tls-ciphersuites` (TLS 1.3) allow.
 ///
 /// # Errors
-/// With the text for the operator.
+/// When a value is not valid. The error is a message for the operator.
 pub(super) fn suites(ciphers: &str, suites: &str) -> Result<Vec<SupportedCipherSuite>, String> {
     let mut chosen = choose("tls-ciphersuites", suites, TLS13_SUITES)?;
     chosen.extend(choose("tls-ciphers", ciphers, TLS12_CIPHERS)?);
     Ok(chosen)
 }
 
-/// Reads a list of OpenSSL: names and sets, separated by colons. `!` and `-` exclude what follows.
+/// Parses an OpenSSL cipher list: names of ciphers and of sets, separated by colons. A leading `!` or `-` excludes
+/// one.
 fn choose(
     directive: &str,
     list: &str,
@@ -138,7 +139,8 @@ fn choose(
         } else if ALL.iter().any(is) {
             target.extend(known.iter().map(|(_, suite)| *suite));
         } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(is) {
-            // Ignore this word: `@` only sorts the list, and the excluded ciphers do not exist here.
+            // Ignore `@` keywords, which only sort the list, and exclusions of ciphers that are not supported
+            // anyway.
         } else {
             let names: Vec<_> = known.iter().map(|(known, _)| *known).collect();
             return Err(format!(

@@ -57,12 +57,12 @@ pub(crate) struct ServerRules {
     pub(crate) with_p384: Arc<ServerConfig>,
 }
 
-/// What to do when the connection may send.
+/// The action to take once rustls allows sending on the connection.
 #[derive(Clone, Copy)]
 enum Task<'a> {
     Nothing,
     Encrypt(&'a [u8]),
-    /// Announce that nothing more will be sent.
+    /// Send `close_notify`: this side sends nothing more.
     Finish,
 }
 
@@ -89,10 +89,10 @@ impl Codec {
         }
     }
 
-    /// The server's end.
+    /// Creates the codec for the server side of a connection.
     ///
     /// # Errors
-    /// When there is no randomness.
+    /// When the system provides no random bytes.
     pub(crate) fn server(rules: ServerRules) -> Result<Self, Error> {
         let server = UnbufferedServerConnection::new(rules.usual)?;
         Ok(Self {
@@ -101,10 +101,10 @@ impl Codec {
         })
     }
 
-    /// The client's end. `host` is the name of the server.
+    /// Creates the codec for the client side of a connection. `host` is the name of the server.
     ///
     /// # Errors
-    /// When there is no randomness.
+    /// When the system provides no random bytes.
     pub(crate) fn client(
         config: Arc<ClientConfig>,
         host: ServerName<'static>,
@@ -114,7 +114,7 @@ impl Codec {
         )?)))
     }
 
-    /// The certificate that the client has presented. `None` for the client's end.
+    /// The certificate that the client has presented. `None` if this codec is the client side.
     pub(crate) fn client_certificate(&self) -> Option<&CertificateDer<'static>> {
         match &*self.side {
             Side::Server(server) => server.peer_certificates()?.first(),
@@ -144,7 +144,7 @@ impl Codec {
             done
         };
         if done.is_err() || self.is_at_end {
-            // Nothing that follows counts.
+            // Discard the remaining input after an error or after the peer's `close_notify`.
             self.incoming = Vec::new();
         }
         self.outgoing = outgoing;
@@ -170,9 +170,9 @@ impl Codec {
         self.write(Task::Encrypt(bytes), out)
     }
 
-    /// Announces to the peer that nothing more follows.
+    /// Appends `close_notify` to `out`, which tells the peer that nothing more follows.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
-        // A connection that has failed has sent an alert instead.
+        // Ignore the error: a failed connection has sent an alert, and needs no `close_notify`.
         let _ignored = self.write(Task::Finish, out);
     }
 
@@ -216,7 +216,7 @@ impl Codec {
                 }
                 Err(error) => {
                     if let Some(server) = self.try_with_p384(&error) {
-                        // The new server state reads the client's first message again.
+                        // Rewind the input, so that the new rustls connection reads the `ClientHello` again.
                         (*self.side, used) = (Side::Server(server), began);
                         continue;
                     }
@@ -240,7 +240,7 @@ impl Codec {
         }
     }
 
-    /// The group by which keys were exchanged.
+    /// The key exchange group that the handshake has negotiated.
     #[cfg(test)]
     pub(super) fn key_exchange(&self) -> Option<rustls::NamedGroup> {
         let group = match &*self.side {
@@ -305,7 +305,7 @@ fn step<Data>(
             Ok(Step::Blocked { is_open: true })
         }
         ConnectionState::Closed => Ok(Step::Blocked { is_open: true }),
-        // The server accepts no early data.
+        // The other states, such as early data (0-RTT), do not occur: the server accepts no early data.
         _ => Ok(Step::Blocked { is_open: false }),
     });
     (discarded, done)
@@ -337,7 +337,7 @@ fn encrypt<Data>(
                 outgoing.truncate(start + written);
                 return Ok(());
             }
-            // Messages of TLS itself, such as new keys, go first.
+            // Retry with more room: rustls may put its own messages, such as a key update, before the data.
             Err(EncryptError::InsufficientSize(missing)) => room = missing.required_size,
             Err(EncryptError::EncryptExhausted) => {
                 outgoing.truncate(start);
@@ -347,7 +347,7 @@ fn encrypt<Data>(
     }
 }
 
-/// Appends the announcement that nothing more follows.
+/// Appends a `close_notify` alert, which tells the peer that nothing more follows.
 fn finish<Data>(traffic: &mut WriteTraffic<'_, Data>, outgoing: &mut Vec<u8>) {
     let start = outgoing.len();
     let mut room = 2 * RECORD_OVERHEAD;
@@ -356,7 +356,7 @@ fn finish<Data>(traffic: &mut WriteTraffic<'_, Data>, outgoing: &mut Vec<u8>) {
         match traffic.queue_close_notify(&mut outgoing[start..]) {
             Ok(written) => return outgoing.truncate(start + written),
             Err(EncryptError::InsufficientSize(missing)) => room = missing.required_size,
-            // The connection ends without it.
+            // The keys cannot encrypt another record, so the connection ends without `close_notify`.
             Err(EncryptError::EncryptExhausted) => return outgoing.truncate(start),
         }
     }

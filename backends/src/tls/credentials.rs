@@ -25,11 +25,11 @@ use std::sync::Arc;
 /// Certificates, keys and rules for new connections.
 #[derive(Debug)]
 pub struct Credentials {
-    /// For clients that connect; `None` without `tls-port`.
+    /// The TLS configuration for incoming clients; `None` without `tls-port`.
     server: Option<ServerRules>,
-    /// For other nodes of the cluster that connect. They must have a certificate.
+    /// The TLS configuration for incoming connections of other cluster nodes, which must present a certificate.
     for_nodes: Option<ServerRules>,
-    /// For connections to other servers; `None` if no authority is trusted.
+    /// The TLS configuration for outgoing connections; `None` if no certificate authority is trusted.
     client: Option<Arc<ClientConfig>>,
     /// The field of a client's certificate that names its user.
     client_user: TlsClientUser,
@@ -132,7 +132,7 @@ impl Credentials {
         self.client.clone()
     }
 
-    /// The users that the certificate of a client names. `None` if it has none, or if `tls-auth-clients-user` is off.
+    /// The user names in a client's certificate. `None` without a certificate, or if `tls-auth-clients-user` is off.
     pub(crate) fn users_of(&self, client: &Codec) -> Option<Box<CertificateUsers>> {
         if self.client_user == TlsClientUser::Off {
             return None;
@@ -154,7 +154,7 @@ impl Credentials {
     }
 }
 
-/// The implementation of all algorithms.
+/// The provider of all cryptographic algorithms for rustls: the `ring` library.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum key exchange, but needs only a C compiler: see decision 0013"
@@ -168,11 +168,10 @@ fn for_info(identity: &Identity) -> Option<Certificate> {
     Some(facts.for_info())
 }
 
-/// The rules for a connection to the server that runs with these same settings. It must present the certificate in
-/// `tls`; nothing else is trusted.
+/// The TLS client configuration for connecting to this server itself. It trusts only the certificate in `tls`.
 ///
 /// # Errors
-/// With the text for the operator.
+/// When the settings or their files are not valid. The error is a message for the operator.
 pub(super) fn client_of_itself(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(cryptography());
     let own = own_identity(tls, &mut Files::default())?;
@@ -270,7 +269,7 @@ fn read_trust(
     if !folder.is_empty() {
         let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
         let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
-        // The folder may also contain keys and revocation lists.
+        // Skip files without certificates: the folder may also contain keys and revocation lists.
         certificates.extend(
             all.iter()
                 .filter_map(|pem| read_certificates(pem).ok())

@@ -16,19 +16,19 @@ type Version = (u64, u64, u64, i64, i64);
 pub(super) struct Files(Vec<(PathBuf, Option<Version>)>);
 
 impl Files {
-    /// Reads a file.
+    /// Reads a file, and remembers its version.
     ///
     /// # Errors
-    /// With the reason.
+    /// When the file cannot be read. The text says why.
     pub(super) fn read(&mut self, name: &Text) -> Result<Vec<u8>, String> {
         self.read_path(Path::new(OsStr::from_bytes(name.as_bytes())))
             .map_err(|error| reason(&error))
     }
 
-    /// Reads all files in a folder, without those in folders below it.
+    /// Reads all files in a folder, but not those in its subfolders.
     ///
     /// # Errors
-    /// With the reason.
+    /// When reading fails. The text says why.
     pub(super) fn read_folder(&mut self, name: &Text) -> Result<Vec<Vec<u8>>, String> {
         let folder = Path::new(OsStr::from_bytes(name.as_bytes()));
         let mut paths = Vec::new();
@@ -50,7 +50,7 @@ impl Files {
 
     /// Notes the version of a file before it is read, so that a change during the read is noticed later.
     fn remember(&mut self, path: &Path) {
-        // The working directory may change.
+        // Store an absolute path, because the working directory may change.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let version = version(&path);
         self.0.push((path, version));

@@ -1,4 +1,4 @@
-//! An encrypted connection to the server that has the same settings as this program, for its health check.
+//! The TLS connection with which the health check connects to the server, using the server's own settings.
 
 use super::credentials::client_of_itself;
 use dovetail_config::Tls;

@@ -12,7 +12,7 @@ const OLD_ENCRYPTION: &str = "Proc-Type: 4,ENCRYPTED";
 /// Reads the first private key in the text of a PEM file.
 ///
 /// # Errors
-/// With the reason, without the name of the file.
+/// When there is no usable key. The text says why, but does not name the file.
 pub(super) fn read_key(pem: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let text = String::from_utf8_lossy(pem);
     if text.contains(OLD_ENCRYPTION) {
@@ -30,7 +30,7 @@ pub(super) fn read_key(pem: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'sta
     if password.is_empty() {
         return Err("it is encrypted, and its password is not set".to_owned());
     }
-    // The PEM reader knows the types of plain keys only, but the encoding is the same.
+    // Relabel the key as unencrypted: the PEM reader knows only those labels, and the encoding is the same.
     let relabelled = text.replace(ENCRYPTED, "PRIVATE KEY");
     let damaged = "it has no readable encrypted key";
     let key =

@@ -9,7 +9,7 @@
 //! | `itself` | connects to the server with the same settings |
 //! | `reason` | says in plain words why a connection has failed |
 //!
-//! `poller::tls` puts this between any poller and the machine.
+//! `poller::tls` puts this between any poller and the engine.
 
 mod certificate;
 mod ciphers;
@@ -42,7 +42,7 @@ pub trait TlsHost: Send + Sync {
     fn credentials(&self) -> Option<Arc<Credentials>>;
     /// Called once in each turn of the event loop: the host may look for new certificates.
     fn on_turn(&self, _now: Micros) {}
-    /// A connection has ended because of an error of TLS. The machine never learns of a client whose handshake
+    /// A connection has ended because of an error of TLS. The engine never learns of a client whose handshake
     /// failed.
     fn on_failed(&self, _peer: &Peer, _error: SystemError) {}
     /// How many handshakes may be incomplete. Beyond that, the connection with the oldest handshake is closed.

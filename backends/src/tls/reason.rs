@@ -17,7 +17,7 @@ pub(crate) const NO_ROOM: SystemError = SystemError::described(
 /// The peer has disconnected during the handshake.
 pub(crate) const GONE: SystemError =
     SystemError::described("the peer closed the connection during the TLS handshake");
-/// The machine has closed a connection before it was established.
+/// The engine has closed a connection before it was established.
 pub(crate) const CANCELLED: SystemError =
     SystemError::described("the connection was closed before the TLS handshake was finished");
 /// There are no certificates that could verify another server.

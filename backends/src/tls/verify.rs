@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The certificates that an operator trusts.
 #[derive(Clone, Debug)]
 pub(super) struct Trust {
-    /// As issuers of others.
+    /// The trusted certificates as certificate authorities, to verify the certificates that they have issued.
     pub(super) roots: Arc<RootCertStore>,
     /// The trusted certificates, for direct comparison with a peer's certificate.
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
@@ -25,7 +25,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Whether this very certificate is trusted, and valid now.
+    /// Whether `certificate` is itself one of the trusted certificates, and is valid at `now`.
     fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_trusted = self
             .certificates

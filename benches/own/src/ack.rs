@@ -3,10 +3,10 @@
 use dovetail_bench::base::ConnId;
 use dovetail_bench::seam::replication::AckPolicy;
 
-/// The name in `compare`.
+/// The name that selects this policy on the command line: `compare ack=first-replica`.
 pub(crate) const NAME: &str = "first-replica";
 
-/// A write waits for one replica, whichever is first. Holds the offset that each replica has acknowledged.
+/// Delays the reply to a write until any one replica has it. Holds the offset that each replica has acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct FirstReplica(Vec<(ConnId, u64)>);
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
 
-/// The name in `compare`.
+/// The name that selects this link on the command line: `compare link=to-file`.
 pub(crate) const NAME: &str = "to-file";
 
 /// Gives the changes to a thread, which writes them to a file that another program can follow. Changes wait in memory
@@ -19,7 +19,8 @@ struct ToFile {
     writer: Option<JoinHandle<io::Result<()>>>,
 }
 
-/// Starts the thread. Only a link that receives changes or acknowledgements needs the waker, to wake the server.
+/// Starts the thread that writes the file. The waker is unused: only a link that receives changes or
+/// acknowledgements must wake the server.
 pub(crate) fn open(_waker: Arc<Waker>) -> io::Result<Box<dyn ReplicationLink>> {
     let mut file = File::create("changes.resp")?;
     let (changes, waiting) = channel::<Vec<u8>>();
@@ -33,7 +34,7 @@ impl ReplicationLink for ToFile {
         NAME
     }
 
-    /// With `true`, the engine records changes and gives them to `send`.
+    /// Whether the engine must record changes and pass them to `send`.
     fn is_active(&self) -> bool {
         true
     }

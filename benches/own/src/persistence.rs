@@ -1,4 +1,4 @@
-//! A persistence: how the dataset is stored.
+//! An example of the `Persistence` seam, which decides how the dataset is stored on disk.
 
 use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
@@ -14,8 +14,8 @@ pub(crate) const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
 
-/// The simplest log: one file that only grows. Unlike Dovetail's own, it lets clients wait for each sync, makes no
-/// snapshots, and gives up after the first error of the disk.
+/// The simplest append-only file: one file that only grows. Unlike Dovetail's own, it blocks clients during each
+/// sync, makes no snapshots, and does not recover from a disk error.
 #[derive(Debug)]
 struct OneFile {
     disk: SharedDisk,
@@ -28,7 +28,7 @@ struct OneFile {
     progress: Progress,
 }
 
-/// Makes the persistence. It touches no file yet.
+/// Creates an instance, without opening any file yet.
 pub(crate) fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
     Box::new(OneFile {
         disk,
@@ -79,7 +79,7 @@ impl Persistence for OneFile {
         NAME
     }
 
-    /// With `true`, the engine gives the changes of each turn to `append`.
+    /// Whether the engine must pass the changes of each turn to `append`.
     fn keeps_log(&self) -> bool {
         true
     }
@@ -110,15 +110,15 @@ impl Persistence for OneFile {
         Ok(self.sync()?)
     }
 
-    /// Stores all changes from `offset` on.
+    /// Starts the log: it stores all changes from `offset` on.
     fn begin(&mut self, offset: u64, start: LogStart, _empty: &[u8]) -> PersistResult<()> {
         self.written = offset;
-        // Data that are only in memory would need a snapshot.
+        // If the dataset was not loaded from the file, the log is incomplete without a snapshot.
         self.progress.needs_base = start == LogStart::Live;
         Ok(self.sync()?)
     }
 
-    /// Takes the records of a turn.
+    /// Appends the changes of one turn to the log.
     fn append(&mut self, _now: Now, records: &[u8], end: u64) {
         if self.progress.failure.is_none() {
             match self.write(records) {
@@ -128,7 +128,8 @@ impl Persistence for OneFile {
         }
     }
 
-    /// Continues writes and syncs, and says how much is stored. Replies wait for `released`.
+    /// Continues writes and syncs, and returns how much is stored. Replies to writes after the offset `released`
+    /// wait.
     fn advance(&mut self, now: Now) -> Progress {
         let is_behind = self.progress.durable_offset < self.written;
         let wants_sync = is_behind && self.fsync != Fsync::No && self.progress.failure.is_none();
@@ -148,7 +149,7 @@ impl Persistence for OneFile {
         self.progress.clone()
     }
 
-    /// For `BGSAVE` and `BGREWRITEAOF`, this would prepare a file for the whole dataset.
+    /// Would prepare the file for `BGSAVE` or `BGREWRITEAOF`, but this example supports neither.
     fn begin_save(&mut self, _now: Now, _kind: SaveKind) -> PersistResult<Save> {
         Err(PersistError::NoPersistence)
     }

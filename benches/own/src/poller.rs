@@ -7,7 +7,7 @@ use dovetail_bench::base::Micros;
 use dovetail_bench::seam::poller::SystemError;
 use std::os::fd::BorrowedFd;
 
-/// epoll, but the server never sleeps.
+/// A poller that calls epoll in a busy loop, so that the server never sleeps.
 pub(crate) struct Spinning(epoll::Source);
 
 impl ReadySource for Spinning {

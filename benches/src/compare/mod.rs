@@ -25,13 +25,13 @@ use crate::words::{Load, parse_words, shell_line, texts_of, values_of};
 /// number of rounds.
 const PLAN_MINUTES: f64 = 10.0;
 
-/// A question (a subject with its parameters), and the state of its rounds.
+/// One benchmark with its parameters (a `Question`), and the state of its rounds.
 #[derive(Debug)]
 struct Job {
     question: Question,
     systems: Vec<System>,
     pinning: Pinning,
-    /// The loads and systems that have failed.
+    /// The pairs of a load and a system name whose measurement has failed.
     failed: Vec<(Load, String)>,
     /// Whether a round has failed as a whole or had no results. The job then runs no more rounds.
     has_ended: bool,
@@ -93,7 +93,7 @@ fn save(args: &CompareArgs, record: &Record) -> Result<()> {
     write_text(&args.html, &overview::page(record))
 }
 
-/// The questions of a command line. Texts without `=` name plans and subjects.
+/// The benchmarks that a command line asks for. Arguments without `=` name plans and subjects.
 fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
     let (words, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
     let words = parse_words(words)?;
@@ -169,7 +169,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             }
             has_run = true;
             print_text(&format!("== {} ({rest})", section.title));
-            // If no time is expected, the first round gets a deadline: only that round shows whether all loads fit.
+            // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let deadline = end.filter(|_| number == 0 && expected.is_none());
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
             slowness = slowness
@@ -187,7 +187,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     Ok(record)
 }
 
-/// The section for the results of a question.
+/// Creates the section of the report that will hold the results of `question`.
 fn section(args: &CompareArgs, question: &Question) -> Section {
     let (subject, entry) = (question.subject, &question.entry);
     let options = args.machine_options();
@@ -241,7 +241,8 @@ impl Job {
         })
     }
 
-    /// Measures a round, and adds its results to a section of the record. The inner error is that of the subject.
+    /// Measures one round, and adds its results to a section of the record. The inner `Result` is an error if the
+    /// benchmark itself has failed.
     fn run_round(
         &mut self,
         args: &CompareArgs,

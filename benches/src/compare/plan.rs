@@ -1,5 +1,5 @@
-//! Turns the user's words (parameters such as `clients=16`) into questions. A question is a subject with all its
-//! words.
+//! Turns the command line into questions. A question is a subject (a kind of benchmark) with all its words
+//! (parameters such as `clients=16`).
 //!
 //! A plan is a list of subjects with words. The user's words override those of the plan.
 
@@ -13,7 +13,7 @@ use crate::server::variants::{self, SERVER};
 use crate::subjects::SUBJECTS;
 use crate::words::{Role, Word, Words, parse_words, values_of};
 
-/// The plan with the most important results of all subjects. It runs if the user gives no words.
+/// The default plan: the most important results of all benchmarks. It runs if the user gives no parameters.
 pub(crate) const REPORT: &str = "report";
 
 /// The plans besides `report`. Each has a name, and a command for each of its sections.
@@ -26,8 +26,8 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
 ];
 
-/// Selects the subject if the user names no subject or plan: the first row whose words the user has all given
-/// applies.
+/// Maps parameters to the benchmark that runs if the user names none. The first row applies whose parameters the
+/// user has all given.
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
@@ -39,7 +39,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot-by"], "snapshots"),
     (&["size"], "snapshots"),
     (&["ack"], "acknowledgement"),
-    // Only writes depend on persistence and links.
+    // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
     (&["link"], "requests workload=set"),
 ];
@@ -54,22 +54,22 @@ pub(crate) struct Entry {
     pub(crate) title: Option<String>,
     /// What is measured.
     pub(crate) text: Option<String>,
-    /// The subject and its words.
+    /// The name of the benchmark and its parameters, as on the command line.
     command: String,
     /// The expected time of a round for each server, in seconds.
     pub(crate) seconds: Option<f64>,
 }
 
-/// A subject with its words.
+/// One benchmark to run, with all its parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
-    /// Where it comes from.
+    /// The section of the plan that asks for this benchmark.
     pub(crate) entry: Entry,
     /// What is measured.
     pub(crate) subject: &'static Subject,
-    /// The words that the plan or the user have given.
+    /// The parameters that the plan or the user has given.
     pub(crate) given: Words,
-    /// The given words, plus the default values of all other words.
+    /// The given parameters, plus the default values of all others.
     pub(crate) words: Words,
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn in_file(path: &Path) -> Result<Vec<Entry>> {
     serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
 }
 
-/// The section to measure if the user gives only words, and no subject or plan.
+/// Chooses the benchmark from the parameters, for a command line that names no subject or plan.
 pub(crate) fn selected_by(words: &Words) -> Entry {
     let has = |word: &&str| !values_of(words, word).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
@@ -118,7 +118,7 @@ fn entry(command: &str) -> Entry {
     }
 }
 
-/// The questions of a plan. Each gets those words of the user that its subject understands.
+/// The benchmarks to run for the entries of a plan. Each gets those of the user's parameters that it accepts.
 pub(crate) fn questions(entries: Vec<Entry>, words: &Words) -> Result<Vec<Question>> {
     let questions = entries.into_iter().map(|entry| Question::new(entry, words));
     let questions = questions.collect::<Result<Vec<_>>>()?;
@@ -173,7 +173,7 @@ impl Question {
         })
     }
 
-    /// The name of its section.
+    /// The name of this benchmark's section in the report.
     pub(crate) fn section_name(&self) -> String {
         self.entry
             .name
@@ -182,7 +182,7 @@ impl Question {
             .to_owned()
     }
 
-    /// The given words that choose servers.
+    /// The given parameters that choose servers.
     pub(crate) fn server_words(&self) -> Words {
         let given = self.given.iter().cloned();
         given
@@ -190,7 +190,7 @@ impl Question {
             .collect()
     }
 
-    /// The given words whose values name the systems to compare.
+    /// The given parameters whose values name the systems to compare.
     pub(crate) fn rival_words(&self) -> Words {
         let is_rival =
             |word: &str| own_word(self.subject, word).is_none_or(|own| own.role == Role::List);
@@ -231,7 +231,7 @@ fn understands(subject: &Subject, word: &str) -> bool {
     own_word(subject, word).is_some() || (subject.has_servers && variants::is_known(word))
 }
 
-/// The error message for a word that the subject does not know. It lists the valid words.
+/// The error message for a parameter that the subject does not accept. It lists the valid ones.
 fn unknown_word(subject: &Subject, word: &str) -> String {
     let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
     let mut text = format!(

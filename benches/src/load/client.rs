@@ -44,7 +44,7 @@ impl Reply {
     /// The text of a string reply.
     ///
     /// # Errors
-    /// If it is anything else.
+    /// If the reply is not a string.
     pub(crate) fn into_text(self) -> Result<String> {
         match self {
             Self::Text(Some(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -66,7 +66,7 @@ impl Fields {
             .map(str::trim)
     }
 
-    /// The number with which the value of a field begins. Fails if there is none.
+    /// The number at the start of the value of field `name`. Fails if there is none.
     pub(crate) fn integer(&self, name: &str) -> Result<u64> {
         let number = self
             .field(name)
@@ -123,7 +123,7 @@ impl Client {
         }
     }
 
-    /// Changes a directive.
+    /// Changes a directive with CONFIG SET.
     pub(crate) fn configure(&mut self, directive: &str, value: &str) -> Result<()> {
         self.call(&["CONFIG", "SET", directive, value]).map(drop)
     }
@@ -138,7 +138,7 @@ impl Client {
         Ok(self.info("memory")?.integer("used_memory").ok())
     }
 
-    /// The most specific version in `INFO`: compatible servers also report a version of Redis.
+    /// The server's own version from `INFO`, in preference to the Redis version that compatible servers also report.
     pub(crate) fn product_version(&mut self) -> String {
         let info = self.info("server").unwrap_or(Fields(String::new()));
         let version = |product| {
@@ -198,7 +198,7 @@ impl Client {
         self.send_each(times, |number, out| request.write_numbered(number, out))
     }
 
-    /// Sends the request that `write` appends for each number below `times`. Fails if the server refuses one.
+    /// Sends `times` requests; `write` encodes each from its number. Fails if the server replies with an error.
     pub(crate) fn send_each(
         &mut self,
         times: u32,
@@ -255,7 +255,7 @@ impl Client {
     }
 }
 
-/// Appends a request.
+/// Appends `args` to `out` as a RESP request.
 pub(crate) fn encode(args: &[&str], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
     for arg in args {

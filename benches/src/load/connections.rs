@@ -15,13 +15,13 @@ use super::replies::{ReplyCounts, Scanner};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The usual timeout of a wait for events. The wait must end now and then, so that a silent server is noticed.
 pub(super) const LONG_WAIT: Micros = Micros::from_secs(1);
-/// Connections that are opened at the same time. The number must stay below the listen queue of every server.
+/// The most connection attempts at the same time. It must stay below the listen backlog of every server.
 const MAX_CONNECTING: usize = 100;
 
 /// An event on one connection. The first field is the index of the connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Arrival {
-    /// This many replies are complete; the number may be 0.
+    /// Data has arrived and has completed this many replies, possibly 0.
     Replies(usize, u64),
     /// The server has closed the connection.
     End(usize),
@@ -99,7 +99,7 @@ impl Connections {
         })?)
     }
 
-    /// The next arrival since the last wait. Its replies are added to `counts`.
+    /// The next event that the last wait has reported. Adds its replies to `counts`.
     #[inline]
     pub(super) fn arrival(&mut self, counts: &mut ReplyCounts) -> Result<Option<Arrival>> {
         while let Some(event) = self.poller.next() {

@@ -35,11 +35,11 @@ pub(crate) enum Limit {
 pub(crate) struct Outcome {
     /// Requests answered, or messages delivered.
     pub(crate) requests: u64,
-    /// From the first send to the last reply.
+    /// The time from the first send to the last reply.
     pub(crate) elapsed: Duration,
     /// Counts of all replies, including errors.
     pub(crate) counts: ReplyCounts,
-    /// From the send of the batch to the arrival of the reply.
+    /// For each request, the time from sending its batch to the arrival of its reply.
     pub(crate) latencies: Latencies,
     /// CPU time of the generator, in nanoseconds.
     pub(crate) generator_cpu_ns: u64,
@@ -93,8 +93,8 @@ impl Generator {
         })
     }
 
-    /// Subscribes all connections but the first to a channel. The first then sends its next batch when all subscribers
-    /// have received every message. Deliveries are counted, not requests.
+    /// Subscribes all connections but the first to `channel`. The first publishes, and sends its next batch when all
+    /// subscribers have every message. The run then counts deliveries, not requests.
     pub(crate) fn subscribe(&mut self, channel: &str) -> Result<()> {
         for index in 1..self.pending.len() {
             encode(&["SUBSCRIBE", channel], self.connections.output_of(index));

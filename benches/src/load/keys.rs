@@ -16,7 +16,7 @@ pub(crate) const KEY_BYTES: usize = 4 + DIGITS;
 /// Decimal digits of a key's number.
 pub(crate) const DIGITS: usize = 12;
 
-/// Numbers in the pool of a Zipf stream: 8 MiB that are read in order, which is cheap for the CPU
+/// How many Zipf keys are drawn in advance. They take 8 MiB and are read in order, which is cheap for the CPU
 /// caches.
 const POOL_DRAWS: usize = 1 << 21;
 
@@ -119,7 +119,7 @@ impl KeyStream {
         self.last
     }
 
-    /// A number below `count`, independent of the number of keys: for fields, members and scores.
+    /// A random number below `count`, for fields, members and scores. It does not depend on the number of keys.
     #[inline]
     pub(crate) fn below(&mut self, count: u32) -> u32 {
         self.last = match &mut self.source {
@@ -141,7 +141,7 @@ fn scale(draw: u32, count: u32) -> u32 {
     u32::try_from(scaled).expect("a product of two 32-bit numbers shifted by 32")
 }
 
-/// Draws ranks with a closed formula. Its constants need one sum over all keys.
+/// Draws ranks from a Zipf distribution with a closed formula. Setting it up takes one sum over all keys.
 #[derive(Debug)]
 struct Zipf {
     keys: u32,
@@ -188,7 +188,7 @@ fn float_to_index(value: f64) -> u32 {
     value as u32
 }
 
-/// Distributes neighbouring ranks over all key numbers. No two ranks get the same number.
+/// Maps a popularity rank to a key number, so that hot keys are not neighbours. No two ranks get the same number.
 fn scatter(rank: u32, stride: u32, keys: u32) -> u32 {
     let product = u64::from(rank) * u64::from(stride) % u64::from(keys);
     u32::try_from(product).expect("a remainder of a 32-bit number")

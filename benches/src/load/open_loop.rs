@@ -26,12 +26,12 @@ pub(crate) struct OpenLoop {
     pub(crate) rate: u32,
     /// The number of connections.
     pub(crate) connections: usize,
-    /// A pause in each turn. The requests that become due meanwhile are sent together.
+    /// How long the thread sleeps in each iteration. The requests that become due meanwhile are sent together.
     pub(crate) pause: Duration,
 }
 
 impl OpenLoop {
-    /// One client that sends what is due once per millisecond.
+    /// A load with one connection, which sends all due requests once per millisecond.
     pub(crate) fn of_one_writer(rate: u32) -> Self {
         Self {
             rate,

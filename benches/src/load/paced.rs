@@ -39,7 +39,7 @@ impl Waits {
         }
     }
 
-    /// Stops clients and adds up what they have measured.
+    /// Stops the clients and merges their measurements.
     pub(crate) fn of(clients: Vec<Worker<Self>>) -> Result<Self> {
         let mut all = Self::none();
         for client in clients {
@@ -51,7 +51,7 @@ impl Waits {
     }
 }
 
-/// When a client sends.
+/// The times at which a client sends its requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     /// The time from one request to the next.
@@ -65,15 +65,15 @@ pub(crate) struct Pace {
 /// What happens to requests that become due while another one waits for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
-    /// The requests wait, too, and are sent one after the other. This is what many independent users would see.
+    /// Overdue requests are sent late, one after the other. Many independent users would see these latencies.
     Queued,
-    /// The requests are not sent. So each wait is only the time that the server needed for one request.
+    /// Overdue requests are dropped, so each latency is only the time that the server needed for one request.
     Skipped,
 }
 
 impl Pace {
-    /// Connects and starts to send one request at a time. After the worker was asked to stop, it still sends the
-    /// requests that are due, because they have waited.
+    /// Connects and starts a worker that sends one request at a time. When asked to stop, it first sends the overdue
+    /// requests, so that their latencies count.
     pub(crate) fn send_to(self, addr: SocketAddr, mut requests: Requests) -> Result<Worker<Waits>> {
         let mut client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| {
@@ -136,7 +136,7 @@ impl Schedule {
         }
     }
 
-    /// Goes on to the first request that is not due before `now`.
+    /// Drops the current request and all overdue ones: the next request is due at `now` or later.
     fn skip_until(&mut self, now: Duration) {
         self.due = (self.due + self.interval).max(now);
     }

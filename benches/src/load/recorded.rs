@@ -14,13 +14,13 @@ use super::request::Request;
 use crate::report::print_text;
 use crate::trace::{Format, TraceSelection};
 
-/// The most requests of a recording. Together they must fit into the memory of the generator.
+/// The most requests that are used from a recording. They must all fit into the memory of the generator.
 const MAX_REQUESTS: usize = 100_000;
 
 /// The number of requests is a multiple of this, so that pipelines of usual depths repeat them exactly.
 const MULTIPLE: usize = 64;
 
-/// The groups of commands that only depend on data.
+/// The groups of commands that can be replayed, because their results depend only on the dataset.
 const GROUPS: &[Group] = &[
     Group::Bitmap,
     Group::Generic,
@@ -37,7 +37,7 @@ const GROUPS: &[Group] = &[
 /// The requests of a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recording {
-    /// In their order.
+    /// The requests, in the recorded order.
     pub(crate) requests: Vec<Request>,
     /// How many keys must exist before the load starts. Their names are `key:` and a number below this count.
     pub(crate) keys: u32,
@@ -94,7 +94,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
                  1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\""
             ));
         };
-        // Scripts send these themselves.
+        // Skip commands that a script has called: replaying the script calls them again.
         if client.ends_with(b" lua") {
             continue;
         }
@@ -127,7 +127,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
     Ok(Recording { requests, keys: 0 })
 }
 
-/// The client and the words of a line.
+/// Parses a line of MONITOR into the client and the arguments of its command.
 fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
     let from = line.iter().position(|&byte| byte == b'[')? + 1;
     let until = from + line[from..].windows(2).position(|pair| pair == b"] ")?;
@@ -135,7 +135,7 @@ fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
     (!words.is_empty()).then_some((&line[from..until], words))
 }
 
-/// Whether a command depends only on the data.
+/// Whether a command can be replayed: its result must depend only on the dataset.
 fn is_usable(name: &str) -> bool {
     let mut rows = FAMILIES.iter().copied().flatten();
     let row = rows.find(|row| row.name == name);

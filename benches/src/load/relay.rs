@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result};
 /// The most bytes that are forwarded at once.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// The link to one server.
+/// A TCP proxy in front of one server.
 #[derive(Debug)]
 pub(crate) struct Relay {
     addr: SocketAddr,
@@ -81,7 +81,7 @@ impl Relay {
         }
     }
 
-    /// Accepts connections again.
+    /// Ends a cut: the proxy accepts connections again.
     pub(crate) fn restore(&self) {
         self.state.is_cut.store(false, Ordering::SeqCst);
     }
@@ -91,7 +91,7 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.state.is_closing.store(true, Ordering::SeqCst);
         self.cut();
-        // The thread checks the flag only after it accepts a connection.
+        // Connect once to wake the accepting thread: it checks the stop flag only after an accept.
         if TcpStream::connect(self.addr).is_ok()
             && let Some(thread) = self.thread.take()
         {

@@ -13,7 +13,7 @@ use super::keys::{DIGITS, Distribution, KeyStream, write_digits};
 pub(crate) enum Placeholder {
     /// The number of a key, chosen by the distribution of the run; in a preload 0, 1, 2, ...
     Key,
-    /// The same number as the one before.
+    /// Repeats the number of the previous placeholder.
     Last,
     /// A random number below this bound.
     Below(u32),
@@ -65,8 +65,8 @@ impl Request {
         Ok(request)
     }
 
-    /// Appends the request of a preload: with `number` as the key's number, and with other numbers
-    /// derived from it.
+    /// Appends the request for filling a server before a load. `number` is the number of the key; the other
+    /// placeholders are derived from it.
     pub(crate) fn write_numbered(&self, number: u32, out: &mut Vec<u8>) {
         let base = out.len();
         out.extend_from_slice(&self.bytes);
@@ -194,7 +194,7 @@ impl Batch {
 /// caches.
 const RING_BYTES: usize = 256 * 1024;
 
-/// The fewest requests in the ring of a mixed workload, so that the shares are exact.
+/// The fewest requests that are encoded for a mixed workload, so that each command gets its exact share.
 const RING_REQUESTS: usize = 1000;
 
 /// The order of the requests in a mix.
@@ -206,7 +206,8 @@ pub(crate) enum MixOrder {
     AsGiven,
 }
 
-/// An endless sequence of requests: a ring of batches, in which each command has its share of a mix, and the keys for them.
+/// An endless sequence of requests. It cycles through encoded batches, in which each command has its share of the
+/// mix, and fills in new keys each time.
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
     batches: Vec<Batch>,

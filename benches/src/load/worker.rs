@@ -26,7 +26,7 @@ impl<T: Send + 'static> Worker<T> {
         Self { stop, thread }
     }
 
-    /// Whether the work has ended. Before the thread is asked to stop, that means an error.
+    /// Whether the thread has ended. If it was not asked to stop, it has failed.
     pub(crate) fn is_finished(&self) -> bool {
         self.thread.is_finished()
     }
@@ -47,7 +47,7 @@ impl<T: Send + 'static> Worker<T> {
     }
 }
 
-/// Checks a condition until it holds. `otherwise` describes the situation for the error message.
+/// Polls a condition until it holds. `otherwise` describes the failure for the error message after a timeout.
 pub(crate) fn wait_until(
     timeout: Duration,
     otherwise: &str,

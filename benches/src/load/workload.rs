@@ -12,7 +12,7 @@ use super::request::{MixOrder, Request};
 pub(crate) const CHANNEL: &str = "news";
 pub(crate) const SUBSCRIBERS: usize = 100;
 
-/// How often a command is sent before a load.
+/// How many times a command is sent to fill the server before a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Times {
     /// Once for each key of the load.
@@ -97,7 +97,7 @@ const ESTIMATES: Preloads = &[(
     "PFADD estimate:__rand:8__ element:__key__",
     Times::Fixed(800_000),
 )];
-/// A million places between the meridians 0 and 180, and the latitudes 0 and 85.
+/// A million geo members with longitudes from 0 to 180 and latitudes from 0 to 85.
 const PLACES: Preloads = &[(
     "GEOADD places __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
     Times::Fixed(1_000_000),
@@ -111,8 +111,8 @@ const FULL: Preloads = &[
     ("SET full:__key__ __data__", Times::Fixed(2_000_000)),
 ];
 
-/// Every command that has a name: the request (see [`Request::parse`]), and its data. Each is a workload, and can be
-/// part of a mix.
+/// The named commands: name, request (see [`Request::parse`]), and the data to write first. Each is a workload, and
+/// can be part of a mix.
 #[rustfmt::skip]
 const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("ping", "PING", &[]),
@@ -139,14 +139,14 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("hgetex", "HGETEX session:__rand:100000__ EX 3600 FIELDS 1 f7", SESSIONS),
     // One stream that starts empty and grows.
     ("xadd", "XADD stream * f0 __data__ f1 __data__ f2 __data__", &[("DEL stream", Times::Always(1))]),
-    // Each entry displaces the oldest one.
+    // The stream is capped: each new entry removes the oldest one.
     ("xadd-maxlen", "XADD capped MAXLEN = 1000 * f0 __data__ f1 __data__ f2 __data__", &[]),
     ("xrange100", "XRANGE entries __rand:99000__ + COUNT 100", ENTRIES),
     ("xgroup-setid", "XGROUP SETID entries group __rand:99000__", ENTRIES),
     ("xreadgroup10", "XREADGROUP GROUP group consumer COUNT 10 STREAMS entries >", ENTRIES),
     ("pfcount8", "PFCOUNT estimate:000000000000 estimate:000000000001 estimate:000000000002 estimate:000000000003 \
         estimate:000000000004 estimate:000000000005 estimate:000000000006 estimate:000000000007", ESTIMATES),
-    // About a hundred places.
+    // The search finds about a hundred members.
     ("geosearch100-1Mset", "GEOSEARCH places FROMLONLAT __rand:180000000__e-6 45 BYRADIUS 65 km", PLACES),
     ("lock-take", "SET lock:__rand:10000__ token NX PX 30000", &[]),
     ("lock-release", compare_and_delete!("lock:__last__ token"), &[]),
@@ -173,7 +173,7 @@ pub(crate) struct Workload {
     pub(crate) mix: Vec<(Request, u32)>,
     /// The order of the requests.
     pub(crate) order: MixOrder,
-    /// The commands that write its data, without duplicates.
+    /// The commands that write the workload's data before the load, without duplicates.
     pub(crate) preloads: Vec<(String, Times)>,
     /// The distribution of keys, if the workload requires one.
     pub(crate) distribution: Option<Distribution>,

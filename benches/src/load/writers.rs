@@ -22,9 +22,9 @@ const WAIT_MS: &str = "1000";
 /// When a write counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Acknowledged {
-    /// When the server replies to it.
+    /// A write counts as acknowledged when the server replies to it.
     ByReply,
-    /// When the WAIT after the write reports at least one replica.
+    /// A write counts as acknowledged when the WAIT after it reports at least one replica.
     ByWait,
 }
 
@@ -35,9 +35,9 @@ pub(crate) struct Written {
     pub(crate) last: Vec<u32>,
     /// How many writes were acknowledged in this run.
     pub(crate) count: u64,
-    /// From the send of a write to its acknowledgement.
+    /// For each write, the time from sending it to its acknowledgement.
     pub(crate) latencies: Latencies,
-    /// From the start of the run to the last event of the server.
+    /// The time from the start of the run to the server's last reply or disconnect.
     pub(crate) elapsed: Duration,
     /// Writes that the server answered with an error, or that no replica confirmed in time.
     pub(crate) refused: u64,

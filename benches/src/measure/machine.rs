@@ -58,7 +58,7 @@ impl Machine {
     /// Fails if measurements on this machine and on `other` cannot be compared.
     ///
     /// # Errors
-    /// Says in what the machines differ.
+    /// The message says how the machines differ.
     pub(crate) fn ensure_same(&self, other: &Self) -> Result<()> {
         let size = |machine: &Self| format!("{:.1} GB of memory", machine.memory as f64 / 1e9);
         let cores = |machine: &Self| format!("{} cores", machine.cores);

@@ -30,7 +30,7 @@ pub(crate) struct Usage {
     pub(crate) cpu: f64,
     /// CPU time in user mode, also of threads that have ended, in steps of 10 ms.
     pub(crate) user: f64,
-    /// The same in the kernel.
+    /// CPU time in kernel mode, also of threads that have ended, in steps of 10 ms.
     pub(crate) system: f64,
     /// CPU time of the children that have ended and been waited for, in steps of 10 ms.
     pub(crate) children: f64,
@@ -52,7 +52,7 @@ impl Usage {
 }
 
 impl Process {
-    /// A file such as `status` or `io`.
+    /// Reads the `name:value` lines of one of the process's files in `/proc`, such as `status` or `io`.
     pub(crate) fn fields_of(self, file: &str) -> Result<Fields> {
         let path = format!("/proc/{}/{file}", self.0);
         Ok(Fields(
@@ -87,7 +87,7 @@ impl Process {
         Ok((result, self.usage()?.since(before)))
     }
 
-    /// All threads by their ids.
+    /// The run and wait times of all threads, by thread id.
     pub(crate) fn threads(self) -> Result<BTreeMap<u32, ThreadTimes>> {
         let mut threads = BTreeMap::new();
         for task in fs::read_dir(format!("/proc/{}/task", self.0))? {
@@ -121,9 +121,9 @@ impl Process {
         Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
     }
 
-    /// The resident set, plus the private pages of each child: those copied after the fork, and those that the child
-    /// has allocated. The kernel must walk all pages of a child to count them. This function avoids such a walk for
-    /// the process itself, because its clients would have to wait.
+    /// The resident set of the process plus the private pages of its children (copied on write, or newly allocated).
+    /// Counting private pages makes the kernel walk all pages. That is done only for the children: in the server it
+    /// would stall the clients.
     pub(crate) fn bytes_with_children(self) -> Result<u64> {
         // A child may end before it is read.
         let children = self
@@ -149,7 +149,7 @@ impl Process {
                         .split_whitespace()
                         .filter_map(|id| id.parse::<u32>().ok()),
                 ),
-                // Some kernels have no such lists.
+                // Some kernels do not list a thread's children in `/proc`.
                 Err(error) if thread == self.0 => return Err(error),
                 // Another thread may have ended.
                 Err(_) => {}
@@ -159,8 +159,8 @@ impl Process {
     }
 }
 
-/// The seconds in the fields 14 to 17 of `stat`. Fields are counted from the last parenthesis, because the name before it
-/// may contain anything; the first field after it is number 3.
+/// Parses the four CPU times in fields 14 to 17 of `stat`, in seconds. Field 3 follows the last parenthesis;
+/// counting starts there, because the process name before it may contain anything.
 fn times_in(stat: &str) -> Option<[f64; 4]> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(14 - 3);
     let mut seconds = || Some(TICK_S * fields.next()?.parse::<f64>().ok()?);
@@ -172,7 +172,7 @@ fn times_in(stat: &str) -> Option<[f64; 4]> {
 pub(crate) struct ThreadTimes {
     /// The time on a core. For a running thread the kernel updates it only at clock ticks.
     pub(crate) run_ns: u64,
-    /// The time without a core.
+    /// The time in which the thread was ready to run but had no core.
     pub(crate) wait_ns: u64,
 }
 

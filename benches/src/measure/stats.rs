@@ -47,8 +47,8 @@ const SIGNIFICANT: f64 = 0.05;
 /// The most rounds that are compared.
 const MAX_ROUNDS: usize = 30;
 
-/// Whether two systems with these measurements may well be equal: the exact two-sided Mann-Whitney test, which
-/// assumes nothing about how the values are distributed.
+/// Whether the difference between two sets of measurements may be mere noise. Uses the exact two-sided Mann-Whitney
+/// test, which assumes nothing about how the values are distributed.
 pub(crate) fn is_noise(one: &[f64], other: &[f64]) -> bool {
     let (one, other) = (
         &one[..one.len().min(MAX_ROUNDS)],

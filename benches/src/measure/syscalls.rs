@@ -21,7 +21,7 @@ use crate::server::programs::{Running, succeeds};
 /// How long attaching or stopping a counter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The best counter that works on this machine, if there is one.
+/// The tool that counts system calls on this machine: `perf` if it works, else `strace`, else none.
 pub(crate) static COUNTER: LazyLock<Option<SyscallCounter>> = LazyLock::new(|| {
     let works = |counter: &SyscallCounter| {
         let command = counter.command_for(&[]) + " true";
@@ -42,8 +42,8 @@ pub(crate) enum SyscallCounter {
 }
 
 impl SyscallCounter {
-    /// Runs `work`. Returns its result, and how many of the system calls `calls` the process and its new children
-    /// made meanwhile. If `calls` is empty, all calls count. The counter writes its report into the directory
+    /// Runs `work`. Returns its result, and the number of system calls that the process and its new children made
+    /// meanwhile. Only those named in `calls` count, or all if it is empty. The report file goes into the directory
     /// `scratch`.
     pub(crate) fn calls_during<T>(
         self,

@@ -1,4 +1,4 @@
-//! The record of a run, which `--json` writes, and the rules for what may be in one table.
+//! The results of a run as `--json` writes them, and the rules for merging several runs into one table.
 
 pub(crate) mod row;
 
@@ -21,11 +21,11 @@ pub(crate) struct Record {
     pub(crate) machine: Machine,
     /// The measured servers.
     pub(crate) systems: Vec<SystemVersion>,
-    /// The sections of the page, also those that did not fit into the time.
+    /// The sections of the report, including those that were skipped for lack of time.
     pub(crate) sections: Vec<Section>,
 }
 
-/// A subject with its results.
+/// One section of the report: a benchmark with its results.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Section {
@@ -167,7 +167,7 @@ pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
     list
 }
 
-/// Fails if two runs have no load in common, and names the words in which the most similar loads differ.
+/// Fails if two runs have no load in common. The error names the parameters in which the most similar loads differ.
 fn ensure_common_load(here: &[Row], there: &[Row]) -> Result<()> {
     let beside = |one: &Load, other: &Load| one.only(|word| one.given(word) != other.given(word));
     let pairs = here

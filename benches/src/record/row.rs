@@ -46,9 +46,9 @@ pub(crate) enum Shown {
     LessIsBetter,
     /// Large values are better, as with a rate.
     MoreIsBetter,
-    /// The median.
+    /// A detail, shown as the median of all rounds.
     Median,
-    /// The highest value.
+    /// A detail, shown as the highest value of all rounds.
     Highest,
     /// The sum.
     Sum,
@@ -57,7 +57,7 @@ pub(crate) enum Shown {
 /// A line in a chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Curve {
-    /// The chart.
+    /// The chart that the line belongs to.
     pub(crate) plot: Plot,
     /// Whether the points are computed instead of measured. The line then has dashes.
     pub(crate) is_computed: bool,
@@ -70,7 +70,8 @@ pub(crate) struct Curve {
 pub(crate) struct Plot {
     /// The title.
     pub(crate) title: String,
-    /// The horizontal axis. If this is a word of the load, rows that differ only in that word share a line.
+    /// The title of the horizontal axis. If it names a parameter, rows that differ only in that parameter share a
+    /// line.
     pub(crate) x: String,
     /// The vertical axis.
     pub(crate) y: String,
@@ -95,7 +96,7 @@ impl Row {
         }
     }
 
-    /// Adds a value. One that is missing or not finite, such as a ratio to 0, is left out.
+    /// Adds a value of the figure `what`. Ignores a value that is missing or not finite, such as a ratio to 0.
     pub(crate) fn put(&mut self, shown: Shown, what: &str, value: impl Into<Option<f64>>) {
         let Some(value) = value.into().filter(|value| value.is_finite()) else {
             return;
@@ -120,7 +121,7 @@ impl Row {
         self.put(Shown::MoreIsBetter, what, value);
     }
 
-    /// Adds a detail, whose median is shown.
+    /// Adds a value to the table of details, which shows the median of all rounds.
     pub(crate) fn detail(&mut self, what: &str, value: impl Into<Option<f64>>) {
         self.put(Shown::Median, what, value);
     }
@@ -161,7 +162,7 @@ impl Row {
         }
     }
 
-    /// One number for all rounds of a figure, if the row has that figure.
+    /// The figure `what`, summarized over all rounds; `None` if the row does not have it.
     pub(crate) fn value_of(&self, what: &str) -> Option<f64> {
         let figure = self.figures.iter().find(|known| known.what == what)?;
         let values = figure.values.iter().copied();

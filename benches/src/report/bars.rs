@@ -13,9 +13,9 @@ use crate::server::systems::Kind;
 /// Heights of a group's title and of a bar with the space below it, in pixels.
 const TITLE: usize = 24;
 const BAR: usize = 19;
-/// The space below a group in a file.
+/// The space below each group of bars in an SVG file, in pixels.
 const GAP: usize = 10;
-/// The least width of the names, and the width of a letter, in pixels.
+/// The minimum width of the column of server names, and the width of a letter, in pixels.
 const NAMES: usize = 122;
 const LETTER: usize = 7;
 /// The part of the width that the longest bar takes, in percent.
@@ -24,7 +24,7 @@ const LONGEST: f64 = 50.0;
 /// The bars of one load.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Group {
-    /// The load.
+    /// The name of the load.
     pub(crate) title: String,
     /// A remark at the right end.
     pub(crate) note: String,
@@ -55,7 +55,7 @@ pub(crate) enum Theme {
 }
 
 impl Theme {
-    /// The colours of text, remarks, Dovetail and others.
+    /// The colours for text, remarks, Dovetail's bars and the bars of other servers.
     fn colours(self) -> [&'static str; 4] {
         match self {
             Self::Light => ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"],
@@ -64,7 +64,7 @@ impl Theme {
     }
 }
 
-/// The groups of a comparison. The remark says how many times better Dovetail is than the best peer.
+/// One group of bars for each load. Its remark says how many times better Dovetail is than the best other server.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let bar = |score: &Score| Bar {
         name: score.system.clone(),

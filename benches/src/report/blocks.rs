@@ -14,7 +14,7 @@ use crate::words::Load;
 /// A part of a section.
 #[derive(Debug, Default)]
 pub(super) struct Block {
-    /// What it shows.
+    /// The title of the block.
     pub(super) title: String,
     /// The title as the HTML page shows it, with hints for the reader.
     pub(super) caption: String,
@@ -38,7 +38,7 @@ impl Block {
         }
     }
 
-    /// Adds a picture to the block: curves if the loads differ in a number, and otherwise bars.
+    /// Adds a picture to the block: line charts if the loads differ in a numeric parameter, and otherwise bars.
     fn with_picture(mut self, comparison: &Comparison) -> Self {
         match curves::of_comparison(comparison) {
             Some(charts) => self.charts = charts,
@@ -48,8 +48,8 @@ impl Block {
     }
 }
 
-/// Shortens the rows of a section for display: the loads keep only the words in which they differ, and the systems
-/// get short names. Also returns the words that all rows share.
+/// Shortens the rows of a section for display: the loads keep only the parameters in which they differ, and the
+/// systems get short names. Also returns the parameters that all rows share.
 pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
     let mut rows = section.rows.clone();
     let first = rows.first().map(|row| row.load.clone()).unwrap_or_default();
@@ -58,7 +58,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
             .all(|row| row.load.given(word) == first.given(word))
     });
     if common == first && !common.0.is_empty() {
-        // There is only one load. Its rows keep the first word, so that the load has a name.
+        // There is only one load. Its rows keep the first parameter, so that the load has a name.
         common.0.remove(0);
     }
     let prefix = common_prefix(&rows);
@@ -69,7 +69,8 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
     (rows, common)
 }
 
-/// The length of the prefix of whole words that the names of all systems share; 0 if a peer takes part.
+/// The length of the common prefix of all system names, in whole words; 0 if a server other than Dovetail takes
+/// part.
 fn common_prefix(rows: &[Row]) -> usize {
     let names = distinct(rows.iter().map(|row| &row.system));
     if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {
@@ -123,7 +124,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     blocks
 }
 
-/// What was measured, the number of measurements, and their range.
+/// The caption of a comparison: the measured quantity, the number of measurements, and their range.
 fn caption(comparison: &Comparison) -> String {
     let runs = comparison
         .all_scores()
@@ -143,7 +144,7 @@ fn caption(comparison: &Comparison) -> String {
     text
 }
 
-/// A line for each system under each load, with all words of the load and numbers that are not rounded.
+/// A table with a line for each system under each load. It has all parameters of the load, and unrounded numbers.
 fn exact_values(comparison: &Comparison, common: &Load) -> Table {
     let loads = comparison
         .lines
@@ -183,7 +184,7 @@ fn exact_values(comparison: &Comparison, common: &Load) -> Table {
     table
 }
 
-/// A line for each row, with a column for each detail, and the notes; `None` if there are neither.
+/// The table of details: a line for each row, with its details and notes. `None` if no row has any.
 fn details(rows: &[Row]) -> Option<Table> {
     let figures = rows.iter().flat_map(|row| &row.figures);
     let figures =

@@ -9,7 +9,7 @@ use super::page::escape;
 /// The width of a full-width chart, and of a chart that may be shown beside another.
 pub(crate) const WIDE: f64 = 900.0;
 pub(crate) const HALF: f64 = 400.0;
-/// Margins around the plot. The legend adds to the top one.
+/// Margins around the plot, in pixels. The height of the legend is added to the top margin.
 const LEFT: f64 = 74.0;
 const RIGHT: f64 = 18.0;
 const BOTTOM: f64 = 40.0;
@@ -51,7 +51,7 @@ pub(crate) struct Axis {
 pub(crate) struct Series {
     /// The name in the legend.
     pub(crate) name: String,
-    /// The number of the colour. Beyond the last colour they repeat with dashed lines.
+    /// The index of the line's colour. Indices beyond the last colour reuse the colours with dashed lines.
     pub(crate) colour: usize,
     /// The points, from left to right.
     pub(crate) points: Vec<(f64, f64)>,
@@ -228,7 +228,7 @@ impl Chart {
         }
     }
 
-    /// Where a value is drawn; `None` if it is outside of the horizontal axis or cannot be drawn.
+    /// The coordinates of a point in the picture; `None` if it is outside of the horizontal axis or cannot be drawn.
     fn position(&self, x: f64, y: f64, top: f64) -> Option<(f64, f64)> {
         let (x, y) = self.x.place(x).zip(self.y.place(y))?;
         if !(-1e-9..=1.0 + 1e-9).contains(&x) {
@@ -299,7 +299,7 @@ impl Chart {
         path
     }
 
-    /// The rows of the legend: each line with its horizontal position.
+    /// The rows of the legend. Each lists its series with their horizontal positions.
     fn legend_rows(&self) -> Vec<Vec<(&Series, f64)>> {
         let mut rows: Vec<Vec<(&Series, f64)>> = Vec::new();
 

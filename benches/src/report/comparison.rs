@@ -1,4 +1,4 @@
-//! One figure of all systems under all loads: which system is the best, and the table that shows it.
+//! Compares all systems under all loads by one measured quantity, and makes the table that names the best system.
 
 use super::{Table, number, optional};
 use crate::measure::stats::{MIN_ROUNDS, Stats, is_noise, ratio};
@@ -7,7 +7,7 @@ use crate::record::row::{Row, Shown};
 use crate::server::systems::Kind;
 use crate::words::Load;
 
-/// One figure of all systems under all loads.
+/// The values of one measured quantity for all systems under all loads.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Comparison {
     /// What was measured, with the unit.
@@ -21,7 +21,7 @@ pub(super) struct Comparison {
 /// One load and the results of all systems.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Line {
-    /// The words in which the load differs from the others.
+    /// The parameters in which this load differs from the other loads.
     pub(super) load: Load,
     /// The results of each system.
     pub(super) scores: Vec<Score>,
@@ -36,11 +36,11 @@ pub(super) struct Score {
     pub(super) kind: Kind,
     /// One value for each round.
     pub(super) values: Vec<f64>,
-    /// Their median and range.
+    /// The median and range of the values.
     pub(super) stats: Stats,
 }
 
-/// A comparison for each figure of the rows that is not a detail.
+/// One comparison for each measured quantity by which the systems are ranked; details get none.
 pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
     let figures = rows.iter().flat_map(|row| &row.figures);
     let figures =
@@ -118,7 +118,8 @@ impl Comparison {
         rivals
     }
 
-    /// How many times better Dovetail is than the best peer. If there are several servers of Dovetail, the first counts.
+    /// How many times better Dovetail is than the best other server. Of several Dovetail variants, the first is
+    /// used.
     pub(super) fn advantage(&self, line: &Line) -> Option<f64> {
         let own = line
             .scores
@@ -149,8 +150,9 @@ impl Comparison {
         }
     }
 
-    /// A line for each load and a column for each system. Further columns compare Dovetail with the best peer (above 1,
-    /// Dovetail is better) and name the best system, as far as there are peers and enough rounds.
+    /// A table with a line for each load and a column for each system. If there are other servers and enough rounds,
+    /// further columns compare Dovetail with the best of them (above 1, Dovetail is better) and name the best
+    /// system.
     pub(super) fn to_table(&self) -> Table {
         let systems = self.system_names();
         let has_verdict = self.lines.iter().any(|line| !self.verdict(line).is_empty());

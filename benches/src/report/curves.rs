@@ -1,4 +1,5 @@
-//! Line charts: of comparisons whose loads differ in a number, and of the curves that subjects draw.
+//! Line charts: for comparisons whose loads differ in a numeric parameter, and for the curves that benchmarks
+//! record.
 
 use super::chart::{
     Axis, COLOURS, Chart, HALF, Mark, Scale, Series, WIDE, decades, micros, plain, short,
@@ -15,7 +16,8 @@ const POINTS: usize = 3;
 /// The horizontal axis is logarithmic if its last value is at least this many times the first.
 const WIDE_RANGE: f64 = 20.0;
 
-/// A chart for each combination of the other words, with a line for each system; `None` if no word has enough numbers.
+/// Plots a comparison over the numeric parameter with the most values: a line for each system, and a chart for each
+/// combination of the other parameters. `None` if no parameter has enough values.
 pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let lines = || comparison.lines.iter();
     let values = |word: &String| {
@@ -111,7 +113,7 @@ fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
     }
 }
 
-/// The charts that the rows have curves for, each group with its title.
+/// Draws the curves that the rows contain. Returns groups of charts, each with its title.
 pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
     let curves = || {
         rows.iter()
@@ -140,7 +142,7 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                     parts.iter().flat_map(|curve| points_of(curve)).collect(),
                 );
                 if is_computed {
-                    // The same colour with dashes.
+                    // A computed line has the colour of the measured one, but is dashed.
                     line.colour += COLOURS;
                     line.name += ", computed";
                 }
@@ -184,7 +186,7 @@ fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
     (0..middle.len()).map(point).collect()
 }
 
-/// One chart with all lines, or one for each line with the same axes.
+/// One chart with all lines or, if the plot asks for it, one chart per line, all with the same axes.
 fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
     let points = || lines.iter().flat_map(|line| &line.points);
     let across = Stats::of(points().map(|point| point.0));

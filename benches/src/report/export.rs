@@ -22,7 +22,7 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
         let mut taken = BTreeSet::new();
         for (title, ending, text) in files(section) {
             let mut name = file_name(&format!("{} {title}", section.name));
-            // Titles may differ only in signs.
+            // Titles that differ only in punctuation give the same file name, so make it unique.
             while !taken.insert((name.clone(), ending)) {
                 name.push('_');
             }
@@ -59,7 +59,7 @@ fn files(section: &Section) -> Vec<File> {
             ));
         }
         for mut chart in block.charts {
-            // On the page a caption says this.
+            // A file has no caption as the page does, so put the title on the vertical axis.
             if chart.y.title.is_empty() {
                 chart.y.title.clone_from(title);
                 chart.height = 280.0;
@@ -91,7 +91,7 @@ fn csv(table: &Table) -> String {
     table.rows.iter().map(line).collect()
 }
 
-/// A `tabular` that needs no package, below some comments.
+/// Formats a table as a LaTeX `tabular` that needs no package, with `comments` above it.
 fn latex(table: &Table, comments: &[&str]) -> String {
     let letter = |letter: char| match letter {
         '&' | '%' | '$' | '#' | '_' | '{' | '}' => format!("\\{letter}"),

@@ -22,14 +22,14 @@ use super::{Table, capital, print_text, write_text};
 use crate::measure::stats::ratio;
 use crate::record::Record;
 
-/// The documents with marked places.
+/// The documents that have markers for generated tables.
 const DOCUMENTS: [&str; 3] = ["README.md", "docs/figures.md", "docs/operations/cluster.md"];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
 /// The name of the marker in a document where all tables of the last run are inserted.
 const RUN: &str = "run";
 
-/// The file with earlier measurements.
+/// The contents of `docs/figures/earlier.json`: the tables of earlier measurements.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Earlier {
@@ -49,7 +49,7 @@ struct Figure {
     rows: Vec<Vec<String>>,
 }
 
-/// Rows of several tables, with the values of the same servers, for a chart or a summary.
+/// Rows chosen from several tables for one chart or summary. All have values for the same servers.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Selection {
@@ -78,7 +78,7 @@ struct Pick {
     columns: Vec<String>,
 }
 
-/// Everything that was recorded.
+/// All recorded measurements from which the documents are generated.
 struct Recorded {
     earlier: Earlier,
     run: Record,

@@ -10,7 +10,7 @@ use crate::record::{Record, Section, distinct};
 use crate::server::systems::Kind;
 use crate::trace::attribution;
 
-/// How the values were measured, and how to read them.
+/// The text that tells the reader how the values were measured, and how to read them.
 const METHOD: &str = "All systems were measured in turn, in an order that changes, on the same machine and under the \
     same load. Values are medians of all rounds; the percentage is half of their range, which lines over the bars and \
     points show. \"best\" names the best system, and how many times better it is than the next one. Several names, or \

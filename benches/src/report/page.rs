@@ -99,7 +99,7 @@ impl Page {
         self.body.push_str(&chart.svg());
     }
 
-    /// Begins a group of parts. [`Self::next_part`] begins each of them, and [`Self::end`] ends the group.
+    /// Begins a layout in columns. [`Self::next_part`] begins each cell, and [`Self::end`] ends the layout.
     pub(super) fn begin(&mut self, columns: Columns) {
         let class = match columns {
             Columns::One => "parts",
@@ -108,12 +108,12 @@ impl Page {
         write!(self.body, "<div class=\"{class}\"><div>").ok();
     }
 
-    /// Ends a part and begins the next one. The first part may be empty.
+    /// Ends a cell of the column layout and begins the next one. The first cell may be empty.
     pub(super) fn next_part(&mut self) {
         self.body.push_str("</div>\n<div>");
     }
 
-    /// Ends a group of parts.
+    /// Ends a layout in columns.
     pub(super) fn end(&mut self) {
         self.body.push_str("</div></div>\n");
     }

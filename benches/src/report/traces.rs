@@ -10,7 +10,7 @@ use crate::subjects::eviction::{
 use crate::trace::facts::Facts;
 use crate::words::Load;
 
-/// A row for each trace.
+/// A table with the statistics of each trace.
 pub(super) fn facts_table(all: &[Facts]) -> Table {
     let mut table = Table::new(&[
         "trace",
@@ -53,7 +53,7 @@ pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
         one.less(&what, row.value_of(AGAINST_FIFO));
         merged.add_results(vec![one], Vec::new(), Vec::new());
     }
-    // The first trace may lack the small sizes.
+    // Sort by cache size: the first trace may lack the small sizes, which would then come last.
     merged.rows.sort_by(|one, other| {
         one.load
             .number_of("cache")
@@ -64,7 +64,7 @@ pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
     has_several.then_some(all)
 }
 
-/// How the values of [`over_traces`] are distributed.
+/// A table that shows how the values of [`over_traces`] are distributed.
 pub(super) fn distribution_table(all: &Comparison) -> Table {
     let mut table = Table::new(&[
         "load",
@@ -112,7 +112,8 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
     table
 }
 
-/// A line for each policy, with all traces and sizes together; `None` for another subject.
+/// A table with a line for each eviction policy, over all traces and sizes; `None` if the rows are not of that
+/// benchmark.
 pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
     rows.first()?.value_of(BELOW_BELADY)?;
     let mut table = Table::new(&[

@@ -22,21 +22,21 @@ pub(crate) struct Certificate {
     roots: RootCertStore,
 }
 
-/// How a client begins encrypted connections.
+/// The kind of TLS handshake that a client makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handshake {
-    /// As a new client.
+    /// A full handshake, without a session ticket.
     Full,
-    /// With a ticket from an earlier connection, except for the first time.
+    /// Resumes a session with the ticket of an earlier connection. The first handshake is a full one.
     Resumed,
 }
 
-/// The group in which client and server exchange keys. It decides most of the cost of a handshake.
+/// The elliptic curve for the TLS key exchange. It decides most of the cost of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyExchange {
     /// The default of OpenSSL 3.0.
     X25519,
-    /// What many organisations require.
+    /// The NIST curve that many organisations require.
     P384,
 }
 

@@ -68,7 +68,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts `system` and waits until it answers. An error has the end of the server's log.
+    /// Starts `system` and waits until it answers. An error message includes the end of the server's log.
     pub(crate) fn start(
         system: &System,
         mut directory: ScratchDir,
@@ -135,7 +135,7 @@ impl Server {
         Client::connect(self.addr).context("connecting to the server")
     }
 
-    /// The size of the files in its directory without the log, in bytes.
+    /// The total size of the files in the server's directory, in bytes, without its log of messages.
     pub(crate) fn data_bytes(&self) -> u64 {
         let path = &self.directory.path;
         size_of_path(path).saturating_sub(size_of_path(&path.join(LOG)))

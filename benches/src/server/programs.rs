@@ -43,8 +43,9 @@ pub(crate) struct Pinning {
 }
 
 impl Pinning {
-    /// Chooses the cores that the user did not give, according to the word `cores`. `apart` puts the servers on core
-    /// 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` chooses none.
+    /// Chooses the cores that the user did not give, according to the parameter `cores`. `apart` puts the servers on
+    /// core 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` pins
+    /// nothing.
     pub(crate) fn completed(self, cores: &str) -> Result<Self> {
         if !is_installed("taskset") {
             let is_asked = self != Self::default() || cores == "shared";

@@ -1,5 +1,4 @@
-//! Starts snapshots and rewrites, and waits until they end, with commands and INFO fields of Redis
-//! that every server here has.
+//! Starts snapshots and rewrites, and waits until they end. Uses only commands and INFO fields that Redis has.
 
 use std::thread;
 use std::time::Duration;
@@ -32,7 +31,7 @@ impl PendingSave {
         Ok(Self(saves.map(|saves| saves + 1)))
     }
 
-    /// Waits for the end, and returns `INFO persistence` at that time. Fails if the save has failed.
+    /// Waits until the save ends, and returns `INFO persistence` at that time. Fails if the save has failed.
     pub(crate) fn await_end(self, client: &mut Client) -> Result<Fields> {
         let mut info = Fields(String::new());
         wait_until(
@@ -49,8 +48,8 @@ impl PendingSave {
     }
 }
 
-/// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time. Only then does the CPU time
-/// of a child count.
+/// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time. The kernel reports
+/// the CPU time of a child only after it has ended.
 pub(crate) fn await_idle(client: &mut Client) -> Result<Fields> {
     PendingSave(None).await_end(client)
 }

@@ -36,7 +36,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// A stage on which no server has run yet.
+    /// Creates the environment for servers. None has run in it yet.
     pub(crate) fn new(pinning: Pinning, parent: PathBuf) -> Self {
         Self {
             pinning,

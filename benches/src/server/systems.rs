@@ -27,13 +27,13 @@ pub(crate) struct System {
     pub(crate) name: String,
     /// The type.
     pub(crate) kind: Kind,
-    /// Program and arguments, without poller and port. Empty for a system that the lab does not start.
+    /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
     pub(crate) words: Vec<String>,
     /// Further options, which come after those that every server gets.
     options: Vec<String>,
     /// The address of a server that the user has started.
     pub(crate) running_at: Option<String>,
-    /// The system's value for the word that the subject compares, such as `ack`.
+    /// The value of the compared parameter, such as `ack`, that this system runs with.
     pub(crate) variant: String,
 }
 
@@ -100,7 +100,8 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// The servers that exist, without a poller in their names: Dovetail, the peers, and the null responder.
+    /// The available servers: Dovetail, the other servers, and the null responder. Their names do not include a
+    /// poller yet.
     pub(crate) fn find_systems(&self) -> Result<Vec<System>> {
         let lab = std::env::current_exe().context("finding this program")?;
         let (beside, lab) = (lab.with_file_name("dovetail-server"), lab.to_string_lossy());
@@ -113,7 +114,7 @@ impl Programs {
         };
         let mut systems = Vec::new();
         if own::added().needs_server() {
-            // This program has added parts that `dovetail-server` lacks, so it runs the built-in parts too: two
+            // With added parts, this program also replaces `dovetail-server` for the built-in parts, because two
             // programs that were built differently cannot be compared.
             ensure!(
                 self.server.is_none(),

@@ -6,9 +6,9 @@ use dovetail_config::{Config, Source, Visibility, all, find};
 use super::systems::{Kind, System};
 use crate::own::{self, NO_LINK};
 
-/// The word that selects servers by the beginnings of their names.
+/// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
-/// The words that choose systems, apart from the names of directives.
+/// The parameters that choose systems. The name of any directive does so, too.
 pub(crate) const WORDS: [&str; 6] = [
     SERVER,
     "poller",
@@ -18,7 +18,7 @@ pub(crate) const WORDS: [&str; 6] = [
     "threads",
 ];
 
-/// Whether `word` chooses the systems to compare.
+/// Whether the parameter `word` chooses the systems to compare.
 pub(crate) fn is_known(word: &str) -> bool {
     WORDS.contains(&word) || find(word.as_bytes()).is_some()
 }
@@ -34,8 +34,8 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     (shared(best) >= 4).then_some(best)
 }
 
-/// The options for a kind of persistence: `aof-` with a value of `appendfsync`, or `hybrid`, which has a snapshot as the
-/// base of its log. Other kinds have none. Automatic rewrites are off, so that they happen only when a subject asks.
+/// The server options for a kind of persistence with a log: `aof-` plus a value of `appendfsync`, or `hybrid` (a log
+/// with a snapshot as its base). Empty for other kinds. Automatic rewrites are off: only the benchmark starts one.
 pub(crate) fn log_options(kind: &str) -> Vec<&str> {
     let (sync, preamble) = match kind.strip_prefix("aof-") {
         Some(sync) => (sync, "no"),
@@ -55,8 +55,8 @@ pub(crate) fn log_options(kind: &str) -> Vec<&str> {
     .concat()
 }
 
-/// Makes a variant of each system for every combination of the values in `words` that the system supports. The word
-/// `server` limits which systems are used.
+/// Makes a variant of each system for every combination of the values in `words` that the system supports. The
+/// parameter `server` limits which systems are used.
 pub(crate) fn combine(
     mut systems: Vec<System>,
     words: &[(String, Vec<String>)],
@@ -99,7 +99,7 @@ pub(crate) fn combine(
     Ok(systems)
 }
 
-/// One value of a word.
+/// One value of a parameter that chooses systems.
 #[derive(Clone, Debug)]
 struct Value {
     /// The text for this value in the name of the system.
@@ -111,14 +111,14 @@ struct Value {
 enum Effect {
     /// The name of the value selects the poller of Dovetail and of the null responder.
     Poller,
-    /// Options for Dovetail.
+    /// The value adds these options to Dovetail only.
     Own(Vec<String>),
-    /// Options for Dovetail and its peers.
+    /// The value adds these options to Dovetail and to the other servers.
     All(Vec<String>),
 }
 
 impl Value {
-    /// One value, or several for `poller=all`.
+    /// Parses one value of the parameter `word`. `poller=all` gives several.
     fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
         let known = match word {
             "poller" => own::pollers()
@@ -175,7 +175,7 @@ impl Value {
         Ok(vec![Self::own(&shown, &[&format!("--{name}"), value])])
     }
 
-    /// The system with this value; `None` if the system does not have it.
+    /// The variant of `system` with this value; `None` if the system does not support it.
     fn applied_to(&self, system: &System) -> Option<System> {
         let mut variant = system.clone();
         match (&self.effect, &mut variant.kind) {
@@ -193,7 +193,7 @@ impl Value {
     }
 }
 
-/// The values of the word `persistence`. Without a running rewrite, `hybrid` would be the same as `aof-everysec`.
+/// The values of the parameter `persistence`. `hybrid` is left out: without a rewrite it equals `aof-everysec`.
 fn kinds_of_persistence() -> Vec<Value> {
     let kinds = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
     let options = |kind| {

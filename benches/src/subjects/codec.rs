@@ -186,7 +186,7 @@ fn write(keyspace: &Keyspace, compression: Compression) -> Result<Vec<u8>> {
     Ok(writer.finish()?.0)
 }
 
-/// Decodes a snapshot, shows each batch of keys to `see`, and drops it.
+/// Decodes a snapshot and passes each batch of keys to `see`, without storing the keys.
 fn decode(file: &[u8], see: &mut dyn FnMut(&Batch)) -> Result<()> {
     let mut reader = Reader::new(file, read_options(&new_keyspace(1)));
     loop {

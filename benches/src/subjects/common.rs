@@ -1,4 +1,4 @@
-//! The words (parameters) and the loads that several subjects share.
+//! The parameters and the loads that several benchmarks share.
 
 use std::net::SocketAddr;
 
@@ -47,11 +47,11 @@ pub(super) const CORES: Word = Word::text("cores", "apart", "where servers and c
     .one_of(|| vec!["apart", "shared", "free"])
     .with_role(Role::Setting);
 
-/// A process counts as saturated above the first share of a core, and as not saturated below the second.
+/// Thresholds for CPU use, as shares of a core: a process is saturated above the first, and not below the second.
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
 
-/// Writes `keys` strings with values of the word `bytes`. Returns the client that has written them.
+/// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
 pub(super) fn fill_strings(trial: Trial<'_>, server: &Server, keys: u32) -> Result<Client> {
     let mut client = server.client()?;
     client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
@@ -63,7 +63,7 @@ pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests
     Requests::of_command(SET, trial.load.size_of("bytes"), depth, keys, trial.seed)
 }
 
-/// A generator of SETs with the words `clients`, `pipeline` and `keys`.
+/// A generator of SETs, configured by the parameters `clients`, `pipeline` and `keys`.
 pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Generator> {
     let requests = sets(
         trial,
@@ -78,7 +78,7 @@ pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
     Workload::parse(trial.load.text_of("workload"), trial.load.size_of("bytes"))
 }
 
-/// The requests of a workload, with the words `pipeline`, `keys` and `distribution`.
+/// The requests of a workload, configured by the parameters `pipeline`, `keys` and `distribution`.
 pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Requests> {
     let given = trial
         .load
@@ -97,7 +97,7 @@ pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Reque
     ))
 }
 
-/// Writes data of a workload.
+/// Writes data that a workload needs before its load starts.
 pub(super) fn preload(
     trial: Trial<'_>,
     server: &Server,
@@ -175,7 +175,8 @@ pub(super) fn growth_of_each(
     Some(after.into()?.saturating_sub(before.into()?) as f64 / f64::from(count))
 }
 
-/// The value of the same system under the same load, except that `word` has `value`.
+/// The figure `what` from the row with the same system and load as `row`, but with the parameter `word` set to
+/// `value`.
 pub(super) fn value_with(
     row: &Row,
     all: &[Row],

@@ -48,7 +48,7 @@ pub(super) static SUBJECT: Subject = Subject {
     },
 };
 
-/// Requests in a pass.
+/// The number of requests in one timed pass.
 const REQUESTS: usize = 1 << 17;
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {

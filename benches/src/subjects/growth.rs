@@ -41,10 +41,10 @@ pub(super) static SUBJECT: Subject = Subject {
     },
 };
 
-/// How many of the longest probes are recorded.
+/// How many of the longest pauses are recorded.
 const LONGEST: usize = 5;
 
-/// Keys that are written before the first probe, so that the busiest thread can be found.
+/// How many keys are written before the measurement, so that the server's busiest thread can be identified.
 const BEFORE: u32 = 10_000;
 
 const PROBE: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000007\r\n";
@@ -57,7 +57,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let clock = server.process().busiest_thread()?;
     let (mut cpu, mut wall) = (Latencies::new(), Latencies::new());
     let (mut counts, mut requests) = (ReplyCounts::default(), Vec::new());
-    // The CPU time of the longest probes, and the number of keys at that time.
+    // The longest pauses: the CPU time of each, and the number of keys at that moment.
     let mut longest: Vec<(u64, u32)> = Vec::new();
     let begin = clock.times()?.run_ns;
     let (mut last, mut keys) = (begin, BEFORE);

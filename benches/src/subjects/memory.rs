@@ -71,8 +71,8 @@ const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
 /// keeps their memory, which would hide part of the measured growth.
 const WARM_KEYS: u32 = 1_000;
 
-/// A name, a command, the number of elements, and the arguments of element n. A string has one element, whose n is the
-/// number of its key. `#` stands for a value of 16 bytes, and `##` for one of 100.
+/// A kind of key to measure: its name, the command that writes it, the number of elements, and the arguments for
+/// element n (for a string, n is the key's number). `#` stands for a value of 16 bytes, and `##` for one of 100.
 type Shape = (&'static str, &'static str, u32, fn(u32) -> String);
 
 #[rustfmt::skip]
@@ -130,7 +130,7 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         );
     };
     let (mut client, process) = (server.client()?, server.process());
-    // The first keys also allocate buffers and tables that every server needs only once.
+    // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
     let (resident, used) = (stable_resident_bytes(process)?, client.used_memory()?);
@@ -158,12 +158,12 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     client.ensure_keys(keys)
 }
 
-/// Clients read all keys with `CLIENT TRACKING ON`, one client after the other. Each reads them once before that, so that
-/// buffers and access data do not count.
+/// Measures the memory for `CLIENT TRACKING ON`: one client after the other reads all keys. Each first reads them
+/// without tracking, so that buffers and access data do not count.
 fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (keys, count) = (trial.load.whole_of("keys"), trial.load.whole_of("clients"));
     let (mut control, mut receiver) = (server.client()?, server.client()?);
-    // By default the servers forget keys above a million.
+    // By default, servers track at most a million keys.
     control.configure("tracking-table-max-keys", "0")?;
     control.repeat_command(keys, SET, 16)?;
     let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();

@@ -81,7 +81,7 @@ const MIX: &[Share] = &[
     ("DEL hash:__rand:10000__ list:__last__ set:__last__ zset:__last__", 0, 5),
 ];
 
-/// The measured clients: for each type of value one that reads, and one that writes values of 64 bytes.
+/// The commands of the clients whose latency is measured: for each type of value, a read and a write of 64 bytes.
 #[rustfmt::skip]
 const MEASURED: [[&str; 2]; 5] = [
     ["GET string:__key__", "SET string:__key__ __data__"],
@@ -96,12 +96,12 @@ const LONG: Duration = Duration::from_millis(10);
 /// How long it may take until a server evicts keys.
 const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The commands between two requests for `evicted_keys` while a server is filled.
+/// How many commands are sent between two checks of `evicted_keys` while a server is filled.
 const FILL_COMMANDS: u32 = 3_000;
 /// The interval at which the benchmark requests a snapshot or a rewrite.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
-/// The commanded saves, in turn.
+/// The commands with which the benchmark alternately requests a snapshot and a rewrite.
 const SAVES: [&[&str]; 2] = [&["BGSAVE", "SCHEDULE"], &["BGREWRITEAOF"]];
 
 /// How often the benchmark checks that the server is alive.
@@ -113,8 +113,8 @@ const HELD: f64 = 0.98;
 /// A row has a warning if the server had to wait for a core in more than this share of the time.
 const WITHOUT_CORE: f64 = 0.1;
 
-/// The requests of some commands. A string has about 2 KB on average, so with 1,000 keys for each MB of `maxmemory` the
-/// strings alone would need about twice the limit.
+/// Makes the requests for a mix of commands, with 1,000 keys for each MB of `maxmemory`. A string has about 2 KB on
+/// average, so the strings alone would need about twice the limit.
 fn requests(trial: Trial<'_>, shares: &[Share], stream: u64) -> Result<Requests> {
     let request =
         |&(command, value_bytes, share): &Share| Ok((Request::parse(command, value_bytes)?, share));
@@ -228,8 +228,8 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// Runs the mix and the measured clients, and commands a snapshot or a rewrite from time to time. Returns the replies to
-/// the mix, and the waits of the reading and of the writing clients.
+/// Runs the mix and the measured clients, and requests a snapshot or a rewrite from time to time. Returns the
+/// replies to the mix, and the latencies of the reading and of the writing clients.
 fn run_load(
     trial: Trial<'_>,
     server: &Server,

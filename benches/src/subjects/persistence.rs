@@ -117,15 +117,15 @@ fn writes(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// Measures writes under one setting of persistence. A save point is enabled, or a rewrite started, at the
-/// beginning. The snapshot or rewrite ends before the next server is measured.
+/// Measures writes under one kind of persistence. First enables a save point or starts a rewrite, if the kind has
+/// one. The snapshot or rewrite ends before the next server is measured.
 fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (mut client, process, setting) = (
         server.client()?,
         server.process(),
         trial.load.text_of("setting"),
     );
-    // A large append-only file must not fill the disk.
+    // Rewrite a large append-only file, so that it does not fill the disk.
     if await_idle(&mut client)?
         .integer("aof_current_size")
         .is_ok_and(|bytes| bytes > MAX_LOG_BYTES)

@@ -50,7 +50,7 @@ pub(crate) static SUBJECT: Subject = Subject {
 };
 
 const CPU: &str = "server CPU time per request, us";
-/// The fewest batches of a run that counts system calls: in total, and per connection.
+/// The minimum number of batches in a run that counts system calls: in total, and per connection.
 const COUNTED_BATCHES: usize = 20_000;
 
 const COUNTED_BATCHES_EACH: usize = 20;
@@ -140,8 +140,8 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
     Ok(())
 }
 
-/// The CPU time relative to the null responder with the same poller. For a peer, relative to the cheapest null
-/// responder.
+/// A row's CPU time relative to the null responder with the same poller. Servers other than Dovetail are compared
+/// with the cheapest null responder.
 fn against_null(row: &Row, all: &[Row]) -> Option<f64> {
     let is_its_null = |other: &Row| match (&other.kind, &row.kind) {
         (Kind::Null(poller), Kind::Dovetail(own)) => poller == own,

@@ -107,7 +107,7 @@ fn round(round: &mut Round) -> Result<()> {
 fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
     let mut options = vec!["--io-threads", trial.load.text_of("threads")];
     if matches!(trial.system.kind, Kind::Dovetail(_)) && trial.load.whole_of("threads") > 1 {
-        // Otherwise the threads would not start on a machine that is too small for them.
+        // Without this option, the I/O threads would not start on a machine with too few cores.
         options.extend(["--io-threads-always-active", "yes"]);
     }
     let (mut server, workload) = (trial.start_server(&options)?, common::workload(trial)?);
@@ -209,9 +209,9 @@ fn put_step(trial: Trial<'_>, row: &mut Row, step: Step, all_threads: &[u32]) {
     row.draw_curve(&plot, false, vec![(f64::from(threads), step.rate / 1e3)]);
 }
 
-/// The thread counts whose throughput is computed from the costs measured with `threads`: all before the next
-/// measured count. One thread says nothing about the costs of several. Two say nothing about more, because
-/// Dovetail's executor serves clients itself only if there is at most one other thread.
+/// The thread counts whose throughput is computed from the costs measured with `threads`: from `threads` to just
+/// below the next measured count. Costs with 1 or 2 threads are not extrapolated, because only with these counts
+/// does Dovetail's executor also serve clients itself.
 fn stands_for(threads: u32, measured: &[u32], up_to: u32) -> impl Iterator<Item = u32> {
     (threads..=up_to)
         .take_while(move |&more| more == threads || (threads > 2 && !measured.contains(&more)))

@@ -1,8 +1,8 @@
 //! The cost of a snapshot: CPU time, memory, and how long clients wait because of it.
 //!
-//! Every server is started and filled. It may make one snapshot while only one client sends PINGs, and it makes one under
-//! steady SETs over all keys. For a second before the latter, the same values are measured without a snapshot, so that
-//! what the SETs cost anyway can be subtracted.
+//! Every server is started and filled. It optionally makes a first snapshot while one client sends only PINGs. Then
+//! it makes one under steady SETs over all keys. The SETs are also measured for a second without a snapshot, so that
+//! their own cost can be subtracted.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -70,8 +70,8 @@ const MEASURED_EVERY: Duration = Duration::from_micros(500);
 const CLIENT_START: Duration = Duration::from_millis(10);
 /// The shortest pause between two readings of the memory.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The pause after a reading is at least this many times as long as the reading, so that a large child does
-/// not cost a core.
+/// The pause after reading the memory use is at least this many times as long as the reading took. Otherwise,
+/// reading that of a large child would occupy a core.
 const PAUSE_TIMES: u32 = 4;
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
@@ -94,7 +94,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     busy(trial, server, &mut client, keys, row)
 }
 
-/// A snapshot without writes.
+/// Measures a snapshot without writes.
 fn quiet(server: &Server, client: &mut Client, row: &mut Row) -> Result<()> {
     let pace = Pace {
         interval: Duration::ZERO,
@@ -134,7 +134,7 @@ fn quiet(server: &Server, client: &mut Client, row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// A snapshot during steady writes.
+/// Measures a snapshot during steady writes.
 fn busy(
     trial: Trial<'_>,
     server: &Server,

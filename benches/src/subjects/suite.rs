@@ -48,7 +48,7 @@ fn round(round: &mut Round) -> Result<()> {
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (load, test) = (trial.load, trial.load.text_of("test"));
     let test = match test.strip_prefix("LRANGE_") {
-        // This is given as a command, because redis-benchmark would fill the list during the measurement.
+        // Pass LRANGE as an explicit command: with `-t`, redis-benchmark would fill the list during the measurement.
         Some(count) => {
             let mut client = server.client()?;
             client.call(&["DEL", "ranged"])?;
@@ -77,8 +77,9 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     Ok(())
 }
 
-/// Runs redis-benchmark with the words `program` and `clients`, with `first`, and with the words in `options`. Returns the
-/// requests per second, and the median and the 99th percentile of the latency in milliseconds.
+/// Runs redis-benchmark (the parameter `program`) with `clients` connections and the arguments `first` and
+/// `options`. Returns the requests per second, and the median and the 99th percentile of the latency in
+/// milliseconds.
 pub(super) fn redis_benchmark(trial: Trial<'_>, first: &[&str], options: &str) -> Result<[f64; 3]> {
     let (program, clients) = (
         trial.load.text_of("program"),

@@ -45,14 +45,14 @@ pub(super) static SUBJECT: Subject = Subject {
 enum Test {
     /// The resident memory of idle connections.
     Idle,
-    /// Options of redis-benchmark, and the number of requests in fifths of the word `requests`.
+    /// Runs redis-benchmark with these options. It sends the parameter `requests` times this number, divided by 5.
     Requests(&'static str, u32),
-    /// Connections with one PING.
+    /// Opens connections with this kind of handshake, and sends one PING on each.
     Handshakes(Handshake, KeyExchange),
 }
 
-/// The tests in their order. The memory test comes first, before the servers have free memory left from earlier
-/// connections. Each SET comes before its GET.
+/// The tests in their order. The memory test comes first, before the servers can reuse memory that earlier
+/// connections have freed. Each SET comes before its GET.
 #[rustfmt::skip]
 const TESTS: [(&str, Test); 11] = [
     ("idle", Test::Idle),

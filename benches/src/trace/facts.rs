@@ -22,7 +22,7 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// Counts them.
+    /// Computes the facts about `trace`.
     pub(crate) fn of(trace: &Trace) -> Self {
         let mut counts = vec![0_usize; trace.distinct()];
         for &key in &trace.keys {

@@ -13,16 +13,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Trace;
 use super::format::{field, fill};
 
-/// The names of the column with the keys in a header, the best first.
+/// The header names by which the column of keys is recognized, in order of preference.
 const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "id", "lbn"];
-/// The same for sizes.
+/// The header names by which the column of sizes is recognized, in order of preference.
 const SIZE_NAMES: &[&str] = &["size", "obj_size", "object_size"];
 /// The possible separators of columns. The reader takes the first of them that it finds in the first line.
 const SEPARATORS: &[u8] = b",\t; ";
-/// The bytes of a request in oracleGeneral.
+/// The size of one request in the oracleGeneral format, in bytes.
 const RECORD: usize = 24;
 
-/// The columns of a CSV file that are read, from 0.
+/// The indices of the columns to read from a CSV file, counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Columns {
     key: usize,
@@ -106,7 +106,7 @@ pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Tr
     let (mut all, mut layout) = (Numbering::default(), None);
     for (line, number) in reader.split(b'\n').zip(1_u64..) {
         let line = line?;
-        // Spreadsheets begin their files with this mark.
+        // Skip the UTF-8 byte order mark with which spreadsheets begin their files.
         let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);
         if line.trim_ascii().is_empty() {
             continue;
@@ -177,7 +177,7 @@ fn request(line: &[u8], separator: u8, columns: Columns) -> Result<(u64, u32)> {
     ))
 }
 
-/// The cells of a line, without spaces and quotes around them. Within quotes, a separator is text.
+/// Splits a line into cells, and trims spaces and quotes from each. A separator within quotes does not split.
 fn cells(line: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     let cells = line.split(move |&byte| {

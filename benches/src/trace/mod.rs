@@ -16,7 +16,7 @@ use self::foreign::Columns;
 use self::synthetic::{Shape, Synthetic};
 use self::zstd::Frames;
 
-/// The traces in this program. They are licensed under CC BY 4.0, see
+/// The traces that are built into this program. They are licensed under CC BY 4.0, see
 /// `benches/traces/ATTRIBUTION.md`.
 static BUILT_IN: &[(&str, &[u8])] = &[
     ("web12", include_bytes!("../../traces/web12.dvt.zst")),
@@ -73,8 +73,8 @@ impl Trace {
         sizes.sum()
     }
 
-    /// A cache size as a share of the footprint, in millionths. `None` if the cache would hold
-    /// fewer than [`MIN_OBJECTS`] objects of mean size.
+    /// The size of a cache that holds `millionths` of the total size of all objects. `None` if it would hold fewer
+    /// than [`MIN_OBJECTS`] objects of mean size.
     pub(crate) fn capacity(&self, millionths: u32) -> Option<u64> {
         let part = |whole: u64| {
             let part = u128::from(whole) * u128::from(millionths) / 1_000_000;
@@ -83,7 +83,7 @@ impl Trace {
         (part(self.distinct() as u64) >= MIN_OBJECTS).then(|| part(self.footprint()))
     }
 
-    /// Why a share has no [`Self::capacity`], and what helps.
+    /// The message for a cache size that [`Self::capacity`] rejects: why it is too small, and what the user can do.
     pub(crate) fn why_too_small(&self, millionths: u32) -> String {
         let keys = self.distinct() as u64;
         let remedy = match (100 * MIN_OBJECTS).div_ceil(keys.max(1)) {
@@ -173,13 +173,13 @@ impl TraceSelection {
     }
 }
 
-/// The names of the files that can be read, for messages.
+/// The supported patterns of file names, for error messages.
 const FILE_NAMES: &str = "NAME.csv, NAME.oracleGeneral or NAME.dvt, each also with .zst";
 
 /// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// That of Dovetail.
+    /// Dovetail's own format, `.dvt`.
     Own,
     /// Lines of text with columns.
     Csv,
@@ -188,7 +188,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The name of the trace in a file, and the format that the file's name tells.
+    /// Derives the name of a trace and its format from the name of its file.
     pub(crate) fn of(path: &Path) -> Option<(String, Self)> {
         let file = path.file_name()?.to_str()?;
         let file = file.strip_suffix(".zst").unwrap_or(file);

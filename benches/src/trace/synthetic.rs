@@ -10,11 +10,11 @@ use crate::load::keys::{Distribution, KeyStream};
 
 /// The skew of the Zipf distribution.
 const THETA: f64 = 0.99;
-/// The length of the pool of a Zipf stream. After that the stream repeats, so a new one is started.
+/// How many keys a Zipf stream yields before it repeats itself. A new stream is started then.
 const STREAM_DRAWS: usize = 1 << 21;
 /// `scan`: one in this many requests belongs to a scan.
 const SCAN_SHARE: usize = 4;
-/// `scan`: one scan reads this fraction (1/20) of the keys that only scans read.
+/// In the trace `scan`, one scan reads 1/20 of the keys that are reserved for scans.
 const SCAN_FRACTION: u32 = 20;
 /// `shift`: how many times the hot range of keys is chosen.
 const HOT_RANGES: usize = 20;

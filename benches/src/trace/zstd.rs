@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-/// The contents of all frames of a source.
+/// A reader that decompresses all zstd frames of its source, one after the other.
 pub(super) struct Frames<R> {
     source: R,
     frame: FrameDecoder,
@@ -13,7 +13,7 @@ pub(super) struct Frames<R> {
 }
 
 impl<R: BufRead> Frames<R> {
-    /// Reads nothing yet.
+    /// Wraps `source`, without reading from it yet.
     pub(super) fn new(source: R) -> Self {
         Self {
             source,

@@ -67,7 +67,7 @@ pub(super) enum Target<'n> {
     Missing,
 }
 
-/// The commands, as rules refer to them.
+/// The names, subcommands and categories of all commands, which ACL rules can name.
 #[derive(Debug)]
 pub struct Catalog {
     by_name: Map<Box<[u8]>, u16>,
@@ -82,13 +82,13 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Describes `commands`, which are in the order of the command table. `is_missing` knows the commands of Redis and Valkey that this server does not have yet: rules may
-    /// name them, because configurations do.
+    /// Builds the catalog from `commands`, in the order of the command table. `is_missing` recognizes commands of
+    /// Redis and Valkey that this server lacks: rules may name them, so that existing configurations load.
     #[must_use]
     pub fn new(commands: &[CommandFacts<'_>], is_missing: fn(&[u8]) -> bool) -> Self {
         let empty = CommandSet::empty(commands.len());
         let mut catalog = Self {
-            // The names are fixed, so an attacker cannot choose names that collide.
+            // A fixed hash seed is safe here: command names are fixed, so an attacker cannot make them collide.
             by_name: map(0),
             subcommands: vec![Vec::new(); commands.len()],
             categories: Vec::new(),
@@ -114,7 +114,7 @@ impl Catalog {
         catalog
     }
 
-    /// The number of a command, in the order of the command table.
+    /// The index of the command `name` in the command table.
     pub(super) fn command(&self, name: &[u8]) -> Option<u16> {
         self.by_name.get(name).copied()
     }
@@ -131,8 +131,8 @@ impl Catalog {
         &self.subcommands[usize::from(command)]
     }
 
-    /// Finds what `name` stands for; it is in lower case. Only commands without subcommands can be allowed for single
-    /// values of their first argument.
+    /// Resolves the lower-case `name` of a `+` or `-` rule to a command or category. A rule with a first argument,
+    /// such as `+select|0`, is valid only for commands without subcommands.
     pub(super) fn find<'n>(&self, name: &'n [u8], allows: bool) -> Result<Target<'n>, RuleError> {
         if let Some(id) = self.by_name.get(name) {
             return Ok(Target::Command(*id));

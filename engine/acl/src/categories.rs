@@ -5,7 +5,7 @@ use dovetail_base::bit_set::bit_set;
 bit_set! {
     /// ACL categories; names without the `@`.
     Categories: u32 {
-        /// Keys of any type.
+        /// Commands on keys of any type.
         KEYSPACE = 0, "keyspace";
         /// Reads.
         READ = 1, "read";
@@ -31,13 +31,13 @@ bit_set! {
         STREAM = 11, "stream";
         /// Publish and subscribe.
         PUBSUB = 12, "pubsub";
-        /// Operators.
+        /// Administrative commands.
         ADMIN = 13, "admin";
         /// Fast.
         FAST = 14, "fast";
-        /// Not fast.
+        /// All commands that are not in `@fast`.
         SLOW = 15, "slow";
-        /// May block.
+        /// Commands that may block the client.
         BLOCKING = 16, "blocking";
         /// Commands that can harm the server or its data.
         DANGEROUS = 17, "dangerous";

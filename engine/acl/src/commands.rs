@@ -15,9 +15,9 @@ struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CommandRules {
     allowed: CommandSet,
-    /// Commands that are only allowed with these first arguments.
+    /// Pairs of a command and a first argument with which it is allowed, from rules such as `+select|0`.
     first_arguments: Vec<(u16, Box<[u8]>)>,
-    /// Whether the rules begin with all commands or with none.
+    /// Whether the rules begin with `+@all`, and not with `-@all`.
     begins_with_all: bool,
     /// The rules that apply after the initial `+@all` or `-@all`. A later rule for the same command replaces an
     /// earlier one.
@@ -35,7 +35,7 @@ impl CommandRules {
         }
     }
 
-    /// All commands.
+    /// Allows all commands, like `+@all`.
     pub(super) fn all(catalog: &Catalog) -> Self {
         Self {
             allowed: catalog.all.clone(),

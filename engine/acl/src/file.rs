@@ -57,7 +57,7 @@ pub(super) fn write<'u>(users: impl Iterator<Item = &'u Rc<User>>) -> Vec<u8> {
     users.flat_map(line).collect()
 }
 
-/// The line of a user for a configuration file, where words may need quotes.
+/// Formats a user for its `user` line in the configuration file, with quotes around words that need them.
 pub(super) fn config_line(user: &User) -> Vec<u8> {
     let line = user.line();
     let words = line.split(|byte| *byte == b' ');

@@ -1,10 +1,10 @@
-//! Users, and the rules that say what each of them may do.
+//! ACL users, and the rules that say what each of them may do.
 //!
-//! Shape: [`Acl`] has all users by name. A [`User`] never changes: a new version replaces it, and `conn` gives that
-//! to the clients. A user has [`Selector`]s, and a request is allowed if one of them allows all of it. A selector has
-//! one bit for each command, so that the check costs a test of a bit, and prepared patterns for keys.
+//! Shape: [`Acl`] has all users by name. A [`User`] is immutable: a change creates a new version, which `conn` gives
+//! to the user's clients. A user has [`Selector`]s, and a request is allowed if one selector allows its command,
+//! keys, channels and database. A selector has one bit per command, for a fast check, and prepared key patterns.
 //!
-//! This module knows nothing about requests: `command::rights` says what a request needs.
+//! This module knows nothing about requests: `command::rights` says which permissions a request needs.
 
 #![forbid(unsafe_code)]
 
@@ -125,7 +125,8 @@ impl Acl {
         self.users.get(name)
     }
 
-    /// The number that selectors use for a command; `name` is its original name, such as `config|get`.
+    /// The index of a command in the command table; `name` is its name before any `rename-command`, such as
+    /// `config|get`.
     #[must_use]
     pub fn command(&self, name: &[u8]) -> Option<u16> {
         self.catalog.command(name)

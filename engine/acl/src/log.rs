@@ -3,7 +3,7 @@
 use dovetail_base::{Micros, Now};
 use std::collections::VecDeque;
 
-/// Equal events within this time are counted together.
+/// A denial that repeats within this time is counted in the existing ACL LOG entry.
 const GROUPED_FOR: Micros = Micros::from_secs(60);
 
 /// The kind of thing that the rules have denied to a user. If several selectors refuse a request for different
@@ -25,7 +25,7 @@ pub enum DeniedFor {
 }
 
 impl DeniedFor {
-    /// The word in ACL LOG.
+    /// The value of the field `reason` in ACL LOG.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ impl DeniedFor {
 /// Where the request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeniedIn {
-    /// From the client itself.
+    /// The client sent the command directly, outside of a transaction or a script.
     Request,
     /// From a transaction.
     Transaction,
@@ -51,7 +51,7 @@ pub enum DeniedIn {
 }
 
 impl DeniedIn {
-    /// The word in ACL LOG.
+    /// The value of the field `context` in ACL LOG.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -92,11 +92,11 @@ pub struct LogEntry {
     pub updated: Now,
 }
 
-/// The maximum number of bytes of an object or a name that the log keeps: a client without rights must not fill the
+/// ACL LOG cuts object and user names to this many bytes, so that a client without permissions cannot fill the
 /// memory.
 const TEXT_MAX: usize = 1024;
 
-/// The newest denials.
+/// The ACL LOG: the most recent denied requests and logins.
 #[derive(Debug, Default)]
 pub struct AccessLog {
     /// The entries, the most recently changed one first.

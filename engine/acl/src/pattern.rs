@@ -1,4 +1,4 @@
-//! Patterns for keys and channels, prepared so that the usual ones are compared without a search.
+//! Glob patterns for keys and channels. Exact names and prefixes are matched by a plain comparison.
 
 use dovetail_base::glob::{self, CaseFold};
 
@@ -9,7 +9,7 @@ enum Shape {
     Exact,
     /// The only special character of the pattern is a `*` at the end.
     Prefix,
-    /// Anything else.
+    /// Any other pattern: it needs full glob matching.
     Glob,
 }
 
@@ -18,7 +18,7 @@ enum Shape {
 pub(super) struct Beginning(u64);
 
 impl Beginning {
-    /// The beginning of `name`.
+    /// Takes the first eight bytes of `name`.
     #[inline]
     pub(super) fn of(name: &[u8]) -> Self {
         if let Some(first) = name.first_chunk() {
@@ -34,7 +34,7 @@ impl Beginning {
 pub(super) struct Pattern {
     /// The first bytes of every matching name. Only the bits in `known_bits` count.
     beginning: Beginning,
-    /// The bits of `beginning` that stand for characters before the first special one.
+    /// A mask for `beginning`: it selects the literal characters before the pattern's first special character.
     known_bits: u64,
     text: Box<[u8]>,
     shape: Shape,
@@ -67,7 +67,8 @@ impl Pattern {
         &self.text
     }
 
-    /// Whether `name` matches. The caller computes `beginning` once, because it usually checks several patterns.
+    /// Whether `name` matches. `beginning` is the first eight bytes of `name`, which the caller computes once for
+    /// all patterns.
     #[inline]
     pub(super) fn matches(&self, name: &[u8], beginning: Beginning) -> bool {
         (beginning.0 ^ self.beginning.0) & self.known_bits == 0 && self.matches_whole(name)

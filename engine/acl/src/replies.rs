@@ -5,7 +5,7 @@ use dovetail_base::Now;
 use dovetail_resp::Reply;
 use std::fmt::Write as _;
 
-/// The error of ACL LOAD and ACL SAVE without a file.
+/// The error of ACL LOAD and ACL SAVE when no `aclfile` is configured.
 pub const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify \
     users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file \
     set) in order to store users in the Redis configuration.";
@@ -17,7 +17,7 @@ pub const DEFAULT_USER_STAYS: &str = "ERR The 'default' user cannot be removed";
 pub const WRONG_PASSWORD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, \
     a positive number up to 4096";
 
-/// The maximum number of bits of a password that ACL GENPASS makes, and the usual number.
+/// The maximum and the default number of bits of a password from ACL GENPASS.
 const PASSWORD_BITS: (i64, i64) = (4096, 256);
 
 /// Makes a password for ACL GENPASS, in hexadecimal digits; `None` if it cannot have this many bits. `draw` fills a buffer
@@ -122,7 +122,7 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
         reply.null();
         return;
     };
-    // The fields are flags, passwords and selectors, and those of the root selector.
+    // The map has three fields (`flags`, `passwords`, `selectors`) plus the fields of the root selector.
     reply.map(3 + fields_of(root).len());
     reply.bulk(b"flags");
     let flags = user.flags();
@@ -145,8 +145,8 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
     }
 }
 
-/// The fields of a selector in the reply of ACL GETUSER. Databases are named only if a rule limits them, which Redis cannot
-/// do.
+/// The fields of a selector in the reply of ACL GETUSER. The field for databases, which Redis lacks, appears only if
+/// a rule restricts them.
 fn fields_of(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
     let databases = selector.databases_text();
     let databases = databases.map(|text| ("databases", text.into_bytes()));

@@ -1,4 +1,4 @@
-//! The errors of ACL rules, and the joining of a request's or line's words into rules.
+//! The errors of ACL rules, and a helper that joins the words of a selector in parentheses into one rule.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,15 +6,15 @@ use std::fmt;
 /// Why a rule cannot be applied. The texts are those of Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuleError {
-    /// The word is no rule.
+    /// The word is not a valid rule.
     Syntax,
     /// No command or category has this name.
     UnknownCommand,
-    /// `+config|get|x`: only whole subcommands can be allowed.
+    /// The rule restricts the first argument of a subcommand, as in `+config|get|x`. That is not supported.
     ArgumentOfSubcommand,
-    /// A pattern for keys after `~*`, which includes it.
+    /// A key pattern follows `~*`, which already allows all keys.
     AfterAllKeys,
-    /// A pattern for channels after `&*`, which includes it.
+    /// A channel pattern follows `&*`, which already allows all channels.
     AfterAllChannels,
     /// The user does not have the password that the rule removes.
     NoSuchPassword,
@@ -54,7 +54,7 @@ impl fmt::Display for RuleError {
 /// Why a user cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserError {
-    /// The name is empty, or has a character that would separate it from the rules.
+    /// The user name is empty, or contains a separator such as a space.
     Name,
     /// A selector that begins with this word has no closing parenthesis.
     Unmatched(Box<[u8]>),
@@ -81,10 +81,10 @@ impl UserError {
     }
 }
 
-/// Joins the words of selectors: `(+get` and `~a)` are one rule.
+/// Joins the words of each selector in parentheses: `(+get` and `~a)` become one rule.
 ///
 /// # Errors
-/// When the last selector has no end.
+/// When the last selector has no closing parenthesis.
 pub(super) fn join_selectors<'w>(words: &[&'w [u8]]) -> Result<Vec<Cow<'w, [u8]>>, UserError> {
     let mut rules = Vec::with_capacity(words.len());
     let mut rest = words.iter();

@@ -53,25 +53,26 @@ struct KeyRule {
     access: KeyAccess,
 }
 
-/// Names of keys or channels.
+/// The keys or channels that a selector allows: all, or those that match a list of patterns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names<T> {
     All,
     Matching(Vec<T>),
 }
 
-/// Rules that hold together.
+/// An ACL selector: one set of rules for commands, keys, channels and databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     commands: CommandRules,
     keys: Names<KeyRule>,
     channels: Names<Pattern>,
-    /// The databases, in order; `None` for all.
+    /// The numbers of the allowed databases, sorted; `None` if all are allowed.
     databases: Option<Vec<u32>>,
 }
 
 impl Selector {
-    /// No commands, no keys, all databases, and channels as `acl-pubsub-default` says.
+    /// Creates a selector that allows no commands, no keys, all databases, and channels as `acl-pubsub-default`
+    /// says.
     pub(super) fn new(catalog: &Catalog, channels: PubsubDefault) -> Self {
         Self {
             commands: CommandRules::none(catalog),
@@ -84,7 +85,7 @@ impl Selector {
         }
     }
 
-    /// Everything.
+    /// Creates a selector that allows all commands, keys, channels and databases.
     pub(super) fn unrestricted(catalog: &Catalog) -> Self {
         Self {
             commands: CommandRules::all(catalog),
@@ -116,7 +117,7 @@ impl Selector {
         Ok(())
     }
 
-    /// Applies a rule that is a word in lower case.
+    /// Applies a keyword rule such as `allkeys`. `word` is in lower case.
     fn apply_word(&mut self, word: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
         match word {
             b"" => {}
@@ -225,7 +226,8 @@ impl Selector {
         }
     }
 
-    /// Whether a client may subscribe to the pattern `name`: it must be one of the patterns in the rules.
+    /// Whether a client may PSUBSCRIBE to the pattern `name`. Unless all channels are allowed, a rule must have
+    /// exactly this pattern.
     #[must_use]
     pub fn allows_channel_pattern(&self, name: &[u8]) -> bool {
         match &self.channels {
@@ -330,7 +332,7 @@ pub(super) const fn is_space_or_nul(byte: u8) -> bool {
     byte == 0 || byte.is_ascii_whitespace() || byte == 0x0b
 }
 
-/// The numbers of databases, separated by commas.
+/// Parses a comma-separated list of database numbers.
 fn parse_databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
     let number = |text: &[u8]| {
         let text = std::str::from_utf8(text).map_err(|_| RuleError::Syntax)?;

@@ -13,17 +13,17 @@ pub const DEFAULT_USER: &[u8] = b"default";
 /// The SHA-256 digest of a password.
 type Hash = [u8; 32];
 
-/// A user. It does not change: a change makes a new user with the same name, and gives it to the clients.
+/// An ACL user. It is immutable: a change creates a new `User` with the same name, which the clients then get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     name: Box<[u8]>,
     is_on: bool,
-    /// Whether any password is right.
+    /// The flag `nopass`: any password is accepted.
     has_no_password: bool,
-    /// Whether `RESTORE` should check payloads. This server always does; the flag is only shown.
+    /// The flag `sanitize-payload`. It is only displayed: this server always checks the payloads of RESTORE.
     checks_payloads: bool,
     passwords: Vec<Hash>,
-    /// The rules outside of parentheses, then one selector for each pair of parentheses.
+    /// The root selector (the rules outside of parentheses), then one selector for each pair of parentheses.
     selectors: Vec<Selector>,
     is_unrestricted: bool,
 }
@@ -79,7 +79,7 @@ impl User {
         self.is_on
     }
 
-    /// Whether any password is right.
+    /// Whether the user has the flag `nopass`, so that any password is accepted.
     #[must_use]
     pub const fn has_no_password(&self) -> bool {
         self.has_no_password
@@ -104,7 +104,7 @@ impl User {
         &self.selectors
     }
 
-    /// Whether a client of this user may listen to all these channels and patterns.
+    /// Whether this user may subscribe to all the given channels and patterns.
     pub fn may_listen(
         &self,
         mut channels: impl Iterator<Item = impl AsRef<[u8]>>,
@@ -115,7 +115,7 @@ impl User {
             && patterns.all(|name| allowed(&|it| it.allows_channel_pattern(name.as_ref())))
     }
 
-    /// Whether a client of this user may learn that something has happened to a key.
+    /// Whether this user may read `key` in `db`, and so may be told about changes to it.
     #[must_use]
     pub fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {
         let reads = KeyAccess {
@@ -147,7 +147,7 @@ impl User {
     /// Applies rules in order.
     ///
     /// # Errors
-    /// At the first wrong rule. The caller drops the user then.
+    /// At the first invalid rule. The caller must then discard the partly changed user.
     pub(super) fn apply(
         &mut self,
         words: &[&[u8]],
@@ -177,7 +177,8 @@ impl User {
             [b'(', inner @ .., b')'] => {
                 let mut selector = Selector::new(catalog, channels);
                 for rule in inner.split(|byte| is_space_or_nul(*byte)) {
-                    // In a file, this `)` would be read as the end of the selector.
+                    // Refuse a rule that ends with `)`: in an ACL file, that would be read as the end of the
+                    // selector.
                     if rule.ends_with(b")") {
                         return Err(RuleError::Syntax);
                     }

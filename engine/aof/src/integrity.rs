@@ -24,7 +24,7 @@ const _: () = assert!(
     "a reader would not find the shortest seal inside a damaged record"
 );
 
-/// Writes the seals of one file.
+/// Writes the seals (checksum lines) of one file of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sealer {
     /// The checksum of the last seal.
@@ -34,7 +34,7 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// For an empty file.
+    /// A sealer for an empty file.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -59,8 +59,8 @@ impl Sealer {
         }
     }
 
-    /// The checksum of the last seal, and whether the file ends with that seal. With them,
-    /// [`Self::following`] or [`Self::resumed`] makes the same sealer again.
+    /// Returns the checksum of the last seal, and whether the file ends with that seal. Pass the checksum to
+    /// [`Self::following`] or [`Self::resumed`] to recreate this sealer.
     #[must_use]
     pub const fn state(&self) -> (u64, bool) {
         (self.previous, !self.must_open)
@@ -143,13 +143,13 @@ fn hex(digits: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
-/// Why a seal is invalid.
+/// Why a seal (a checksum line in the log) is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SealError {
-    /// The bytes have another checksum.
+    /// The checksum in the seal does not match the bytes that it covers.
     Checksum,
-    /// The seal covers another number of bytes.
+    /// The length in the seal does not match the number of bytes since the previous seal.
     Length,
     /// The previous seal is not the one that was there when this line was written.
     Chain,
@@ -171,7 +171,7 @@ impl fmt::Display for SealError {
     }
 }
 
-/// Verifies the bytes of a file against its seals.
+/// Verifies the bytes of a log file against its seals (checksum lines).
 pub(super) struct SealChecker {
     digest: Digest,
     /// The checksum of the last seal.
@@ -202,7 +202,7 @@ impl SealChecker {
         }
     }
 
-    /// Adds the next bytes of the file, except `#DT:` lines.
+    /// Adds the next bytes of the file to those that the next seal must cover. Do not pass `#DT:` lines.
     #[inline]
     pub(super) fn cover(&mut self, bytes: &[u8]) {
         self.digest.write(bytes);
@@ -234,9 +234,9 @@ impl SealChecker {
         Ok(covered)
     }
 
-    /// Whether `bytes`, which should be a single record at offset `at`, contain a real seal. A value may
-    /// contain text that looks like a seal. A seal is real if its length fits the last seal of the file, or
-    /// if it and another seal in `bytes` form a valid chain.
+    /// Whether `bytes`, which should be a single record at offset `at`, contain a real seal and not just a value
+    /// that looks like one. A seal is real if its stated length equals its distance from the last seal of the file,
+    /// or if it forms a valid chain with another seal in `bytes`.
     pub(super) fn contains_seal(&self, bytes: &[u8], at: u64) -> bool {
         debug_assert!(
             at >= self.since,

@@ -221,9 +221,8 @@ impl Manifest {
         self.next(&self.incrs, is_incr, |seq| names::incr(prefix, seq))
     }
 
-    /// A new entry whose sequence number is above those in `present`, and above those of the same kind in the
-    /// history. Otherwise the server, which is about to delete the history files, could delete a new file of the
-    /// same name.
+    /// Makes an entry whose sequence number is above those in `present` and those of history files of the same kind.
+    /// The history files are about to be deleted, so a new file must not reuse one of their names.
     fn next(
         &self,
         present: &[ManifestEntry],

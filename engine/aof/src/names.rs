@@ -72,8 +72,8 @@ pub fn incr_temporary(prefix: &str) -> String {
     format!("temp-{prefix}.incr")
 }
 
-/// The name of the file that the child of process `pid` writes in `dir` during a rewrite. It contains `folder` and
-/// `prefix`, because servers in different containers may share `dir` and have the same process id.
+/// The name of the temporary file in `dir` that a child of process `pid` writes during an AOF rewrite. It contains
+/// `folder` and `prefix`, because servers in different containers may share `dir` and have the same process id.
 #[must_use]
 pub fn rewrite_temporary(folder: &str, prefix: &str, pid: u32) -> String {
     format!("{REWRITE}{}{pid}.aof", rewrite_stem(folder, prefix))
@@ -85,10 +85,10 @@ pub fn rewrite_done(folder: &str, prefix: &str, pid: u32) -> String {
     format!("{REWRITE}bg-{}{pid}.aof", rewrite_stem(folder, prefix))
 }
 
-/// How all names of rewrites begin.
+/// The prefix of all temporary files of AOF rewrites.
 const REWRITE: &str = "temp-rewriteaof-";
-/// The file names of a rewrite contain at most this many bytes each of `folder` and `prefix`, because file systems
-/// allow 255 bytes.
+/// `folder` and `prefix` are each cut to this many bytes in the name of a rewrite file, because file systems limit
+/// names to 255 bytes.
 const REWRITE_STEM_BYTES_MAX: usize = 100;
 
 fn rewrite_stem(folder: &str, prefix: &str) -> String {

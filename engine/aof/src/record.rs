@@ -47,8 +47,8 @@ pub enum LogItem<'a> {
     },
     /// The unix time in seconds when the server wrote the next commands.
     Timestamp(i64),
-    /// A seal with a correct checksum, and the number of bytes that it covers. 0 for the line that begins a
-    /// new chain of seals.
+    /// A seal (checksum line) that is valid, with the number of bytes that it covers. The number is 0 for the line
+    /// that begins a new chain of seals.
     Sealed(u64),
     /// Any other annotation, without `#` and newline.
     Annotation(&'a [u8]),
@@ -109,7 +109,7 @@ pub enum LogError {
         from: u64,
         /// Offset after the last byte that the seal covers.
         to: u64,
-        /// What the seal shows.
+        /// How the seal failed to verify.
         reason: SealError,
     },
 }
@@ -138,7 +138,7 @@ impl std::error::Error for LogError {}
 pub enum Tail {
     /// The file ends with a complete record, outside of any transaction.
     Complete,
-    /// With an incomplete record.
+    /// The file ends in the middle of a record.
     Record {
         /// The length of the valid part, to which the file can be truncated.
         cut: u64,
@@ -169,15 +169,16 @@ impl Tail {
     }
 }
 
-/// What the reader expects next.
+/// The element that the reader expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Record,
-    /// This number of words.
+    /// The reader expects this many more words of the command.
     Words(u64),
-    /// The reader expects a word of this length, and then this number of words.
+    /// The reader expects a word of this length, and then this many more words.
     Word(usize, u64),
-    /// The reader expects only zero bytes up to the end of the file. Any other byte causes this error.
+    /// The reader expects only zero bytes up to the end of the file. If another byte follows, it returns the stored
+    /// error.
     Zeros(LogError),
     Failed(LogError),
 }
@@ -198,7 +199,7 @@ pub struct Reader {
     /// The first `filled` bytes are data of the file; the rest is free space.
     buf: Vec<u8>,
     filled: usize,
-    /// Offset of the buffer's first byte.
+    /// The offset in the file of the buffer's first byte.
     base: u64,
     /// Position of the current record in the buffer.
     start: usize,
@@ -266,8 +267,9 @@ impl Reader {
         self
     }
 
-    /// Accepts words above the limit if they fit into a file of `bytes`: they were recorded when
-    /// `proto-max-bulk-len` was larger. If such a word reaches beyond the end of the file, its length is damaged.
+    /// Sets the length of the file. A word above the limit is accepted if it fits into the file, because
+    /// `proto-max-bulk-len` may have been larger when it was written. If it reaches beyond the end, its length is
+    /// damaged.
     #[must_use]
     pub fn with_file_len(mut self, bytes: u64) -> Self {
         self.file_len = bytes;
@@ -357,7 +359,7 @@ impl Reader {
         self.checker.seals
     }
 
-    /// The writer of further seals for this file, after it was truncated as [`Self::end`] says.
+    /// A sealer that continues this file's chain of checksums, once the file is truncated as [`Self::end`] says.
     #[must_use]
     pub fn sealer(&self) -> Sealer {
         if self.cut == self.checker.since {
@@ -411,8 +413,8 @@ impl Reader {
         }))
     }
 
-    /// Turns the words that [`write::optional`] has written back into the command. `from` is the position of the record in the
-    /// buffer.
+    /// If the record is a script that [`write::optional`] has wrapped around a command, replaces its words with that
+    /// command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
         let args = Args::new(&self.buf[from..], &self.spans, &self.large);
         if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == OPTIONAL {
@@ -448,11 +450,11 @@ impl Reader {
         }
     }
 
-    /// Says how the file ends. Call it after all bytes of the file have been read.
+    /// Returns how the file ends. Call it after all bytes of the file have been read.
     ///
     /// # Errors
-    /// The error of an earlier call; or damage, when the incomplete last record contains a valid seal. Then
-    /// the record only seems to be incomplete because one of its lengths is wrong.
+    /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid seal: then
+    /// the file is damaged, not truncated, because a length in that record is wrong.
     pub fn end(&self) -> Result<Tail, LogError> {
         let cut = self.cut;
         debug_assert!(
@@ -502,7 +504,7 @@ impl Reader {
         }
     }
 
-    /// Handles the invalid byte at `at`. A zero byte is an error only if another byte follows the zeros.
+    /// Handles the invalid byte at `at`. Zero bytes are no error if only zeros follow up to the end of the file.
     fn invalid_byte(&mut self, at: usize, reason: FormatError) -> Result<Found, LogError> {
         debug_assert!(at < self.filled, "the byte has not arrived");
         let error = self.format_error(at, reason);

@@ -70,7 +70,7 @@ pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
 
 #[inline]
 fn length_line(out: &mut Vec<u8>, mark: u8, len: usize) {
-    // Almost all lengths have one or two digits. A single copy of fixed size takes a fifth of the time.
+    // Fast path for lengths of one or two digits, which almost all are: one copy of fixed size is five times faster.
     match u8::try_from(len) {
         Ok(len @ 0..=9) => out.extend_from_slice(&[mark, b'0' + len, b'\r', b'\n']),
         Ok(len @ 10..=99) => {

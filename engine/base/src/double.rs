@@ -10,7 +10,7 @@ const TEXT_MAX: usize = 32;
 /// The largest number of digits that is necessary to identify a double.
 const DIGITS_MAX: usize = 17;
 
-/// `value` as an integer, if it is written as one.
+/// `value` as an integer, if replies format it as an integer.
 #[must_use]
 #[inline]
 #[expect(
@@ -210,7 +210,8 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
     }
     let value = parse_any(text)?;
     if value.is_infinite() || value == 0.0 {
-        // The text may be out of range. Accept only a real zero, and infinity by name.
+        // Infinity or zero may be the result of an overflow or underflow. Accept them only if the text says so
+        // itself.
         let digits = unsigned(text);
         let is_exact = if value == 0.0 {
             let mut mantissa = digits

@@ -10,9 +10,9 @@
 /// Whether the case of ASCII letters matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaseFold {
-    /// `a` is not `A`.
+    /// Case matters: `a` does not match `A`.
     Sensitive,
-    /// `a` is `A`.
+    /// Case is ignored: `a` matches `A`.
     Insensitive,
 }
 
@@ -47,7 +47,7 @@ pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
         }
         let step = match text.get(t) {
             None if p == pattern.len() => return true,
-            // All remaining elements need more text, and a retry would leave even less.
+            // The text has ended before the pattern. Letting an earlier `*` match more bytes cannot help.
             None => return false,
             Some(_) if p == pattern.len() => None,
             Some(&byte) => match_one(&pattern[p..], byte, fold),

@@ -19,18 +19,18 @@ pub fn slot_of(key: &[u8]) -> u16 {
     }
 }
 
-/// The slot of a key with a brace.
+/// The hash slot of a key that contains `{`, and so may have a hash tag.
 #[inline(never)]
 fn slot_of_part(key: &[u8]) -> u16 {
     let part = hashed_part(key);
-    // The part ends before the first `}`, unless it is the whole key.
+    // A hash tag contains no `}`. Only a whole key can, and then needs the slower fallback.
     let crc = crc16_without(part, b'}');
     crc.unwrap_or_else(|| part.iter().copied().fold(0, crc_with)) % SLOTS
 }
 
 /// Updates the checksum `crc` with one more byte.
 const fn crc_with(crc: u16, byte: u8) -> u16 {
-    // The terms of the polynomial are 12, 7 and 5 bits apart.
+    // Computes the CRC without a table: the shifts follow from the polynomial x^16 + x^12 + x^5 + 1.
     let top = (crc >> 8) ^ byte as u16;
     let top = top ^ (top >> 4);
     (crc << 8) ^ (top << 12) ^ (top << 5) ^ top

@@ -1,7 +1,6 @@
 //! Ids of connections, listeners and databases.
 
-/// Identifies a connection. Slots are reused; the generation distinguishes the connections of one
-/// slot.
+/// Identifies a connection by an index (`slot`), which is reused, and a `generation`, which tells its users apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId {
     /// The index of the connection in all tables with one entry for each connection.
@@ -10,11 +9,12 @@ pub struct ConnId {
     pub generation: u32,
 }
 
-/// The slot of all connections with replication links, which have no socket and no poller.
+/// The `slot` of every connection to a `ReplicationLink`. These are inside the process: they have no socket or
+/// poller.
 const LINK_SLOT: u32 = u32::MAX - 3;
 
 impl ConnId {
-    /// The id of a connection with a replication link.
+    /// The id of a connection between the engine and a `ReplicationLink`.
     #[must_use]
     pub const fn of_link(generation: u32) -> Self {
         Self {
@@ -23,7 +23,7 @@ impl ConnId {
         }
     }
 
-    /// Whether this is a connection with a replication link.
+    /// Whether this is a connection between the engine and a `ReplicationLink`.
     #[must_use]
     pub const fn is_link(self) -> bool {
         self.slot == LINK_SLOT
@@ -55,7 +55,7 @@ impl ConnId {
     }
 }
 
-/// The kind of peers that connect to a listening socket. The machine treats a new connection according to this.
+/// The kind of peers that connect to a listening socket. It decides how the server treats a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ListenerPurpose {
     /// Clients, and servers that connect like clients: replicas and sentinels.

@@ -142,8 +142,8 @@ impl LongDouble {
         if a == b && !has_rest {
             return Some(Self::ZERO);
         }
-        // The exact `b` is a little larger. So subtract one unit more; then the exact difference is a little
-        // larger than `bits`.
+        // With `has_rest`, the exact `b` is a little larger than `b`. Subtract one more unit then, so that the exact
+        // difference is a little larger than `bits`, as rounding expects.
         let bits = a - b - u128::from(has_rest);
         Self::rounded(
             is_negative,
@@ -167,8 +167,8 @@ impl LongDouble {
     /// Whether the number is smaller or larger than `other`. Both zeros are equal.
     #[must_use]
     pub fn compare(self, other: Self) -> Ordering {
-        // Without its sign, a number with a larger exponent is larger: the mantissa uses all its bits, except at the
-        // smallest exponent.
+        // Compare absolute values by exponent first. That is valid because the top bit of the mantissa is set,
+        // except at the smallest exponent.
         let size = |number: Self| match (number.mantissa, number.exponent) {
             (0, exponent) if exponent != Self::INFINITE => (i32::MIN, 0),
             (mantissa, exponent) => (exponent, mantissa),
@@ -316,7 +316,7 @@ fn shift_rounding(bits: u128, shift: u32, has_rest: bool) -> u128 {
     kept + u128::from(is_up)
 }
 
-/// The digits of a number as one integer, and the power of the base to multiply it with.
+/// A parsed number: its digits, read as one integer, and the power of the base that this is multiplied by.
 struct Digits<'a> {
     /// All digits without leading zeros. They can include the decimal point.
     significant: &'a [u8],
@@ -414,7 +414,7 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
             has_rest: false,
         });
     }
-    // The dividend has its top bit set and the divisor has at most 64 bits. So the quotient, with two more
+    // Shift the dividend until its top bit is set. The divisor has at most 64 bits, so the quotient, extended by two
     // bits, has at least 66.
     let up = value.leading_zeros() + 64;
     let (dividend, divisor) = (u128::from(value) << up, u128::from(power));

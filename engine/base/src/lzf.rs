@@ -23,7 +23,8 @@ pub fn compress(input: &[u8], room: usize) -> Option<Vec<u8>> {
 /// A compressor for many inputs, which does not need to clear its table between them.
 #[derive(Clone, Debug)]
 pub struct Compressor {
-    /// The last position of three bytes with this hash. Positions up to `base` belong to earlier inputs.
+    /// For each hash of three bytes, the position where they last occurred. Positions up to `base` are of earlier
+    /// inputs.
     table: Box<[u32; 1 << TABLE_BITS]>,
     base: u32,
 }
@@ -108,8 +109,8 @@ fn hash_of([a, b, c]: [u8; 3]) -> usize {
     (value.wrapping_mul(0x9e37_79b1) >> (32 - TABLE_BITS)) as usize
 }
 
-/// The number of equal bytes at `at` and at the earlier position `from`. The first three are known to be
-/// equal.
+/// The length of the match between the bytes at `at` and those at the earlier position `from`. The first three are
+/// known to be equal.
 #[inline]
 fn match_length(input: &[u8], from: usize, at: usize) -> usize {
     debug_assert!(from < at, "a copy is of earlier bytes");

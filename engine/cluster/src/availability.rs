@@ -1,7 +1,7 @@
-//! Which nodes have failed, and whether the cluster can serve clients.
+//! Decides which nodes have failed, and whether the cluster can serve clients.
 //!
-//! A node that does not answer this one is suspected. It has failed when a majority of the primaries with slots suspects
-//! it. The first node that finds this tells all others.
+//! A node that does not answer this node is suspected (PFAIL). It has failed (FAIL) when a majority of the primaries
+//! with slots suspects it. The first node that sees this majority tells all others.
 
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::host::BusEvent;
@@ -14,9 +14,9 @@ use dovetail_base::Micros;
 
 /// How long a primary refuses clients after it starts, because a replica may have replaced it.
 const START_PAUSE: Micros = Micros::from_secs(2);
-/// The bounds of the time for which a primary refuses clients after it was cut off from the majority.
+/// The minimum and maximum time for which a primary refuses clients after it was cut off from the majority.
 const REJOIN_PAUSE: [Micros; 2] = [Micros::from_millis(500), Micros::from_secs(5)];
-/// The largest difference between the clocks of two nodes. Beyond it, the times in gossip are ignored.
+/// The largest tolerated clock difference between two nodes. Gossip times further in the future are ignored.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
 /// Decides whether this node serves clients.
@@ -75,7 +75,7 @@ impl Availability {
     }
 }
 
-/// A node does not answer.
+/// Marks the node `key` as suspected (PFAIL), because it does not answer.
 pub(crate) fn suspect(world: &mut World, key: NodeKey) {
     let Some(node) = world.table.get(key) else {
         return;
@@ -89,7 +89,8 @@ pub(crate) fn suspect(world: &mut World, key: NodeKey) {
     world.log_node(BusEvent::Reachable, key, "does not answer");
     fail_if_agreed(world, key);
     if !world.table.me().slots.is_empty() {
-        // The replicas of the suspected node must know soon that a majority agrees. A heartbeat tells about all suspected nodes.
+        // Send a heartbeat, which lists all suspected nodes, to the node's replicas: they must learn soon that a
+        // majority agrees.
         let replicas = world.table.replicas_of(id).map(|(key, _)| key);
         for replica in replicas.collect::<Vec<_>>() {
             world.send_heartbeat_to(replica, Heartbeat::Pong);
@@ -139,7 +140,7 @@ pub(crate) fn on_fail(world: &mut World, sender: NodeKey, id: NodeId) {
     }
 }
 
-/// A node has answered this one.
+/// Clears the PFAIL or FAIL flag of a node that has answered. A primary with slots keeps FAIL for two node timeouts.
 pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
     let now = world.time();
     let patience = world.settings.node_timeouts(2);
@@ -186,7 +187,7 @@ pub(crate) fn on_report(
         return;
     }
     node.reports.remove(&sender);
-    // The sender has got a newer PONG from the node, so this node can send its own PING later.
+    // If the sender has got a more recent PONG from the node, adopt its time. That postpones this node's next PING.
     let answered_ms = u64::from(entry.pong_received_secs) * 1_000;
     let is_plausible = answered_ms <= unix_ms + CLOCK_TOLERANCE_MS;
     if is_plausible && node.ping_sent_at.is_none() && node.reports.is_empty() && !node.is_down() {

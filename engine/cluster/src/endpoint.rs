@@ -1,9 +1,9 @@
-//! How clients are told where a node is.
+//! Chooses the address of a node that a client gets, for example in a redirect.
 
 use crate::view::NodeView;
 use dovetail_config::EndpointType;
 
-/// The facts that decide which addresses of nodes a client gets.
+/// The properties of a client's connection that decide which addresses of nodes it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSide {
     /// The directive `cluster-preferred-endpoint-type`.
@@ -15,7 +15,7 @@ pub struct ClientSide {
 }
 
 impl NodeView {
-    /// The IP address for a client; empty if it is not known.
+    /// The node's IP address that `client` should use; empty if it is not known.
     #[must_use]
     pub fn client_ip(&self, client: ClientSide) -> String {
         let announced = match client.uses_ipv6 {
@@ -29,7 +29,7 @@ impl NodeView {
         }
     }
 
-    /// The port for a client.
+    /// The node's port that `client` should use.
     #[must_use]
     pub fn client_port(&self, client: ClientSide) -> u16 {
         let announced = match client.uses_tls {
@@ -42,8 +42,8 @@ impl NodeView {
         }
     }
 
-    /// The address that a client shall use: an IP address or a host name. `None`: the client keeps the address that
-    /// it uses.
+    /// The node's IP address or host name that `client` should use. `None` tells the client to use the address that
+    /// it is connected to.
     #[must_use]
     pub fn client_host(&self, client: ClientSide) -> Option<String> {
         match client.preferred {

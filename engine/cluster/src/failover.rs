@@ -21,8 +21,8 @@ const DELAY_MAX: Micros = Micros::from_millis(500);
 const ELECTION_MIN: Micros = Micros::from_secs(4);
 /// The shortest time between two elections if no Redis node votes.
 const ELECTION_MIN_QUICK: Micros = Micros::from_millis(500);
-/// How long a primary waits for the replica that it has asked to take over. Replicas of Redis and Valkey do
-/// not answer.
+/// How long a primary waits for an answer from the replica that it has asked to take over. Redis and Valkey replicas
+/// never answer.
 const OFFER_MAX: Micros = Micros::from_secs(1);
 
 /// An attempt to replace the primary.
@@ -30,23 +30,23 @@ const OFFER_MAX: Micros = Micros::from_secs(1);
 struct Election {
     /// When the replica asks for votes.
     stands_at: Micros,
-    /// How many replicas had more data.
+    /// The number of other replicas that had more data at the last check.
     rank: u64,
     /// The epoch of the election, once the replica has asked for votes.
     epoch: Option<u64>,
     votes: BTreeSet<NodeKey>,
-    /// When the replica may try again.
+    /// When this attempt expires, and the replica may start another election.
     ends_at: Micros,
 }
 
-/// A failover that an operator has asked for.
+/// The state of a manual failover (CLUSTER FAILOVER).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ManualFailover {
-    /// This primary holds back writes, until `until` at most, so that the replica can get the last ones.
+    /// This primary pauses writes, at the latest until `until`, so that `replica` can catch up.
     Serving { replica: NodeKey, until: Micros },
-    /// This replica waits for the last writes of its primary, up to this offset as soon as the primary has told it.
+    /// This replica waits until it has replicated up to `offset`, which is `None` until the primary has sent it.
     Waiting { until: Micros, offset: Option<u64> },
-    /// This replica has all writes, or must not wait for them.
+    /// This replica may start its election: it has all writes, or the failover is forced.
     Ready { until: Micros },
 }
 
@@ -55,7 +55,7 @@ enum ManualFailover {
 pub(crate) struct Failover {
     election: Option<Election>,
     manual_failover: Option<ManualFailover>,
-    /// Until when this primary waits for the answer of the replica that it has asked to take over.
+    /// The deadline for the answer of the replica that this primary has asked to take over.
     offered_until: Option<Micros>,
 }
 
@@ -149,7 +149,8 @@ impl Failover {
     fn request_votes(&mut self, world: &mut World, is_manual: bool) {
         world.current_epoch += 1;
         let epoch = world.current_epoch;
-        // This node votes for itself. After a win, a config epoch equal to this vote shows that the node was elected.
+        // Record a vote for this node itself. Later, a config epoch equal to `last_vote_epoch` shows that this node
+        // was elected.
         world.last_vote_epoch = epoch;
         // After a restart this node must not ask for votes in the same epoch again, so the request waits for
         // `nodes.conf`.
@@ -235,7 +236,7 @@ impl Failover {
         }
     }
 
-    /// Begins a manual failover of this replica. If it `waits`, it first gets all writes of its primary.
+    /// Begins a manual failover of this replica. If `waits` is true, it first gets all writes of its primary.
     pub(crate) fn begin_manual_failover(&mut self, world: &mut World, waits: bool) {
         let until = world.time().plus(world.settings.manual_failover_timeout);
         self.election = None;
@@ -263,8 +264,8 @@ impl Failover {
             .table
             .others()
             .filter(|(_, node)| node.primary == Some(me.id) && !node.has(NodeFlags::NO_FAILOVER));
-        // A replica that has just come back may still count as failed. The only connection may be the one that the
-        // replica has opened.
+        // Consider every replica with an open connection in either direction: one that has just come back may still
+        // be flagged as failed, and may only have connected to this node.
         let replicas = replicas.filter_map(|(key, node)| {
             let own = node.link.map(LinkId::Outbound);
             let accepted = node.inbound.map(LinkId::Inbound);
@@ -313,7 +314,7 @@ impl Failover {
         world.log_node(BusEvent::Failover, sender, line);
     }
 
-    /// Tells the replica that takes over which offset it must reach.
+    /// Sends the replica of a manual failover a PING with the replication offset that it must reach.
     pub(crate) fn ping_manual_candidate(&mut self, world: &mut World) {
         if let Some(ManualFailover::Serving { replica, .. }) = self.manual_failover
             && world.replication.has_paused_writes
@@ -351,7 +352,7 @@ fn may_stand(world: &World, is_manual: bool) -> bool {
         return true;
     }
     let factor = u64::from(world.settings.validity_factor);
-    // The time until the cluster has noticed the failure does not count.
+    // Allow one extra node timeout: the time that the cluster needs to notice the failure.
     let age_max = world.settings.node_timeouts(factor + 1);
     let is_fresh = match world.replication.last_contact {
         Some(at) => factor == 0 || world.time().minus(at) <= age_max,
@@ -381,8 +382,8 @@ fn rank(world: &World) -> u64 {
     siblings(world).filter(is_ahead).count() as u64
 }
 
-/// The unit of the delay before an election. It is short only if all other replicas use the short unit, too.
-/// Otherwise a replica with more data could wait longer, and lose against this node.
+/// The base delay before an election. It is short only if all other replicas use the short delay, too. Otherwise a
+/// replica with more data could start later than this node, and lose.
 fn delay_unit(world: &World) -> Micros {
     let are_quick = siblings(world).all(|node| node.has(NodeFlags::LIGHT_PUBLISH));
     match are_quick {
@@ -391,8 +392,8 @@ fn delay_unit(world: &World) -> Micros {
     }
 }
 
-/// How long this node waits for votes before it starts a new election. Redis primaries vote for a replica of the
-/// same primary once in two node timeouts. Other primaries vote in each epoch, so a split vote costs little time.
+/// How long this node waits for votes before it starts a new election. A Redis primary votes only once in two node
+/// timeouts for the replicas of one primary. Other servers vote in every epoch, so a retry can come sooner.
 fn election_duration(world: &World) -> Micros {
     let timeout = world.settings.node_timeout.0;
     let mut voters = world
@@ -405,7 +406,7 @@ fn election_duration(world: &World) -> Micros {
     }
 }
 
-/// Tells the other replicas how much data this one has.
+/// Sends this replica's replication offset to the other replicas of its primary.
 fn tell_siblings(world: &mut World) {
     let primary = world.table.me().primary;
     for key in world.table.keys() {

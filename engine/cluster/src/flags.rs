@@ -9,25 +9,25 @@ impl NodeFlags {
     pub const PRIMARY: Self = Self(0x0001);
     /// The node is a replica.
     pub const REPLICA: Self = Self(0x0002);
-    /// The reporting node cannot reach the node.
+    /// PFAIL: the reporting node cannot reach the node.
     pub const SUSPECTED: Self = Self(0x0004);
-    /// A majority of the primaries cannot reach the node.
+    /// FAIL: a majority of the primaries cannot reach the node.
     pub const FAILED: Self = Self(0x0008);
     /// The node is the reporting node itself.
     pub const MYSELF: Self = Self(0x0010);
-    /// The node has not told its name yet.
+    /// The handshake with the node is not finished, so its ID is still unknown.
     pub const HANDSHAKE: Self = Self(0x0020);
     /// The address of the node is unknown.
     pub const NO_ADDRESS: Self = Self(0x0040);
-    /// Replicas of other primaries may move to the node when it has no replica.
+    /// The node is a target for replica migration: if it has no replica, one may move to it from another primary.
     pub const TAKES_REPLICAS: Self = Self(0x0100);
-    /// The node never replaces its primary by itself.
+    /// The node never starts an automatic failover (`cluster-replica-no-failover`).
     pub const NO_FAILOVER: Self = Self(0x0200);
-    /// The node understands extensions.
+    /// The node understands heartbeat extensions.
     pub const EXTENSIONS: Self = Self(0x0400);
-    /// The node accepts light messages with published texts. Only Valkey and Dovetail do.
+    /// The node accepts Pub/Sub messages with the short ("light") header. Only Valkey and Dovetail do.
     pub const LIGHT_PUBLISH: Self = Self(0x0800);
-    /// A replica that believes that its primary has failed.
+    /// The node is a replica that considers its primary failed.
     pub const PRIMARY_FAILED: Self = Self(0x2000);
 
     /// Whether any flag of `other` is set.
@@ -36,7 +36,7 @@ impl NodeFlags {
         self.0 & other.0 != 0
     }
 
-    /// The flags of both.
+    /// The flags that are set in `self` or in `other`.
     #[must_use]
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -64,11 +64,11 @@ impl NodeFlags {
 pub struct MessageFlags(pub u8);
 
 impl MessageFlags {
-    /// The sender holds back writes for a manual failover, so its offset stays as it is.
+    /// The sender has paused writes for a manual failover, so its replication offset is final.
     pub const WRITES_PAUSED: Self = Self(0x01);
-    /// Vote for the sender although its primary works: an operator has asked for the failover.
+    /// The sender asks for a vote although its primary has not failed, because this is a manual failover.
     pub const FORCED_VOTE: Self = Self(0x02);
-    /// The sender understands extensions.
+    /// The sender understands heartbeat extensions.
     pub const EXTENSIONS: Self = Self(0x04);
 
     /// Whether any flag of `other` is set.

@@ -3,24 +3,24 @@
 use crate::links::LinkId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Decides what a message waits for.
+/// The kind of a bus message, which decides whether it must wait until `nodes.conf` is saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageKind {
     /// The message says nothing about this node. It waits only for the first message (the greeting) on its
     /// connection.
     Neutral,
-    /// The message waits for the file, unless the file cannot be written.
+    /// The message announces this node's state. It waits until `nodes.conf` is saved, or saving has failed.
     AboutThisNode,
-    /// A vote, or a request for votes. It never leaves if the file cannot be written.
+    /// A vote, or a request for votes. It is never sent if `nodes.conf` cannot be written.
     Vote,
 }
 
 /// The progress of writing `nodes.conf`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileProgress {
-    /// The version that will have all changes until now.
+    /// The version of `nodes.conf` that will contain all changes made so far.
     pub(crate) needed: u64,
-    /// Messages that need this version or an earlier one may leave.
+    /// Messages that wait for this version of `nodes.conf`, or an earlier one, may be sent.
     pub(crate) done: u64,
     /// The file cannot be written, and this node goes on without it.
     pub(crate) has_failed: bool,
@@ -31,9 +31,9 @@ struct HeldMessage {
     link: LinkId,
     bytes: Vec<u8>,
     kind: MessageKind,
-    /// The first message on its connection, which says who this node is. All others follow it.
+    /// Whether this is the first message on its connection, which identifies this node. No message may overtake it.
     is_greeting: bool,
-    /// The version that the message waits for; `None` until the end of its turn.
+    /// The version of `nodes.conf` that the message waits for; `None` until the turn that queued it ends.
     version: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct HeldMessages {
     messages: VecDeque<HeldMessage>,
     /// The number of waiting bytes for each connection.
     bytes: BTreeMap<LinkId, usize>,
-    /// The connections on which the greeting waits.
+    /// The connections whose first message (the greeting) has not been sent yet.
     greetings: BTreeSet<LinkId>,
 }
 
@@ -111,7 +111,7 @@ impl HeldMessages {
         self.messages.len() < before
     }
 
-    /// Takes the messages that may leave now, each with its connection.
+    /// Removes and returns the messages that may be sent now, each with its connection.
     pub(crate) fn release(&mut self, file: FileProgress) -> Vec<(LinkId, Vec<u8>)> {
         let mut ready = Vec::new();
         for mut message in std::mem::take(&mut self.messages) {
@@ -132,7 +132,7 @@ impl HeldMessages {
     }
 }
 
-/// Subtracts the bytes of a message that does not wait any more.
+/// Subtracts the size of a released or dropped message from the waiting bytes of its connection.
 fn forget_bytes(held: &mut BTreeMap<LinkId, usize>, message: &HeldMessage) {
     if let Some(bytes) = held.get_mut(&message.link) {
         *bytes -= message.bytes.len();

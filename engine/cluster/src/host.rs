@@ -1,10 +1,10 @@
-//! The services of the process for the cluster bus: the log, and the file `nodes.conf`.
+//! The services that the process provides to the cluster bus: the server's log, and the file `nodes.conf`.
 
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::{self, LogEvent};
 use std::fmt;
 
-/// The subject of a line of the log.
+/// The topic of a line that the bus writes to the server's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusEvent {
     /// A node has joined the cluster, or has left it.
@@ -13,9 +13,9 @@ pub enum BusEvent {
     Address,
     /// A node does not answer, or answers again.
     Reachable,
-    /// A majority of the primaries agrees that a node has failed, or it is back.
+    /// A node was marked as failed (FAIL), or is back after a failure.
     Failed,
-    /// The cluster can serve clients again, or cannot any more.
+    /// The cluster state has changed between `ok` and `fail`.
     State,
     /// Slots have got another owner.
     Slots,
@@ -25,7 +25,7 @@ pub enum BusEvent {
     Vote,
     /// This node wants to replace its primary.
     Failover,
-    /// A message was ignored, or a connection closed because of what it sent.
+    /// A message was ignored, or a connection was closed because of invalid input.
     BadInput,
     /// Two nodes have the same name.
     Identity,
@@ -56,13 +56,13 @@ impl BusEvent {
 
 /// The process that runs a node.
 pub trait ClusterHost: fmt::Debug {
-    /// Writes one line to the log.
+    /// Writes one line to the server's log.
     fn log(&mut self, event: BusEvent, line: &str);
-    /// Replaces `nodes.conf`, atomically. The new file is synced to disk when this returns. If [`Self::start_save`] still
-    /// writes another one, waits for that first, and forgets its result.
+    /// Replaces `nodes.conf` atomically. The new file is synced to disk when this returns. If a save from
+    /// [`Self::start_save`] is still running, waits for it first, and discards its result.
     ///
     /// # Errors
-    /// Contains the text for the log; the old file is unchanged.
+    /// The error has the text for the server's log. The old file is unchanged.
     fn save(&mut self, text: &str) -> Result<(), HostError>;
     /// Begins to save `text` on another thread, which wakes the event loop at the end. The previous save must have
     /// ended. Once the save ends, a restart reads the new text, though `nodes.conf` may be replaced a moment later.

@@ -1,18 +1,19 @@
-//! The journal beside `nodes.conf`: it has each new version before that file is replaced.
+//! The journal beside `nodes.conf`: it stores each new version before that file is replaced.
 //!
-//! Replacing a file needs a sync of the new file and of the folder. Overwriting a file that has its blocks already
-//! is much faster. So a node writes a version into the journal, goes on, and replaces `nodes.conf` meanwhile.
+//! Replacing a file needs a sync of the new file and of the folder. Overwriting a file whose blocks are already
+//! allocated is much faster. So a node writes a version into the journal, goes on, and replaces `nodes.conf`
+//! meanwhile.
 //!
 //! Shape: the journal has two positions for records, used alternately. An interrupted write leaves the previous
 //! record intact.
-//! Invariant: a record is valid only if `nodes.conf` has a version that the record names. Otherwise an operator or
+//! Invariant: a record is valid only if it lists the checksum of the current `nodes.conf`. Otherwise an operator or
 //! another server has written `nodes.conf` since, and that file wins. Once `nodes.conf` is up to date, the last
 //! record has no text, so that a backup of `nodes.conf` can be restored.
 
 use dovetail_base::crc64::checksum;
 use std::sync::Arc;
 
-/// Names the contents of a file. The later of two versions is the greater one.
+/// Identifies one version of `nodes.conf`. A later version compares greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VersionId {
     number: u64,
@@ -23,9 +24,9 @@ pub struct VersionId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     id: VersionId,
-    /// The checksums of what `nodes.conf` can contain while this is the latest record.
+    /// The checksums of the versions that `nodes.conf` may contain while this is the journal's latest record.
     former: [u64; 3],
-    /// Empty if `nodes.conf` has the latest version.
+    /// The new contents of `nodes.conf`. Empty if that file is up to date already.
     text: String,
 }
 
@@ -45,7 +46,7 @@ impl Version {
         &self.text
     }
 
-    /// The name of this version.
+    /// The ID of this version.
     #[must_use]
     pub const fn id(&self) -> VersionId {
         self.id
@@ -57,7 +58,7 @@ impl Version {
         self.id.number % 2
     }
 
-    /// The record for the journal if `nodes.conf` already has this version.
+    /// The journal record without text, which says that `nodes.conf` already has this version.
     #[must_use]
     pub fn closing_record(&self) -> Self {
         Self::new(self.id.number, self.former, "")
@@ -85,7 +86,7 @@ impl Version {
         let is_whole = checksum(place.get(sum.len() + 1..text_end)?) == hexadecimal(sum)?;
         let former = [hexadecimal(a)?, hexadecimal(b)?, hexadecimal(c)?];
         let text = std::str::from_utf8(&place[end + 1..text_end]).ok()?;
-        // The next version must have a greater number.
+        // Reject the largest number, so that the number of the next version cannot overflow.
         let number = number.parse().ok().filter(|number| *number < u64::MAX)?;
         is_whole.then_some(Self::new(number, former, text))
     }
@@ -102,13 +103,13 @@ pub struct Journal {
     replacing: Option<Arc<Version>>,
     /// The latest version that only the journal has.
     waiting: Option<Arc<Version>>,
-    /// The last record has a text.
+    /// Whether the last record has a text, so that a closing record must still follow.
     is_open: bool,
 }
 
 impl Journal {
     /// Reads both records of the journal. `file` is the contents of `nodes.conf`. Also returns the journal's text,
-    /// if that replaces `file`.
+    /// if that is newer and must be used instead of `file`.
     #[must_use]
     pub fn read(places: [&[u8]; 2], file: &[u8]) -> (Self, Option<String>) {
         let records = places.into_iter().filter_map(Version::read);
@@ -118,7 +119,7 @@ impl Journal {
             checksum: checksum(file),
         };
         let number = last.as_ref().map_or(0, |record| record.id.number);
-        // Without a file, this is a new node.
+        // If `nodes.conf` is missing or empty, this is a new node: ignore the journal.
         let newer = last.filter(|record| {
             !file.is_empty() && !record.text.is_empty() && record.former.contains(&present.checksum)
         });
@@ -133,8 +134,8 @@ impl Journal {
         (journal, text)
     }
 
-    /// Makes the next version. Then it is written, either into the journal ([`Self::on_recorded`]) or into `nodes.conf`
-    /// ([`Self::on_closed`]).
+    /// Creates the next version. The caller writes it either into the journal, and calls [`Self::on_recorded`], or
+    /// into `nodes.conf`, and calls [`Self::on_closed`].
     pub fn next(&mut self, text: &str) -> Arc<Version> {
         self.number += 1;
         self.is_open = true;
@@ -166,8 +167,8 @@ impl Journal {
         None
     }
 
-    /// Notes that the attempt to replace `nodes.conf` has ended. If it has failed, the version waits again, unless a
-    /// later one waits.
+    /// Notes that the attempt to replace `nodes.conf` has ended. If it has failed, its version is queued again,
+    /// unless a later version is queued.
     pub fn on_replacement_ended(&mut self) {
         let failed = self.replacing.take();
         let failed = failed.filter(|version| version.id > self.present);
@@ -180,14 +181,14 @@ impl Journal {
         self.waiting.take_if(|version| version.id <= id);
     }
 
-    /// Whether `nodes.conf` is still to be replaced.
+    /// Whether the journal has a version that is not yet in `nodes.conf`.
     #[must_use]
     pub const fn is_ahead(&self) -> bool {
         self.replacing.is_some() || self.waiting.is_some()
     }
 
-    /// The record which says that `nodes.conf` is up to date, if the journal lacks it. Call it only while no other
-    /// version is being written.
+    /// Creates the record which says that `nodes.conf` is up to date; `None` if it is not, or the journal has that
+    /// record already. Call it only while no other version is being written.
     pub fn closing_record(&mut self) -> Option<Arc<Version>> {
         (self.is_open && !self.is_ahead()).then(|| {
             let closing = self.next("");

@@ -13,19 +13,19 @@ use dovetail_seam::poller::{Close, SocketInfo};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The maximum number of connections from nodes that have not told their name, plus one for each known node. Nodes
-/// greet at once, so only few connections are in this state at a time.
+/// The limit for accepted connections whose node has not identified itself; one more is allowed for each known node.
+/// Real nodes identify themselves at once, so the limit is rarely reached.
 const STRANGERS_MAX: usize = 100;
 
 /// The first ticket for connections of the bus. The engine uses the lower tickets for its own connections.
 pub(crate) const FIRST_TICKET: ConnectTicket = ConnectTicket(1 << 63);
 
-/// Names a connection.
+/// Identifies a connection of the bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LinkId {
-    /// This node has opened it.
+    /// A connection that this node has opened.
     Outbound(ConnectTicket),
-    /// This node has accepted it.
+    /// A connection that this node has accepted.
     Inbound(ConnId),
 }
 
@@ -37,7 +37,7 @@ struct Outbound {
 
 #[derive(Debug)]
 struct Inbound {
-    /// The member that has opened the connection, once it has told its name.
+    /// The node that has opened the connection, once it has identified itself.
     node: Option<NodeKey>,
     reader: FrameReader,
     output: ReplyBuf,
@@ -53,9 +53,9 @@ struct Inbound {
 pub(crate) struct Links {
     outbound: OutboundConnections<Outbound>,
     inbound: BTreeMap<ConnId, Inbound>,
-    /// The number of accepted connections whose node has not told its name.
+    /// The number of accepted connections whose node has not identified itself.
     strangers: usize,
-    /// Accepted connections with output of this turn.
+    /// The accepted connections that have output to send at the end of this turn.
     to_send: Vec<ConnId>,
     actions: Vec<Action>,
     uses_tls: bool,
@@ -133,7 +133,7 @@ impl Links {
         Some(link)
     }
 
-    /// The connection that the poller calls `conn`.
+    /// Finds the bus connection with the poller's id `conn`.
     pub(crate) fn find(&self, conn: ConnId) -> Option<LinkId> {
         match self.outbound.ticket_of(conn) {
             Some(ticket) => Some(LinkId::Outbound(ticket)),
@@ -196,7 +196,7 @@ impl Links {
         }
     }
 
-    /// The addresses of an accepted connection: of the other node, and of this one.
+    /// The remote and the local IP address of an accepted connection.
     pub(crate) fn addresses(&self, link: LinkId) -> (Option<IpAddr>, Option<IpAddr>) {
         match link {
             LinkId::Outbound(_) => (None, None),
@@ -207,7 +207,7 @@ impl Links {
         }
     }
 
-    /// Takes the reader with the unprocessed bytes of a connection, because new bytes have arrived.
+    /// Takes the frame reader out of a connection, to process newly arrived bytes. `put_reader` puts it back.
     pub(crate) fn take_reader(&mut self, link: LinkId, now: Micros) -> Option<FrameReader> {
         let reader = match link {
             LinkId::Outbound(ticket) => &mut self.outbound.get_mut(ticket)?.reader,
@@ -220,7 +220,7 @@ impl Links {
         Some(std::mem::take(reader))
     }
 
-    /// Keeps what [`Self::take_reader`] has returned, unless the connection was closed meanwhile.
+    /// Puts back the reader from [`Self::take_reader`], unless the connection was closed meanwhile.
     pub(crate) fn put_reader(&mut self, link: LinkId, reader: FrameReader) {
         let place = match link {
             LinkId::Outbound(ticket) => self.outbound.get_mut(ticket).map(|it| &mut it.reader),
@@ -274,7 +274,7 @@ impl Links {
         silent.map(|(conn, _)| *conn).collect()
     }
 
-    /// Notes that the event loop has begun to connect, or could not.
+    /// Records the result of starting a connection attempt: the event loop has begun to connect, or has failed to.
     pub(crate) fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,
@@ -283,7 +283,7 @@ impl Links {
         self.outbound.on_connect_started(ticket, result);
     }
 
-    /// A node whose connection could not even be attempted. Call it until it returns `None`.
+    /// Takes the next node for which a connection attempt has failed to start. Call it until it returns `None`.
     pub(crate) fn next_failed(&mut self) -> Option<NodeKey> {
         let (_, link, _) = self.outbound.next_failed()?;
         Some(link.node)

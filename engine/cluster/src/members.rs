@@ -1,6 +1,6 @@
-//! Which nodes belong to the cluster: greetings, names, addresses and removals.
+//! Manages which nodes belong to the cluster: handshakes, node IDs, addresses and removals.
 //!
-//! Shape: a node whose name is unknown is in a handshake, under a random name. Its first answer tells the name.
+//! Shape: a node whose ID is unknown is in a handshake, under a random ID. Its first answer has the real ID.
 
 use crate::availability;
 use crate::flags::NodeFlags;
@@ -14,10 +14,10 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
-/// How many nodes can be in a handshake at the same time. Further nodes are skipped; later gossip names them again.
+/// How many handshakes can run at the same time. Further nodes are skipped until gossip mentions them again.
 const HANDSHAKES_MAX: usize = 2_000;
 
-/// The nodes that are no members, although other nodes may name them.
+/// Remembers nodes that gossip may mention but that are not members: removed nodes and unreachable ones.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     /// Nodes that were removed, and until when they are banned.
@@ -27,8 +27,8 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Begins a handshake with a node. No `expected` name means that an operator wants to add the node at this
-    /// address: then the greeting is a MEET.
+    /// Begins a handshake with the node at an address. If no node ID is `expected`, an operator is adding the node,
+    /// and the first message is a MEET.
     pub(crate) fn start_handshake(
         &mut self,
         world: &mut World,
@@ -54,7 +54,7 @@ impl Members {
         }
     }
 
-    /// Removes a node that has not told its name in time.
+    /// Removes a node whose handshake has timed out.
     pub(crate) fn give_up_handshake(&mut self, world: &mut World, key: NodeKey) {
         if let Some(id) = world.table.get(key).and_then(|node| node.expected) {
             self.unreached.insert(id, world.time());
@@ -107,7 +107,8 @@ impl Members {
         }
     }
 
-    /// A node has told its name.
+    /// Ends the handshake with a node that has answered with its ID. The node becomes a member, unless the ID is
+    /// unexpected or known already.
     fn finish_handshake(&mut self, world: &mut World, key: NodeKey, header: &Header<'_>) {
         let now = world.time();
         let expected = world.table.get(key).and_then(|node| node.expected);
@@ -202,9 +203,9 @@ impl Members {
         }
     }
 
-    /// Whether this node has heard of the non-member `id`, so that CLUSTER FORGET need not fail. Tools send FORGET
-    /// to each node, and stop at an error. The removal may have arrived by gossip first, or the node had failed
-    /// before this one joined.
+    /// Whether this node has heard of the non-member `id`. CLUSTER FORGET then succeeds, because tools send it to
+    /// each node and stop at an error. Gossip may have removed the node already, or it failed before this node
+    /// joined.
     pub(crate) fn has_heard_of(&self, world: &World, id: NodeId) -> bool {
         let mut others = world.table.others();
         self.forgotten.contains_key(&id)
@@ -212,7 +213,7 @@ impl Members {
             || others.any(|(_, node)| node.expected == Some(id))
     }
 
-    /// Drops the notes about removed and unreached nodes whose time is over.
+    /// Drops the expired entries of `forgotten` and `unreached`.
     pub(crate) fn expire_notes(&mut self, world: &World) {
         let now = world.time();
         self.forgotten.retain(|_, until| *until > now);

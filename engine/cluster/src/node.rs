@@ -39,22 +39,22 @@ pub struct Announced {
 /// A node of the cluster, or one that is joining.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    /// Random until the node has told its name: see `HANDSHAKE`.
+    /// The node ID. During the handshake it is a random placeholder.
     pub(crate) id: NodeId,
     pub(crate) address: NodeAddress,
     pub(crate) flags: NodeFlags,
     /// The primary of a replica. The table may not have that primary.
     pub(crate) primary: Option<NodeId>,
-    /// The newest epoch that the node has shown to know. Messages with an older one are late.
+    /// The highest current epoch seen in the node's messages. A message with a lower epoch has arrived out of order.
     pub(crate) current_epoch: u64,
     pub(crate) config_epoch: u64,
-    /// Only the table of nodes changes this set, together with the owners of the slots.
+    /// The slots that the node owns. Only `NodeTable` changes this set, to keep it in step with its list of owners.
     pub(crate) slots: SlotSet,
     pub(crate) offset: u64,
     pub(crate) shard: Option<NodeId>,
     pub(crate) announced: Announced,
     pub(crate) known_since: Micros,
-    /// When the PING was sent that has no answer yet.
+    /// When the PING that is still unanswered was sent.
     pub(crate) ping_sent_at: Option<Micros>,
     pub(crate) pong_received_at: Option<Micros>,
     /// When the last message of the node arrived.
@@ -68,9 +68,10 @@ pub(crate) struct Node {
     pub(crate) link_since: Micros,
     /// The connection that the node has opened to this process.
     pub(crate) inbound: Option<ConnId>,
-    /// The first message is a MEET: the other node does not know this one.
+    /// Whether the first message to the node must be a MEET, because it does not know this node yet.
     pub(crate) needs_meet: bool,
-    /// In a handshake: the name that the node must tell. A different node, even of another cluster, may answer at its address.
+    /// During a handshake: the ID that the node must answer with. A different node, even of another cluster, may be
+    /// at its address.
     pub(crate) expected: Option<NodeId>,
     /// The node has said that it understands extensions.
     pub(crate) takes_extensions: bool,
@@ -107,7 +108,7 @@ impl Node {
         }
     }
 
-    /// The name of the node for the log, with the address that an operator looks for.
+    /// The node's ID and address, for lines in the server's log.
     pub(crate) fn name_and_address(&self) -> String {
         match self.address.ip {
             Some(ip) => format!("{} ({})", self.id, SocketAddr::new(ip, self.address.port)),
@@ -123,7 +124,7 @@ impl Node {
         self.flags = self.flags.with(flags, is_set);
     }
 
-    /// Whether the node has told its name, and so belongs to the cluster.
+    /// Whether the node has finished the handshake, and so belongs to the cluster.
     pub(crate) fn is_member(&self) -> bool {
         !self.has(NodeFlags::HANDSHAKE)
     }
@@ -148,7 +149,7 @@ impl Node {
     /// Makes the node a primary, or a replica of `primary`. The node keeps its slots.
     pub(crate) fn set_role(&mut self, primary: Option<NodeId>) {
         if primary.is_none() && self.primary.is_some() {
-            // The node replaces a primary that had a replica, so the node must get a replica, too.
+            // A promoted replica becomes a target for replica migration, because its shard had a replica before.
             self.set(NodeFlags::TAKES_REPLICAS, true);
         }
         self.primary = primary;

@@ -1,4 +1,4 @@
-//! The file in which a node keeps what it knows about the cluster, `nodes.conf`.
+//! Reads and writes `nodes.conf`, the file in which a node saves its state of the cluster.
 //!
 //! Redis 7, Redis 8 and Valkey 9 read what this module writes, and this module reads what they write. A damaged file
 //! is refused with the number of the line: a node that forgets its last vote could vote twice.
@@ -17,7 +17,7 @@ pub struct NodeAddress {
     pub ip: Option<IpAddr>,
     /// The port for clients: with TLS if the cluster uses TLS.
     pub port: u16,
-    /// The other port for clients; 0 if there is none.
+    /// The second port for clients, if there are ports both with and without TLS; otherwise 0.
     pub secondary_port: u16,
     /// The port of the cluster bus.
     pub bus_port: u16,
@@ -28,9 +28,9 @@ pub struct NodeAddress {
 pub struct OpenSlot {
     /// The slot.
     pub slot: u16,
-    /// The other node.
+    /// The source node if the slot is importing, otherwise the target node.
     pub other: NodeId,
-    /// Whether the slot comes to this node.
+    /// Whether the slot is importing to this node, and not migrating from it.
     pub is_importing: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct NodeRecord {
     pub address: NodeAddress,
     /// The host name that the node announces.
     pub hostname: String,
-    /// The name of the shard, if the node has told it.
+    /// The shard ID, if the node has announced it.
     pub shard: Option<NodeId>,
     /// The role of the node, and whether the node has failed.
     pub flags: NodeFlags,
@@ -53,7 +53,7 @@ pub struct NodeRecord {
     pub ping_sent_ms: u64,
     /// When the last PONG has arrived, in unix milliseconds.
     pub pong_received_ms: u64,
-    /// The epoch of the node's slots.
+    /// The config epoch of the node.
     pub config_epoch: u64,
     /// Whether there is a connection to the node.
     pub is_connected: bool,
@@ -70,7 +70,8 @@ pub struct ClusterRecord {
     pub current_epoch: u64,
     /// The last epoch in which the node has voted.
     pub last_vote_epoch: u64,
-    /// Slots of other nodes whose keys are only copies here; see [`crate::ClusterBus::set_copied_slots`].
+    /// Slots of other nodes for which this server holds only copies of the keys; see
+    /// [`crate::ClusterBus::set_copied_slots`].
     pub copied_slots: SlotSet,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
@@ -299,7 +300,7 @@ impl ClusterRecord {
         );
         debug_assert!(vars.is_ok(), "a string takes everything");
         if !self.copied_slots.is_empty() {
-            // Redis and Valkey skip a variable that they do not know.
+            // This variable is Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
             let ranges = self.copied_slots.ranges().into_iter();
             let ranges: Vec<String> = ranges
                 .map(|(first, last)| format!("{first}-{last}"))
@@ -349,7 +350,7 @@ impl ClusterRecord {
             if let Some(slot) = node.slots.iter().find(|slot| !assigned.insert(*slot)) {
                 return Err(refuse(format!("slot {slot} belongs to another node, too")));
             }
-            // A node in a handshake has no name of its own yet.
+            // Skip a node in a handshake: its ID is only a random placeholder.
             if !node.flags.intersects(NodeFlags::HANDSHAKE) {
                 record.nodes.push(node);
             }
@@ -361,7 +362,7 @@ impl ClusterRecord {
             return Err(DamagedFile { line: last, why });
         }
         if !has_vars {
-            // The last vote is unknown, but it was not in a newer epoch than those that the file names.
+            // The file has no `vars` line, so the last vote is unknown. Assume the highest config epoch in the file.
             let newest = record.nodes.iter().map(|node| node.config_epoch).max();
             record.current_epoch = newest.unwrap_or(0);
             record.last_vote_epoch = record.current_epoch;

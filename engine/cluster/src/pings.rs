@@ -1,4 +1,4 @@
-//! Keeps the connections to all nodes, sends PING when it is due, and notices nodes that do not answer.
+//! Maintains the connections to all nodes, sends PING when it is due, and notices nodes that do not answer.
 
 use crate::availability;
 use crate::flags::NodeFlags;
@@ -14,21 +14,21 @@ use std::net::SocketAddr;
 const TICK: Micros = Micros::from_millis(100);
 /// How many ticks are between two PINGs to a random node.
 const TICKS_PER_RANDOM_PING: u64 = 10;
-/// How many random nodes are compared: the one with the oldest PONG gets a PING.
+/// How many random nodes are candidates for the random PING. The one with the oldest PONG gets it.
 const RANDOM_CANDIDATES: usize = 5;
-/// The work for all connections is spread over one more tick for each group of this many nodes.
+/// In a large cluster the connections are checked over several ticks: one more tick for every this many nodes.
 const NODES_PER_PART: usize = 200;
 /// How long after its last answer a node gets the next PING, in a small cluster.
 const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
-/// In a large cluster, each node adds this many microseconds to the pause, so that a node sends at most 40 PINGs a
-/// second.
+/// The pause between two PINGs to one node is this many microseconds for each node of a large cluster. So a node
+/// sends at most 40 PINGs a second.
 const PING_PAUSE_PER_NODE: u64 = 25_000;
-/// The shortest time that a node has to tell its name.
+/// The minimum timeout for a handshake.
 const HANDSHAKE_MIN: Micros = Micros::from_secs(1);
 /// The time between two attempts to connect to a node that has failed.
 const FAILED_RETRY: Micros = Micros::from_secs(1);
 
-/// The timer of a node.
+/// The timer that schedules PINGs and checks of the connections.
 #[derive(Debug)]
 pub(crate) struct Pings {
     ticks: u64,
@@ -47,7 +47,8 @@ impl Pings {
         self.next_tick_at
     }
 
-    /// Does the work of one tick for the connections. Returns true for each tenth tick, in which slower work is due.
+    /// Does one tick of maintenance on the connections. Returns true on every tenth tick, when the less frequent
+    /// work is due.
     pub(crate) fn maintain_links(&mut self, world: &mut World, members: &mut Members) -> bool {
         self.next_tick_at = world.time().plus(TICK);
         self.ticks += 1;
@@ -69,8 +70,8 @@ impl Pings {
     }
 }
 
-/// Over how many ticks the work for all connections is spread: one in a small cluster, and never more than a thirtieth of the node
-/// timeout.
+/// The number of ticks that it takes to check all connections: one in a small cluster, and never more than a
+/// thirtieth of the node timeout.
 fn tick_parts(world: &World) -> u64 {
     let parts = 1 + world.table.len() / NODES_PER_PART;
     let parts_max = world.settings.node_timeout.0 / 30 / TICK.0;
@@ -107,7 +108,8 @@ fn maintain_link(world: &mut World, members: &mut Members, key: NodeKey) {
     };
     let link = LinkId::Outbound(ticket);
     let silence = node.silence(now);
-    // After a partition, an attempt to connect may hang although messages from the other node arrive.
+    // Also replace a connection that is not established yet: after a partition, connecting may hang although the
+    // node's messages arrive.
     let is_useless = silence > half || !world.links.is_open(link);
     if is_useless && now.minus(node.link_since) > half {
         world.close_link(link);
@@ -131,7 +133,7 @@ fn connect(world: &mut World, key: NodeKey) {
     } else {
         TICK
     };
-    // An attempt that cannot even begin counts as a PING without an answer.
+    // Start the node timeout now, as for an unanswered PING, in case connecting fails at once.
     node.ping_sent_at.get_or_insert(now);
     let is_too_early = node.link_since != Micros(0) && now.minus(node.link_since) < pause;
     let ip = node.address.ip;
@@ -170,7 +172,7 @@ fn ping_random_node(world: &mut World) {
     }
 }
 
-/// A random other member; sometimes none.
+/// Picks a random other node. Returns `None` if there is none, or if the pick is still in a handshake.
 fn random_node(world: &mut World) -> Option<NodeKey> {
     let first = world.random_key();
     let (key, node) = world.table.others_from(first).next()?;

@@ -7,13 +7,13 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
-/// How long a primary must have been without a working replica.
+/// How long a primary must have had no working replica before another replica migrates to it.
 const ORPHANED_FOR: Micros = Micros::from_secs(5);
 
 /// The primaries without a working replica.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaMigration {
-    /// Since when each of these primaries has had no working replica.
+    /// For each primary without a working replica, the time when this node first noticed that.
     orphaned_since: BTreeMap<NodeKey, Micros>,
 }
 

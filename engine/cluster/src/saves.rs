@@ -1,4 +1,4 @@
-//! Writes `nodes.conf`, and holds back what depends on it.
+//! Writes `nodes.conf`, and holds back the messages and views that depend on unsaved state.
 //!
 //! Shape: another thread writes the file, and this node goes on meanwhile. Changes during a write go into the next
 //! version. Each message, and each view for the server, waits for the version that contains all earlier changes.
@@ -19,46 +19,47 @@ use std::rc::Rc;
 
 /// The time between two attempts after the file could not be written.
 const RETRY_PAUSE: Micros = Micros::from_secs(1);
-/// How long `nodes.conf` may lack what other nodes announce about themselves. Without this delay, a node of a new
-/// cluster would write the file once for each other node. After a crash, the other nodes announce it again.
+/// How long saving may be delayed for facts that other nodes announce about themselves. Without this delay, a node
+/// of a new cluster would write `nodes.conf` once for each other node. After a crash, the nodes announce the facts
+/// again.
 pub(crate) const ANNOUNCED_SAVE_PAUSE: Micros = Micros::from_secs(1);
 
-/// A version of the file that is being written.
+/// A version of `nodes.conf` that is being written.
 #[derive(Debug)]
 struct RunningSave {
-    /// The part of its text that a restart needs.
+    /// The text being written, without the fields that a restart does not need, such as PING times.
     lasting: String,
     last_vote_epoch: u64,
     /// The view that the server may see as soon as this version is on disk.
     view: Option<Rc<ClusterView>>,
 }
 
-/// The versions of the file, and the views that wait for them.
+/// The state of saving `nodes.conf`, and the views that wait for a save.
 #[derive(Debug)]
 pub(crate) struct Saves {
-    /// The part of the last written version that a restart needs; empty if writing has failed.
+    /// The last saved text, without the fields that a restart does not need; empty if saving has failed.
     lasting: String,
-    /// The epoch of the last vote that is in the file.
+    /// The epoch of the last vote that is saved in `nodes.conf`.
     saved_vote_epoch: u64,
-    /// The number of the latest version.
+    /// The number of the latest version of `nodes.conf` whose save has begun.
     begun: u64,
     /// The number of the latest version on disk.
     done: u64,
     running: Option<RunningSave>,
     error: Option<HostError>,
     retry_at: Micros,
-    /// When the file must have what other nodes have said about themselves.
+    /// The deadline for saving the facts that other nodes have announced about themselves.
     save_announced_at: Option<Micros>,
-    /// The node must end, because its file cannot be written.
+    /// Whether the process must exit, because `nodes.conf` cannot be written.
     is_finished: bool,
     /// The view that the server sees.
     view: Rc<ClusterView>,
-    /// The present view, if the server must not see it yet.
+    /// A newer view that the server must not see until `nodes.conf` is saved.
     pending_view: Option<Rc<ClusterView>>,
 }
 
 impl Saves {
-    /// The state of a node that has just read its file.
+    /// The initial state, for a `nodes.conf` whose last vote was in `saved_vote_epoch`.
     pub(crate) fn after_vote(saved_vote_epoch: u64) -> Self {
         Self {
             lasting: String::new(),
@@ -86,7 +87,7 @@ impl Saves {
         }
     }
 
-    /// Whether nothing waits for the file.
+    /// Whether no message or view needs to wait for `nodes.conf`.
     pub(crate) const fn has_everything(&self, world: &World) -> bool {
         self.error.is_some() || (!world.is_unsaved && self.running.is_none())
     }
@@ -96,17 +97,17 @@ impl Saves {
         &self.lasting
     }
 
-    /// Whether a new version can begin now.
+    /// Whether a save can begin now: none is running, and the last one has not failed.
     pub(crate) const fn is_idle(&self) -> bool {
         self.running.is_none() && self.error.is_none()
     }
 
-    /// Whether the node must end, because its file cannot be written.
+    /// Whether the process must exit, because `nodes.conf` cannot be written.
     pub(crate) fn must_end(&self) -> bool {
         self.is_finished
     }
 
-    /// Why the node must end; `None` while it may run.
+    /// The save error because of which the process must exit; `None` while it may run.
     pub(crate) fn fatal_error(&self) -> Option<&HostError> {
         self.error.as_ref().filter(|_| self.is_finished)
     }
@@ -117,7 +118,7 @@ impl Saves {
         self.save_announced_at.get_or_insert(due);
     }
 
-    /// Writes the file and waits until it is on disk. Returns whether it contains the present state.
+    /// Writes `nodes.conf` and waits until it is on disk. Returns whether the file contains the current state.
     pub(crate) fn save(
         &mut self,
         world: &mut World,
@@ -161,7 +162,7 @@ impl Saves {
         self.release_messages(world);
     }
 
-    /// The next version of the file. `None` if a restart would not miss anything.
+    /// Builds the next version of `nodes.conf`. `None` if nothing that a restart needs has changed.
     fn take_version(
         &mut self,
         world: &mut World,
@@ -184,7 +185,7 @@ impl Saves {
         Some((record.write(), save))
     }
 
-    /// Notes the end of a save.
+    /// Processes the result of the background save, if it has finished.
     pub(crate) fn take_finished_save(&mut self, world: &mut World, failover: &mut Failover) {
         let Some(result) = world.host.finished_save() else {
             return;
@@ -211,7 +212,7 @@ impl Saves {
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(world, ownership)));
         }
-        // Do this first: the next save takes the pending view with it.
+        // Try to show the view before starting a save: otherwise the view would have to wait for that save.
         self.show_newest_view(world, has_news);
         let may_try =
             self.error.is_none() || world.time() >= self.retry_at || world.held.has_votes();
@@ -267,7 +268,8 @@ impl Saves {
         if world.held.drop_votes() {
             failover.cancel_election();
         }
-        // No later vote was sent, so this node may still vote in those epochs.
+        // Roll back to the last saved vote. Later votes were never sent, so this node may still vote in their
+        // epochs.
         world.last_vote_epoch = self.saved_vote_epoch;
     }
 
@@ -275,7 +277,8 @@ impl Saves {
         if self.is_finished {
             return;
         }
-        // A noted change may have left the text as it was. Then no further version is written.
+        // Release all messages if nothing is left to save: a change that leaves the text as it was never gets a new
+        // version.
         let is_complete = !world.is_unsaved && self.running.is_none();
         let file = FileProgress {
             needed: self.begun + u64::from(world.is_unsaved),
@@ -304,9 +307,8 @@ impl Saves {
         }
     }
 
-    /// Shows the present view to the server, if it depends on nothing that `nodes.conf` lacks. A view that only
-    /// takes slots or the primary role from this node need not wait: after a restart, the other nodes would report
-    /// that again.
+    /// Gives the pending view to the server if `nodes.conf` has all the state in it. A view in which this node only
+    /// loses slots or the primary role need not wait: after a restart, the other nodes would report that loss again.
     fn show_newest_view(&mut self, world: &mut World, is_new: bool) {
         let Some(view) = self.pending_view.take() else {
             return;
@@ -320,7 +322,7 @@ impl Saves {
         }
         if is_new && let Some(less) = self.shown_view().without_lost_slots(&view) {
             if let Some(running) = &mut self.running {
-                // The view of the running save still has the lost slots.
+                // Discard the view that waits for the running save: it would give the lost slots back to this node.
                 running.view = None;
             }
             self.show_view(Rc::new(less));

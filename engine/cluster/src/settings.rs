@@ -11,14 +11,14 @@ use std::net::IpAddr;
 pub struct Settings {
     /// `cluster-node-timeout`: a node that does not answer for so long counts as failed.
     pub node_timeout: Micros,
-    /// `cluster-ping-interval`: the time between two pings to a node, instead of one that suits the size of the cluster.
+    /// `cluster-ping-interval`: the time between two PINGs to a node. `None`: it depends on the size of the cluster.
     pub ping_pause: Option<Micros>,
-    /// `cluster-require-full-coverage`: no slot is served while one has no owner.
+    /// `cluster-require-full-coverage`: the cluster refuses all keys while any slot has no owner.
     pub requires_full_coverage: bool,
-    /// `cluster-replica-no-failover`: this node never replaces its primary by itself.
+    /// `cluster-replica-no-failover`: this node never starts an automatic failover.
     pub never_fails_over: bool,
-    /// `cluster-replica-validity-factor`: a replica whose data are older than so many timeouts does not replace its
-    /// primary; 0 allows any age.
+    /// `cluster-replica-validity-factor`: a replica whose data is older than this many node timeouts does not start
+    /// a failover; 0 allows any age.
     pub validity_factor: u32,
     /// `cluster-allow-replica-migration`: this node may change its primary by itself.
     pub allows_migration: bool,
@@ -34,8 +34,8 @@ pub struct Settings {
     pub announced_ip: Option<IpAddr>,
     /// `cluster-announce-hostname` and related directives.
     pub announced: Announced,
-    /// `cluster-config-save-behavior`: whether the node ends when it cannot write `nodes.conf`. Otherwise it goes on, but
-    /// does not vote.
+    /// `cluster-config-save-behavior`: whether the process exits when it cannot write `nodes.conf`. Otherwise it
+    /// goes on, but does not vote.
     pub ends_without_file: bool,
 }
 
@@ -118,7 +118,7 @@ impl NodeAddress {
             true => (tls, plain),
             false => (plain, tls),
         };
-        // Without a valid port, the server does not start, and refuses CONFIG SET.
+        // The default is never used: with an invalid bus port, the server does not start, and CONFIG SET fails.
         let bus_port = config.bus_port().unwrap_or_default();
         Self {
             ip: None,

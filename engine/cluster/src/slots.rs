@@ -9,7 +9,8 @@ pub type SlotBits = [u8; SLOTS as usize / 8];
 
 static NO_SLOTS: SlotBits = [0; SLOTS as usize / 8];
 
-/// A set of hash slots. Most nodes of a large cluster are replicas, so a set that never had a slot has no memory.
+/// A set of hash slots. It allocates its bitmap only for the first slot, because most nodes of a large cluster are
+/// replicas without slots.
 #[derive(Clone, Default)]
 pub struct SlotSet {
     bits: Option<Box<SlotBits>>,
@@ -25,7 +26,7 @@ impl PartialEq for SlotSet {
 impl Eq for SlotSet {}
 
 impl SlotSet {
-    /// The set in a message.
+    /// Creates a set from the bitmap of a bus message.
     #[must_use]
     pub fn from_bits(bits: &SlotBits) -> Self {
         let len = count(bits);
@@ -35,7 +36,7 @@ impl SlotSet {
         }
     }
 
-    /// The set as it is in a message.
+    /// The set as a bitmap for a bus message.
     #[must_use]
     pub fn bits(&self) -> &SlotBits {
         self.bits.as_deref().unwrap_or(&NO_SLOTS)
@@ -82,7 +83,7 @@ impl SlotSet {
         is_member
     }
 
-    /// The slots of this set that another one does not have.
+    /// The slots of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         let (bits, others) = (self.bits(), other.bits());
@@ -124,7 +125,8 @@ impl SlotSet {
         ranges
     }
 
-    /// The first slot from `from` on whose membership in the set equals `is_member`; `SLOTS` if there is none.
+    /// The first slot at or after `from` that is in the set (if `is_member`) or not in it (otherwise); `SLOTS` if
+    /// there is none.
     fn next_from(&self, from: u16, is_member: bool) -> u16 {
         let words = self
             .bits()
@@ -173,7 +175,7 @@ fn count(bits: &SlotBits) -> u16 {
     u16::try_from(ones).unwrap_or(SLOTS)
 }
 
-/// The slots of a set in a message, in order.
+/// Iterates over the slots in the bitmap of a bus message, in order.
 pub fn slots_in(bits: &SlotBits) -> impl Iterator<Item = u16> + '_ {
     let words = bits.as_chunks::<8>().0.iter().zip((0..SLOTS).step_by(64));
     words.flat_map(|(word, first)| {

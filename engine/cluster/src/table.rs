@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub(crate) struct NodeTable {
     nodes: BTreeMap<NodeKey, Node>,
-    /// Each heartbeat names many nodes.
+    /// An index by node ID. Lookups must be fast, because each heartbeat mentions many nodes.
     by_id: Map<NodeId, NodeKey>,
-    /// The nodes that do not answer this one: each heartbeat names them.
+    /// The suspected (PFAIL) nodes. They have their own set, because each heartbeat lists them all.
     suspected: BTreeSet<NodeKey>,
     /// The owner of each slot.
     owners: Vec<Option<NodeKey>>,
@@ -27,9 +27,9 @@ pub(crate) struct NodeTable {
 }
 
 impl NodeTable {
-    /// A table with this node.
+    /// Creates a table that contains only this node.
     pub(crate) fn new(me: Node) -> Self {
-        // Names are random, and only members have one here, so the seed does not matter.
+        // A fixed hash seed is safe: node IDs are random, and only members can choose theirs.
         let mut by_id = map(0);
         by_id.insert(me.id, ME);
         Self {
@@ -60,8 +60,8 @@ impl NodeTable {
         self.by_id.remove(&node.id);
         self.suspected.remove(&key);
         if !node.is_member() && key.0 == self.last_key {
-            // Reuse the key: nothing refers to a node that has never joined. Otherwise attempts to reach a node that
-            // is gone would use up the keys, and random keys would rarely belong to a node.
+            // Reuse the key; nothing refers to a node that never joined. Otherwise repeated failed handshakes would
+            // leave gaps in the keys, and a random key would rarely hit a node.
             self.last_key -= 1;
         }
         for other in self.nodes.values_mut() {
@@ -70,7 +70,7 @@ impl NodeTable {
         Some(node)
     }
 
-    /// Gives a node the name that it has told.
+    /// Replaces the random ID of a node in a handshake by its real ID.
     pub(crate) fn rename(&mut self, key: NodeKey, id: NodeId) {
         if let Some(node) = self.nodes.get_mut(&key) {
             self.by_id.remove(&node.id);
@@ -129,14 +129,14 @@ impl NodeTable {
         self.nodes.len()
     }
 
-    /// All nodes except this one, beginning with the smallest key from `key` on. For random choices.
+    /// All nodes except this one, starting at `key` and wrapping around. Used for random choices.
     pub(crate) fn others_from(&self, key: NodeKey) -> impl Iterator<Item = (NodeKey, &Node)> {
         let first = NodeKey(ME.0 + 1);
         let all = self.nodes.range(key..).chain(self.nodes.range(first..key));
         all.map(|(key, node)| (*key, node))
     }
 
-    /// Notes whether a node does not answer this one.
+    /// Sets or clears the suspected (PFAIL) flag of a node.
     pub(crate) fn set_suspected(&mut self, key: NodeKey, is_suspected: bool) {
         if let Some(node) = self.nodes.get_mut(&key) {
             node.set(NodeFlags::SUSPECTED, is_suspected);
@@ -147,7 +147,7 @@ impl NodeTable {
         }
     }
 
-    /// The nodes that do not answer this one.
+    /// The suspected (PFAIL) nodes.
     pub(crate) fn suspected(&self) -> impl Iterator<Item = &Node> {
         self.suspected.iter().filter_map(|key| self.get(*key))
     }
@@ -185,7 +185,7 @@ impl NodeTable {
         self.get(self.shard_primary(ME)?)
     }
 
-    /// The shard of this node: that of its primary, if the primary has told it.
+    /// The shard ID of this node. A replica uses the ID that its primary has announced, if there is one.
     pub(crate) fn my_shard(&self) -> Option<NodeId> {
         let primary = self.my_shard_primary();
         primary

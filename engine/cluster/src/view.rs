@@ -9,28 +9,28 @@ use crate::nodes_conf::NodeAddress;
 use crate::slots::{SLOTS, SlotSet};
 use std::collections::BTreeMap;
 
-/// The index of a slot without an owner.
+/// The value in `owners` for a slot without an owner.
 const NOBODY: u16 = u16::MAX;
 
-/// A node, as clients learn of it.
+/// The facts about a node that replies to clients need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
     /// The name of the node.
     pub id: NodeId,
     /// Where the node can be reached.
     pub address: NodeAddress,
-    /// How the node wants to be named to clients.
+    /// The host name and addresses that the node announces for clients.
     pub announced: Announced,
     /// The primary, if the node is a replica.
     pub primary: Option<NodeId>,
     /// Whether the cluster agrees that the node has failed.
     pub has_failed: bool,
-    /// The first port of the address is for TLS, and the secondary port for connections without TLS.
+    /// Whether the main port of `address` uses TLS; the secondary port is then without TLS.
     pub has_tls_first: bool,
 }
 
 impl NodeView {
-    /// The port for connections with or without TLS. A node with only one kind of port has that for both.
+    /// The node's port for clients with or without TLS. If the node has only one port, returns it in both cases.
     #[must_use]
     pub fn port(&self, uses_tls: bool) -> u16 {
         let NodeAddress {
@@ -58,11 +58,11 @@ pub struct ClusterView {
     mine: SlotSet,
     /// The slots of this node's primary.
     copied: SlotSet,
-    /// Slots that leave this node, and where they go.
+    /// The migrating slots, each with its target node.
     pub migrating: BTreeMap<u16, NodeId>,
-    /// Slots that come to this node, and from where.
+    /// The importing slots, each with its source node.
     pub importing: BTreeMap<u16, NodeId>,
-    /// Hold back all writes: a replica takes over, and needs the last ones.
+    /// Whether the server must pause all writes, so that a replica can catch up in a manual failover.
     pub must_pause_writes: bool,
     /// The slots that this node serves without further checks: it owns them, they do not move, and the cluster
     /// works.
@@ -149,8 +149,8 @@ impl ClusterView {
         self.owners.get(usize::from(slot)) == Some(&0)
     }
 
-    /// Whether this view allows this node no more than `other` does: the node has the same role or is a replica now,
-    /// and it has no additional slots.
+    /// Whether this view gives this node no rights beyond those in `other`: it has gained neither slots nor the
+    /// primary role.
     pub(crate) fn allows_no_more_than(&self, other: &Self) -> bool {
         if self.nodes.is_empty() || other.nodes.is_empty() {
             return false;

@@ -148,8 +148,8 @@ fn dryrun(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: the password in hexadecimal digits. The random bits come from the process, not from the engine: replies
-/// reveal the engine's random numbers, so a client could predict them.
+/// Replies: the password in hexadecimal digits. It does not come from the engine's random generator, because other
+/// replies reveal that generator's numbers, so a client could predict the password.
 fn genpass(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let bits = match args.len() {
         2 => None,

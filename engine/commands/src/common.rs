@@ -1,4 +1,4 @@
-//! Arguments, settings and records that are the same for several families of commands.
+//! Helpers that several families of commands share: for parsing arguments, reading settings and propagating changes.
 
 use bytes::Bytes;
 use dovetail_base::double::DoubleText;
@@ -51,7 +51,7 @@ pub(crate) fn db_indexes(keyspace: &Keyspace) -> impl Iterator<Item = DbIndex> +
     (0..).map(DbIndex).take(keyspace.count())
 }
 
-/// Propagates that members have these scores in the sorted set at `key`. `condition` is NX or XX.
+/// Propagates a ZADD that gives `members` their scores in the sorted set at `key`. `condition` is NX or XX.
 pub(crate) fn propagate_zadd(
     ctx: &mut Ctx<'_>,
     key: &[u8],

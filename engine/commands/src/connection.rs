@@ -95,7 +95,7 @@ fn authenticate(ctx: &mut Ctx<'_>, user: &[u8], password: &[u8], args: &Args<'_>
         ctx.session().log_in(&user);
         let conn = ctx.clients.get(ctx.conn);
         if conn.is_some_and(|conn| !conn.session.may_go_on(ctx.acl)) {
-            // The client listens to something that only its previous user was allowed to receive.
+            // Close the connection: the new user may not receive what the previous user has subscribed to.
             ctx.clients.close_after_reply(ctx.conn);
             ctx.effects();
         }

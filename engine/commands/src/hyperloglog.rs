@@ -210,7 +210,8 @@ fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {
     usize::try_from(ctx.config.encodings.hll_sparse_max_bytes).unwrap_or(usize::MAX)
 }
 
-/// The body of a record that stores `bytes`. Moves them out of the vector if they do not fit into the record.
+/// Turns `bytes` into the value for a keyspace record. If they are too long to be stored inline, it takes them from
+/// the vector.
 fn body_of(bytes: &mut Vec<u8>) -> NewBody<'_, Value> {
     if bytes.len() <= INLINE_BYTES_MAX {
         NewBody::Bytes(bytes)
@@ -264,9 +265,8 @@ fn add_key(ctx: &mut Ctx<'_>, key: &Key<'_>, union: &mut Union) -> Outcome {
     union.add(read(text.as_bytes())?).map_err(corrupted)
 }
 
-/// Stores the estimate in the header of the value, so that the next PFCOUNT need not compute it. The log and the
-/// replicas get the same bytes. Nothing is stored while writes are refused: a replica waits for the PFCOUNT of its
-/// primary.
+/// Caches the estimate in the header of the value for the next PFCOUNT, and propagates that change. Does nothing
+/// while writes are refused: a replica updates the cache only when its primary propagates a PFCOUNT.
 fn store_estimate(ctx: &mut Ctx<'_>, key: &Key<'_>, estimate: u64) {
     let accepts_writes = ctx.persist.restriction() == PersistRestriction::None
         && ctx.replication.restriction() == ReplicationRestriction::None;

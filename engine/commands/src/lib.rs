@@ -41,13 +41,13 @@ pub mod shared {
     pub const CLIENT: &[Spec] = client::SPECS;
     /// COMMAND.
     pub const COMMAND: &[Spec] = server::command::SPECS;
-    /// AUTH, HELLO, PING and their relatives.
+    /// The connection commands, such as AUTH, HELLO and PING.
     pub const CONNECTION: &[Spec] = connection::SPECS;
     /// INFO.
     pub const INFO: &[Spec] = server::info::SPECS;
     /// Publish and subscribe.
     pub const PUBSUB: &[Spec] = pubsub::SPECS;
-    /// ROLE and its relatives.
+    /// The replication commands, such as ROLE.
     pub const REPLICATION: &[Spec] = replication::SPECS;
     /// SHUTDOWN.
     pub const SHUTDOWN: &[Spec] = server::shutdown::SPECS;

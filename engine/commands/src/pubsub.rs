@@ -188,7 +188,7 @@ fn send(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         });
     }
     if let Some(bus) = ctx.cluster.as_deref_mut() {
-        // The bus also brings the message to the replicas.
+        // The cluster bus also delivers the message to the replicas.
         bus.publish(&Published {
             channel: args.get(1),
             message: args.get(2),
@@ -222,7 +222,7 @@ const fn unsubscribe_word(topic: Topic) -> &'static [u8] {
     }
 }
 
-/// The count in a confirmation: channels and patterns together, or shard channels.
+/// The subscription count that a (un)subscribe reply shows: channels plus patterns, or else shard channels.
 fn total(ctx: &mut Ctx<'_>, topic: Topic) -> usize {
     let (channels, patterns, shards) = ctx.session().subscription_counts();
     if topic == Topic::Shard {
@@ -232,7 +232,8 @@ fn total(ctx: &mut Ctx<'_>, topic: Topic) -> usize {
     }
 }
 
-/// Writes the confirmation of one change: the word, the name, and how many subscriptions are left.
+/// Writes one (un)subscribe confirmation: its kind `word`, the channel or pattern, and the client's subscription
+/// count.
 fn confirm(ctx: &mut Ctx<'_>, topic: Topic, word: &[u8], name: Option<&[u8]>) {
     let total = total(ctx, topic);
     ctx.reply.push(3);
@@ -269,7 +270,7 @@ fn add_all(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Removes the given subscriptions, or all of this kind, with a confirmation for each.
+/// Unsubscribes from the names in `args`, or without names from everything of the kind `topic`. Confirms each one.
 fn remove_named(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     if args.len() == 1 {
         remove_all(ctx, topic);

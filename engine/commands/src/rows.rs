@@ -12,7 +12,7 @@ pub(crate) const FAST_GROW: Flags = GROW.union(Flags::FAST);
 pub(crate) const ANY_STATE: Flags = Flags::LOADING.union(Flags::STALE);
 /// The command runs in any state of the server, but scripts cannot call it.
 pub(crate) const CLIENTS_ONLY: Flags = ANY_STATE.union(Flags::NOSCRIPT);
-/// Like [`CLIENTS_ONLY`], for operators.
+/// The flags of an administrative command: [`CLIENTS_ONLY`] plus the flag `admin`.
 pub(crate) const ADMIN: Flags = CLIENTS_ONLY.union(Flags::ADMIN);
 
 pub(crate) const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
@@ -27,10 +27,10 @@ pub(crate) const TAKE: KeyFlags = DELETE.union(KeyFlags::ACCESS);
 pub(crate) const OVERWRITE: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
 /// The command stores a whole value, but only at a key that does not exist.
 pub(crate) const CREATE: KeyFlags = KeyFlags::OW.union(KeyFlags::INSERT);
-/// Elements move from the first key to the second one.
+/// The key specifications of a command that moves elements from its first key to its second key.
 pub(crate) const MOVED: &[Keys] = &[Keys::first(TAKE), Keys::at(2, INSERT)];
 
-/// Tips: the same request may get another reply.
+/// Command tips: the same request may get different replies.
 pub(crate) const VARIES: &[&str] = &["nondeterministic_output"];
 /// Tips: the order of the elements in the reply is not defined.
 pub(crate) const UNORDERED: &[&str] = &["nondeterministic_output_order"];
@@ -40,13 +40,13 @@ pub(crate) const ALL_NODES: &[&str] =
 /// Tips: the command must succeed on the primaries of all shards.
 pub(crate) const ALL_SHARDS: &[&str] =
     &["request_policy:all_shards", "response_policy:all_succeeded"];
-/// Tips: each shard has a reply of its own.
+/// Command tips: a client sends the command to all shards, and each shard gives a different reply.
 pub(crate) const PER_SHARD: &[&str] = &[
     "nondeterministic_output",
     "request_policy:all_shards",
     "response_policy:special",
 ];
-/// Tips: the client must know the command to choose the nodes and to combine their replies.
+/// Command tips: a client needs special logic to choose the nodes for this command and to combine their replies.
 pub(crate) const SPECIAL: &[&str] = &[
     "nondeterministic_output",
     "request_policy:special",

@@ -232,8 +232,7 @@ fn watch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether a watched key has expired and not been removed yet. It must have existed when the watch
-/// began.
+/// Whether a key that existed at the time of WATCH has since expired, and is not removed yet.
 fn watched_key_expired(ctx: &mut Ctx<'_>) -> bool {
     let watched = std::mem::take(&mut ctx.session().watched);
     let expired = watched.iter().any(|watched| {

@@ -91,7 +91,7 @@ choices! {
         /// Only clients on the same machine.
         Local = "local",
     }
-    /// The importance of a log message, and the least important messages that the server logs.
+    /// The level of a message in the server's log. `loglevel` names the lowest level that the server writes.
     LogLevel {
         /// Details for debugging.
         Debug = "debug",
@@ -143,7 +143,7 @@ choices! {
         /// local7
         Local7 = "local7",
     }
-    /// The supervisor that the server notifies when it is ready.
+    /// The supervisor that the server notifies when it is ready (`supervised`).
     Supervision {
         /// upstart: the server stops itself with SIGSTOP.
         Upstart = "upstart",
@@ -167,30 +167,30 @@ choices! {
     SanitizePayload {
         /// None.
         No = "no",
-        /// The values in snapshots and those of RESTORE.
+        /// The server checks the values in snapshots and in RESTORE payloads.
         Yes = "yes",
-        /// The values that clients send.
+        /// The server checks only the values that clients send.
         Clients = "clients",
     }
     /// The format of snapshots, named after the oldest server that loads it.
     RdbFormat {
-        /// Redis 7.0 and Valkey 7.2.
+        /// The format that Redis 7.0, Valkey 7.2 and newer versions load.
         Redis7 = "redis7",
-        /// Redis 7.4.
+        /// The format that Redis 7.4 and newer versions load.
         Redis8 = "redis8",
-        /// Valkey 9.0.
+        /// The format that Valkey 9.0 and newer versions load.
         Valkey9 = "valkey9",
     }
     /// The process that writes snapshots in the background.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.
         Fork = "fork",
-        /// The server itself, between the requests of clients.
+        /// The server itself, in small steps between the requests of clients.
         Slices = "slices",
         /// A child process, unless memory or processor cores are scarce or the system refuses to fork.
         Auto = "auto",
     }
-    /// The treatment of snapshots of a newer version.
+    /// What the server does with a snapshot whose RDB version is newer than it knows.
     RdbVersionCheck {
         /// The server refuses such snapshots.
         Strict = "strict",
@@ -205,24 +205,25 @@ choices! {
         OnEmptyDb = "on-empty-db",
         /// Always; the replica serves its old data until the snapshot is complete.
         SwapDb = "swapdb",
-        /// When the replica has no data. Redis and Valkey first delete the old data; this server keeps them until
-        /// the whole snapshot has arrived.
+        /// Only when the replica has no data, like `on-empty-db`. Redis and Valkey delete the old data first; this
+        /// server keeps it until the whole snapshot has arrived.
         FlushBeforeLoad = "flush-before-load",
     }
     /// Which copies of the dataset must have a write before the client gets its reply.
     ReplicationMode {
-        /// Only the one of the primary.
+        /// Only the primary: the reply does not wait for replicas.
         Async = "async",
-        /// A majority of all copies.
+        /// A majority of the primary and its replicas.
         Quorum = "quorum",
-        /// All copies.
+        /// The primary and all its replicas.
         All = "all",
     }
     /// The reaction of a replica when a command from its primary fails.
     PropagationError {
         /// The replica logs the error and continues.
         Ignore = "ignore",
-        /// The replica shuts down. A server that loads its append-only file does so too.
+        /// The replica shuts down. A server also shuts down if a command of its append-only file fails during
+        /// loading.
         Panic = "panic",
         /// The replica shuts down.
         PanicOnReplicas = "panic-on-replicas",
@@ -238,7 +239,7 @@ choices! {
         VolatileLfu = "volatile-lfu",
         /// A random key.
         VolatileRandom = "volatile-random",
-        /// The key of a sample with the fewest accesses relative to its age (hyperbolic caching).
+        /// Of some sampled keys, the one with the fewest accesses relative to its age (hyperbolic caching).
         VolatileHyperbolic = "volatile-hyperbolic",
         /// The least recently used of all keys, without sampling.
         VolatileExactLru = "volatile-exact-lru",
@@ -248,7 +249,7 @@ choices! {
         VolatileS3Fifo = "volatile-s3fifo",
         /// The key that the W-TinyLFU algorithm chooses.
         VolatileWTinyLfu = "volatile-wtinylfu",
-        /// The key with the nearest deadline.
+        /// The key that expires soonest.
         VolatileTtl = "volatile-ttl",
         /// The least recently used key of a sample.
         AllkeysLru = "allkeys-lru",
@@ -258,7 +259,7 @@ choices! {
         AllkeysLfu = "allkeys-lfu",
         /// A random key.
         AllkeysRandom = "allkeys-random",
-        /// The key of a sample with the fewest accesses relative to its age (hyperbolic caching).
+        /// Of some sampled keys, the one with the fewest accesses relative to its age (hyperbolic caching).
         AllkeysHyperbolic = "allkeys-hyperbolic",
         /// The least recently used of all keys, without sampling.
         AllkeysExactLru = "allkeys-exact-lru",
@@ -273,7 +274,7 @@ choices! {
     }
     /// How the server finds expired keys that no client accesses.
     ExpiryCycle {
-        /// With an index, in the order of deadlines.
+        /// The server uses an index of the keys, sorted by expiry time.
         Ordered = "ordered",
         /// By checking random keys.
         Sampled = "sampled",
@@ -284,12 +285,12 @@ choices! {
         No = "no",
         /// The same as `relative`.
         Yes = "yes",
-        /// The server adds the given values to the initial score.
+        /// The server adds `oom-score-adj-values` to the score that it had at the start.
         Relative = "relative",
-        /// The server sets the score to the given values.
+        /// The server sets the score to `oom-score-adj-values`.
         Absolute = "absolute",
     }
-    /// Which channels a new user may use.
+    /// Which pub/sub channels a new ACL user may use (`acl-pubsub-default`).
     PubsubDefault {
         /// All channels.
         AllChannels = "allchannels",
@@ -320,10 +321,10 @@ choices! {
         Ip = "ip",
         /// The host name of the node.
         Hostname = "hostname",
-        /// None; the client continues to use the address that it is connected to.
+        /// No address; the client continues to use the address that it is connected to.
         UnknownEndpoint = "unknown-endpoint",
     }
-    /// How the server writes the file with the cluster's nodes.
+    /// How the server writes `nodes.conf`, and what it does if that fails.
     ClusterConfigSave {
         /// The server syncs every change to disk and exits if that fails.
         Sync = "sync",

@@ -18,7 +18,7 @@ pub struct Directive {
     pub mutability: Mutability,
     /// Where the directive is shown.
     pub visibility: Visibility,
-    /// Whether this version acts on the directive.
+    /// Whether this version of the server implements the directive.
     pub effect: Effect,
     /// The description of the directive, line by line.
     pub doc: &'static [&'static str],
@@ -54,13 +54,13 @@ pub enum Visibility {
     FileOnly,
 }
 
-/// Whether this version acts on a directive.
+/// Whether this version of the server implements a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The directive works.
     Live,
-    /// The server accepts the value, but it has no effect yet. That is allowed only if no operator relies on the
-    /// directive for the safety of data or of access. The text says why ignoring it is safe.
+    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Never use this
+    /// for a directive that protects data or restricts access.
     Later(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
     /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator
@@ -125,7 +125,7 @@ impl Directive {
     /// Refuses the value in `config` if it needs a feature that this version does not have.
     ///
     /// # Errors
-    /// With the advice of the row for the operator.
+    /// When the feature is missing. The error tells the operator what to do instead.
     pub(super) fn check_feature(&self, config: &Config) -> Result<(), ConfigError> {
         match self.effect {
             Effect::Missing(advice) if !self.has_same_value(config, &Config::default()) => {
@@ -147,13 +147,13 @@ impl Directive {
         lines
     }
 
-    /// The lines that a configuration file needs for the value in `config`, without the name.
+    /// The lines that CONFIG REWRITE may write for the value in `config`, without the directive's name.
     pub(super) fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
         (self.lines)(config, &self.kind, default)
     }
 }
 
-/// Asserts at compile time that a row of the table makes sense. `names`: the name and the aliases.
+/// Asserts at compile time that the definition of a directive is valid. `names` are its name and aliases.
 pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
     assert!(are_unique(names), "an alias repeats another name");
     match kind {

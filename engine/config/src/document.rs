@@ -89,7 +89,7 @@ pub fn render_default_conf() -> String {
     out
 }
 
-/// Writes, as comments and by group, the defaults of the directives whose effect `wanted` accepts.
+/// Writes a commented-out line with the default of each directive whose `Effect` passes `wanted`, group by group.
 fn bare_defaults(out: &mut String, default: &Config, wanted: fn(Effect) -> bool) {
     for group in GROUPS {
         let rows = shown(group, wanted);

@@ -21,13 +21,13 @@ pub enum ConfigError {
     },
     /// Neither yes nor no.
     NotYesNo,
-    /// None of these words.
+    /// The value is none of the allowed words, which are listed here.
     NotOneOf(&'static [&'static str]),
     /// A line with an unknown directive, or with a wrong number of arguments.
     BadDirective,
     /// A line with a missing closing quote, or with text directly after a closing quote.
     UnbalancedQuotes,
-    /// A second declaration of this user.
+    /// A second `user` line for the user with this name.
     DuplicateUser(String),
     /// `rename-command` names a command that does not exist.
     NoSuchCommand,
@@ -82,7 +82,7 @@ impl ConfigError {
     /// Too few or too many values.
     pub(crate) const WRONG_ARITY: Self = Self::Syntax("wrong number of arguments");
 
-    /// Whether the value has the wrong form or is out of range, so that the description of the directive helps.
+    /// Whether the value has the wrong form or is out of range. The directive's description then helps the operator.
     const fn is_about_syntax(&self) -> bool {
         matches!(
             self,
@@ -103,7 +103,7 @@ pub enum SetError {
     Unknown(Vec<u8>),
     /// The server refuses the value of a directive, or failed to apply it.
     Failed {
-        /// The name or alias that the client used, as the table spells it.
+        /// The directive's name or alias that the client used, in the spelling of the table of directives.
         name: &'static str,
         /// Why.
         reason: ConfigError,

@@ -13,7 +13,7 @@ const UNKNOWN_CLASS: ConfigError =
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct EventClasses(u32);
 
-/// The first bit of the channels that name fields of hashes. Only Redis 8.8 and newer publish on them.
+/// The lowest bit of `S`, `T`, `I` and `V`: notifications about hash fields, which only Redis 8.8 and newer send.
 const FIRST_SUBKEY: u32 = 1 << 18;
 
 /// The event letters in the order in which CONFIG GET prints them; those that `A` includes come first.
@@ -90,13 +90,13 @@ impl EventClasses {
     pub const NEW: Self = Self(1 << 13);
     /// `o`: a command has replaced the whole value of a key. Not part of `A`.
     pub const OVERWRITTEN: Self = Self(1 << 14);
-    /// `c`: the new value has another type. Not part of `A`.
+    /// `c`: a command has changed the type of a key. Not part of `A`.
     pub const TYPE_CHANGED: Self = Self(1 << 15);
     /// `a`: commands for arrays, a type that only Redis has.
     pub const ARRAY: Self = Self(1 << 16);
     /// `p`: commands for path hashes, a type that only Valkey has.
     pub const PATH_HASH: Self = Self(1 << 17);
-    /// `A`: all classes that are listed before `m`, and `d`.
+    /// `A`: an alias for the classes `g`, `$`, `l`, `s`, `h`, `z`, `x`, `e`, `t` and `d`.
     pub const ALL: Self = Self(
         Self::GENERIC.0
             | Self::STRING.0
@@ -129,7 +129,7 @@ impl EventClasses {
         self.0 & others.0 == others.0
     }
 
-    /// Whether one of `S`, `T`, `I` and `V` is set, which have no effect here.
+    /// Whether notifications about hash fields (`S`, `T`, `I` or `V`) are requested. This server does not send them.
     #[must_use]
     pub const fn has_subkey_events(self) -> bool {
         self.0 >= FIRST_SUBKEY
@@ -193,13 +193,13 @@ impl fmt::Debug for EventClasses {
 impl Setting for EventClasses {
     fn parse(&self, _: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
         let classes = Self::from_letters(single(words)?);
-        // The letters for hash fields have no effect. In a file they only cause a warning, so that the server
-        // starts; a client gets an error.
+        // This server sends no notifications about hash fields. CONFIG SET refuses their letters; in a file they
+        // only cause a warning, so that the server starts.
         let is_known = |it: &Self| source != Source::Client || !it.has_subkey_events();
         classes.filter(is_known).ok_or(UNKNOWN_CLASS)
     }
 
-    /// Omits `n` after `A`, as Redis does.
+    /// The letters as CONFIG GET shows them. Like Redis, omits `n` if `A` is set.
     fn render(&self, _: &Kind) -> Vec<u8> {
         let mut letters = self.letters();
         if self.contains(Self::ALL) {

@@ -60,7 +60,7 @@ impl Config {
 
     /// CONFIG SET: sets all of `pairs` (name and value), or none of them.
     ///
-    /// `locality`: `enable-protected-configs` may allow protected directives to local clients only.
+    /// `locality` says whether the client is local, which matters for `enable-protected-configs local`.
     ///
     /// # Errors
     /// For the first pair that is refused; the configuration is unchanged then.

@@ -63,8 +63,8 @@ pub use number::{memory_text, parse_memory};
 pub use rewrite::rewrite_users;
 pub use setting::{Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text};
 
-/// The version of Redis whose behaviour and texts this server follows. Files and scripts name it; clients and operators
-/// see the directive `redis-version`.
+/// The version of Redis whose behaviour and texts this server follows. Written files and Lua scripts get this
+/// version; clients and operators see the value of the directive `redis-version` instead.
 pub const REDIS_VERSION: &str = "7.2.4";
 
 /// All settings. The default is the configuration of a server without a file and options.
@@ -124,8 +124,8 @@ impl Config {
             .map_or_else(Self::default, Self::in_container)
     }
 
-    /// The addresses to listen on if no line sets `bind`. Clients on other machines may connect if they need a
-    /// password, if there are users with rules, or if the operator has switched `protected-mode` off.
+    /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are
+    /// configured, or `protected-mode` is off; otherwise only the loopback addresses.
     #[must_use]
     pub fn default_bind(&self) -> Addresses {
         let is_open = self.security.requirepass.is_empty() && self.security.first_user().is_none();
@@ -135,7 +135,7 @@ impl Config {
         }
     }
 
-    /// The directives with a value other than their default that have no effect in this version.
+    /// The directives that are set to a non-default value although this version ignores them.
     #[must_use]
     pub fn ignored_directives(&self) -> Vec<&'static Directive> {
         let default = Self::default();

@@ -96,9 +96,9 @@ fn save_point(pair: &[&[u8]]) -> Option<SavePoint> {
 /// The limits on unsent replies for one class of clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// The server closes a connection at once when more bytes are unsent; 0 is no limit.
+    /// The server closes a connection at once if its unsent replies exceed this size; 0 is no limit.
     pub hard_bytes: u64,
-    /// The server closes a connection when more bytes are unsent for `soft_secs`; 0 is no limit.
+    /// The server closes a connection if its unsent replies exceed this size for `soft_secs`; 0 is no limit.
     pub soft_bytes: u64,
     /// How long a connection may exceed the soft limit, in seconds.
     pub soft_secs: u64,
@@ -346,7 +346,7 @@ impl Setting for OomScores {
     }
 }
 
-/// Addresses to listen on. One with a leading `-` may be unavailable; `*` is every IPv4 address.
+/// Addresses to listen on. One with a leading `-` is skipped if it is unavailable; `*` is every IPv4 address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses(pub Vec<Text>);
 
@@ -459,7 +459,7 @@ pub struct ShutdownOptions {
     pub force: bool,
     /// Refuse to shut down while this node of a cluster serves hash slots.
     pub safe: bool,
-    /// Let a replica take over first. This is always tried, as long as `now` does not forbid it.
+    /// Try a failover to a replica first. The server tries this even without the option, unless `now` is set.
     pub failover: bool,
 }
 

@@ -45,7 +45,7 @@ pub trait ConfigSource {
 pub enum LoadError {
     /// A line is invalid.
     Line {
-        /// The number of the line in its file, from 1. The numbers of command-line options follow those of the file.
+        /// The number of the line in its file, from 1. Command-line options count as further lines after the file.
         number: usize,
         /// The line without surrounding white space.
         line: Vec<u8>,
@@ -63,7 +63,7 @@ pub enum LoadError {
     Conflict(&'static str),
 }
 
-/// The start of each report about a wrong configuration. It names the same version as `--version`.
+/// The first line of the error message for an invalid configuration. It names the same version as `--version`.
 #[must_use]
 pub fn fatal_headline() -> String {
     let version = Config::default().process.redis_version;
@@ -101,8 +101,8 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// The part of `line` that an error message shows. It is only the directive and its first value if the line needs a
-/// missing feature or is a `user` line, which may contain passwords.
+/// The text of `line` for an error message. A `user` line, or one that needs a missing feature, may contain
+/// passwords, so it is cut after the directive and its first value.
 fn shown(line: &[u8], reason: &ConfigError) -> String {
     let text = String::from_utf8_lossy(line);
     let mut words = text.split_ascii_whitespace();

@@ -8,8 +8,8 @@ use super::setting::{Kind, OrAuto, Setting, Source};
 pub struct MemoryLimit {
     /// The limit in bytes; 0 is no limit.
     pub bytes: u64,
-    /// Whether the server derives the limit from the memory that it may use. The host computes it before the start
-    /// and in `Host::reconfigure`, because only the host knows the process. Until then, `bytes` is 0.
+    /// Whether `maxmemory` is `auto`: the limit is derived from the memory available to the process. `bytes` is 0
+    /// until the host has computed it, before the start or in `Host::reconfigure`.
     pub is_auto: bool,
 }
 

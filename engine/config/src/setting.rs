@@ -44,7 +44,7 @@ pub enum Kind {
     SignedMemory,
     /// Bytes, a percentage of maxmemory, or the word `auto`.
     MemoryOrPercent,
-    /// A value of this syntax, or the word `auto`.
+    /// The word `auto`, or a value of the inner syntax.
     OrAuto(&'static Self),
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -133,7 +133,8 @@ pub struct Line {
 }
 
 impl Line {
-    /// A line that is always written, unless `is_default`: then it only replaces an existing line.
+    /// A line for CONFIG REWRITE. If `is_default`, it is written only in place of an existing line; otherwise
+    /// always.
     pub(super) const fn new(value: Vec<u8>, is_default: bool) -> Self {
         let needed = match is_default {
             true => Need::IfPresent,
@@ -150,7 +151,7 @@ pub enum Need {
     Always,
     /// Only in place of an existing line of the directive, because the value is the default.
     IfPresent,
-    /// Only if the file has any line of the directive: the default value consists of several lines.
+    /// Only if the file has at least one line of the directive. Used for a default value that takes several lines.
     IfAnyPresent,
 }
 
@@ -379,7 +380,8 @@ impl Setting for Secret {
 /// Bytes, or a percentage of maxmemory.
 #[derive(Clone, Copy, Debug, Eq)]
 pub enum MemoryOrPercent {
-    /// The server chooses a number of bytes, as for [`MemoryLimit`](super::MemoryLimit). Until then, it is 0: no limit.
+    /// `auto`, with the number of bytes that the server has chosen, as for [`MemoryLimit`](super::MemoryLimit). The
+    /// number is 0, no limit, until the server has chosen.
     Auto(u64),
     /// A number of bytes; 0 is no limit.
     Bytes(u64),
@@ -387,7 +389,7 @@ pub enum MemoryOrPercent {
     Percent(u8),
 }
 
-/// Two values are equal if the operator has written the same, even if the server has chosen different sizes for `auto`.
+/// Compares the values as configured: `auto` equals `auto`, even if the server has chosen different sizes for them.
 impl PartialEq for MemoryOrPercent {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
@@ -486,10 +488,10 @@ impl Setting for SourceAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrAuto<T>(pub Option<T>);
 
-/// The word for [`OrAuto`] without a value.
+/// The word in the configuration that stands for `None` in an [`OrAuto`].
 const AUTO: &[u8] = b"auto";
 
-/// The syntax of a value that is not `auto`.
+/// The syntax that `kind` allows besides the word `auto`.
 const fn inner(kind: &Kind) -> &Kind {
     match kind {
         Kind::OrAuto(value) => value,

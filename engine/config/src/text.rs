@@ -108,7 +108,7 @@ pub fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
     text
 }
 
-/// The text to load for a file and command-line options. The options follow, so that they override the file.
+/// Appends the command-line options, as lines, to the text of `file`. They come last, so they override the file.
 #[must_use]
 pub fn with_options(file: &[u8], arguments: &[Vec<u8>]) -> Vec<u8> {
     if arguments.is_empty() {

@@ -22,10 +22,10 @@ pub enum Topic {
     Shard,
 }
 
-/// The subscribers of one name.
+/// The subscribers of one channel or pattern.
 #[derive(Debug)]
 struct Subscribers {
-    /// Position in the order of first use.
+    /// A sequence number that sorts the names by their first subscription.
     place: u64,
     conns: Vec<ConnId>,
 }
@@ -36,7 +36,7 @@ pub struct Pubsub {
     channels: Map<Bytes, Subscribers>,
     patterns: Map<Bytes, Subscribers>,
     shards: Map<Bytes, Subscribers>,
-    /// Patterns in the order of first use.
+    /// The patterns, sorted by when they got their first subscriber.
     order: BTreeMap<u64, Bytes>,
     next_place: u64,
     /// Number of connections with at least one subscription.

@@ -1,6 +1,6 @@
-//! The invariants between two turns that concern the shared state. Only tests check them.
+//! Asserts the invariants that the shared state must satisfy between two turns. Only tests check them.
 //!
-//! Shape: each part checks its own state. This file passes each table what it must agree with.
+//! Shape: each part checks its own state. This file passes each table the other state that it must agree with.
 
 use crate::waiting::check_computation;
 use crate::world::World;
@@ -150,8 +150,8 @@ fn check_delayed_replies(world: &World) {
     }
 }
 
-/// Each operation that pauses writes must resume them once: otherwise writes wait forever, or run
-/// while keys are on their way to another server.
+/// Asserts that each operation that pauses writes resumes them exactly once. Otherwise writes would wait forever, or
+/// run while keys are on their way to another server.
 fn check_write_pauses(world: &World) {
     let primary = world.replication.primary.as_deref();
     let is_promoting = primary.is_some_and(|it| it.promotion != Promotion::NotNeeded);
@@ -175,7 +175,7 @@ fn check_write_pauses(world: &World) {
     );
 }
 
-/// Every change must be in the log and in the stream before a reply can show it.
+/// Asserts that every change is in the log and in the replication stream before a reply can show it.
 fn check_recording(world: &World) {
     world.persist.check(world.propagation.end_offset());
     if world.is_loading() || world.scripts.busy.is_some() {
@@ -206,7 +206,7 @@ fn check_recording(world: &World) {
     );
 }
 
-/// Nothing of this turn may be left for the next one.
+/// Asserts that no effect of a command, and no reply in a spare buffer, is left over for the next turn.
 fn check_buffers(world: &World) {
     assert!(
         !world.effects.any && !world.effects.run_script,
@@ -246,7 +246,7 @@ fn check_internal_clients(world: &World) {
     }
 }
 
-/// A client is marked as a replica exactly if it gets the replication stream.
+/// Asserts that a client has the replica flag if and only if it gets the replication stream.
 fn check_replica_flags(world: &World) {
     for conn in world.clients.all() {
         let mut rows = world.replication.replicas.iter();

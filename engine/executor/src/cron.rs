@@ -13,7 +13,8 @@ const CLIENTS_PER_CYCLE_MIN: usize = 16;
 /// The time between two samples of the rates, such as operations per second.
 const SAMPLE_PERIOD: Micros = Micros::from_millis(100);
 
-/// After `tracking-table-max-keys` was lowered, at most this many keys are forgotten in a cycle of periodic work.
+/// The maximum number of keys that one cron cycle removes from the tracking table after `tracking-table-max-keys`
+/// was lowered.
 const FORGOTTEN_PER_CYCLE: usize = 4096;
 
 /// When the periodic work runs next, and where it continues.
@@ -43,7 +44,7 @@ impl Cron {
         !world.orders.is_cron_paused
     }
 
-    /// Does the work of this module for one cycle.
+    /// Runs one cycle of this module's periodic work, such as statistics and the checks of clients.
     pub(crate) fn look_after_server(&mut self, world: &mut World) {
         let used = world.used_memory();
         world.observed.stats.peak_memory = world.observed.stats.peak_memory.max(used);

@@ -35,7 +35,7 @@ const IN_CLUSTER: u8 = 2;
 
 /// Work at the end of a turn.
 struct Duty {
-    /// The conditions that must hold.
+    /// The conditions under which the duty runs, as bits such as `IN_CLUSTER`.
     when: u8,
     /// Does the work that can be done now.
     run: fn(&mut Engine),
@@ -49,7 +49,7 @@ const DUTIES: &[Duty] = &[
         run: |engine| engine.signals.turn(&mut engine.world),
         due: |engine| engine.signals.due(&engine.world),
     },
-    // Links are served before the duties, because their requests belong to the turn.
+    // Replication links are served before the duties run, because their requests count as events of this turn.
     Duty {
         when: ALWAYS,
         run: |_| {},
@@ -139,7 +139,7 @@ const DUTIES: &[Duty] = &[
         },
         due: |engine| next_log_write(&engine.world),
     },
-    // A node that takes slots over must get the dataset as it is after all changes of this turn.
+    // The target of a move of slots must see the dataset after all changes of this turn.
     Duty {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
         run: |engine| engine.node.continue_moves(&mut engine.world),
@@ -161,7 +161,7 @@ const DUTIES: &[Duty] = &[
         run: |engine| engine.node.follow_cluster(&mut engine.world),
         due: |engine| engine.node.next_view(&engine.world),
     },
-    // Only now it is known which changes have reached the disk and the replicas.
+    // Only at this point is it known which changes have reached the disk and the replicas.
     Duty {
         when: BETWEEN_SCRIPTS,
         run: |engine| unblock_satisfied_waits(&mut engine.world),
@@ -225,7 +225,7 @@ impl Engine {
         }
         world.budget.renew();
         for duty in DUTIES {
-            // A duty may begin a script that is suspended: the later ones wait for its end.
+            // Check before each duty: an earlier one may have suspended a script, and then some duties must wait.
             if duty.when & self.unmet_conditions() == 0 {
                 (duty.run)(self);
             }
@@ -266,7 +266,7 @@ impl Engine {
             self.requests.resume_unblocked(world);
         }
         if world.scripts.busy.is_none() {
-            // The client that gets a result is resumed in the same turn.
+            // When the computation finishes, its client is resumed in the same turn.
             continue_computation(world);
             self.requests.resume_postponed(world);
         }

@@ -14,7 +14,7 @@ use dovetail_seam::poller::{Endpoint, Event, SocketInfo, SystemError};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// A host without a process: it logs nothing and refuses what would need one.
+/// A host without a process: it logs nothing, and refuses every operation that needs a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NullHost;
 
@@ -68,7 +68,7 @@ impl Host for NullHost {
 }
 
 impl Parts {
-    /// The least that an engine needs: no disk, no process, the default configuration.
+    /// The minimal parts for an engine: no disk, no process, and the default configuration.
     #[must_use]
     pub fn bare(families: &'static [&'static [Spec]], seed: u64) -> Self {
         Self {
@@ -205,7 +205,7 @@ impl Embedded {
         }
     }
 
-    /// Does what the engine asks of the poller.
+    /// Carries out the actions that the engine has requested, in place of a poller.
     fn act(&mut self, now: Now) {
         self.refuse_to_connect();
         for action in std::mem::take(&mut self.out.actions) {

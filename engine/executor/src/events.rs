@@ -12,7 +12,7 @@ use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
 use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};
 
 impl Engine {
-    /// Prepares the engine for an event loop that has started: the first one, or the next one with another poller.
+    /// Prepares the engine when an event loop starts: at startup, and again after a switch to another poller.
     pub(crate) fn on_start(&mut self, poller: &'static str) {
         let world = &mut self.world;
         let before = std::mem::replace(&mut world.observed.stats.poller, poller);
@@ -104,14 +104,14 @@ impl Engine {
                     .on_accepted(world, conn, socket_info, purpose.uses_tls(), users);
             }
             ListenerPurpose::Monitoring => self.visitors.on_accepted(world, conn, &socket_info),
-            // There is no bus: see `is_for_bus`.
+            // Reached only if this server has no cluster bus: otherwise `is_for_bus` has routed the event to it.
             ListenerPurpose::ClusterBus | ListenerPurpose::TlsClusterBus => {
                 world.out.actions.push(Action::Close(conn, Close::Now));
             }
         }
     }
 
-    /// Removes a client that has disconnected from all parts.
+    /// Tells all parts that a client has disconnected, so that they forget it.
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         let world = &mut self.world;
         let Some(flags) = remove_client(world, conn) else {

@@ -69,7 +69,7 @@ const AT_ONCE: Micros = Micros(0);
 
 /// Everything that [`Engine::new`] needs.
 pub struct Parts {
-    /// The rows of all commands, a slice per family: `dovetail_commands::FAMILIES`.
+    /// The specifications of all commands, grouped by family: `dovetail_commands::FAMILIES`.
     pub families: &'static [&'static [Spec]],
     /// The documents that visitors can request over HTTP: `dovetail_commands::DOCUMENTS`.
     pub documents: &'static [Document],
@@ -79,7 +79,7 @@ pub struct Parts {
     pub seed: u64,
     /// Where the keyspace's memory comes from.
     pub pages: Rc<dyn PageSource>,
-    /// The process around the engine.
+    /// The interface to the process in which the engine runs.
     pub host: Box<dyn Host>,
     /// The facts about the process that never change.
     pub identity: ProcessInfo,
@@ -92,11 +92,11 @@ pub struct Parts {
     /// The available rules for how many replicas must acknowledge a write before its reply is sent. If
     /// none matches the configuration, no replica must.
     pub ack_policies: &'static [AckPolicyEntry],
-    /// Further ways by which changes travel to other servers, beside the stream to replicas.
+    /// The replication links: ways to send changes to other servers besides the stream to replicas.
     pub replication_links: Vec<Box<dyn ReplicationLink>>,
     /// The bus, if this server is a node of a cluster.
     pub cluster: Option<Box<ClusterBus>>,
-    /// Measures commands.
+    /// The clock that measures how long commands take.
     pub stopwatch: Stopwatch,
     /// Opens the Lua states of the script debugger. `None`: scripts cannot be debugged.
     pub open_debugger: Option<OpenLua>,
@@ -136,10 +136,10 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// An engine with an empty dataset.
+    /// Creates an engine with an empty dataset.
     ///
     /// # Errors
-    /// The reason why a `rename-command` directive is not possible, or the rules of a user.
+    /// If a `rename-command` directive or the ACL rules of a user are invalid.
     pub fn new(parts: Parts) -> Result<Self, String> {
         Ok(Self {
             visitors: Visitors::new(parts.documents),
@@ -174,7 +174,7 @@ impl Engine {
         &mut self.world.propagation
     }
 
-    /// The process around the engine.
+    /// The interface to the process in which the engine runs.
     pub fn host(&mut self) -> &mut dyn Host {
         &mut *self.world.host
     }
@@ -205,7 +205,7 @@ impl Engine {
             || world.outbound.has_work()
     }
 
-    /// Gives the event loop the actions that the parts have asked for. Those for links stay in the engine.
+    /// Passes the actions that the parts have requested to the event loop, except those for replication links.
     #[inline]
     fn hand_over_actions(&mut self, out: &mut Outbox) {
         let actions = &mut self.world.out.actions;
@@ -251,7 +251,7 @@ impl Machine for Engine {
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         let world = &mut self.world;
         if world.cluster.as_ref().is_some_and(|bus| bus.is_finished()) {
-            // The replies may show changes of the cluster that `nodes.conf` does not have.
+            // Send nothing: the replies may show cluster state that is not saved in `nodes.conf`.
             return;
         }
         self.visitors.send_responses(world, send);

@@ -15,7 +15,7 @@ pub(crate) enum Purpose {
     Migration,
     /// Replication from this server's primary.
     Primary,
-    /// A move of hash slots: to their target, or to the owner that is asked for them.
+    /// A move of hash slots. The connection leads to the target, or to the owner that this node asks for its slots.
     SlotMove,
 }
 

@@ -12,13 +12,13 @@ use dovetail_resp::Args;
 pub(crate) const ACCESSES_KEYS: Flags = Flags::READONLY
     .union(Flags::WRITE)
     .union(Flags::MAY_REPLICATE);
-/// The flags of EVAL that the script itself decides with its `#!lua flags=` line.
+/// The flags of EVAL that are decided by the script's `#!lua flags=` line.
 const DECLARED: Flags = Flags::WRITE
     .union(Flags::MAY_REPLICATE)
     .union(Flags::DENYOOM)
     .union(Flags::STALE);
 
-/// The flags of a request. EXEC has those of all commands that it runs.
+/// The command flags of a request. For EXEC, they combine the flags of all queued commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestFlags {
     /// The flags that at least one of the commands has.
@@ -113,7 +113,7 @@ fn declared_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
         shebang::read(word).ok().map(|(declared, _)| declared)
     };
     let Some(declared) = declared.filter(|declared| declared.any) else {
-        // A script without a declaration may call any command.
+        // A script without a `#!` line may call any command, so it must not run on stale data.
         return row.flags.without(Flags::STALE);
     };
     let mut flags = row.flags.without(DECLARED);
@@ -154,7 +154,7 @@ pub(crate) fn each_key(
     each_word_with_slot(ctx, command, args, &mut |word, _| visit(word));
 }
 
-/// Like [`each_key`], with the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
+/// Like [`each_key`], but also passes the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
 pub(crate) fn each_word_with_slot(
     ctx: &Ctx<'_>,
     command: CommandId,

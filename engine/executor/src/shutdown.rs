@@ -15,7 +15,7 @@ use dovetail_seam::host::StopSignal;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 
-/// The signals that end the process.
+/// Handles the signals that end the process.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     /// The shutdown that a signal has asked for while a script was suspended.
@@ -23,7 +23,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// The host has woken the event loop: handles its signals.
+    /// Handles the signals that the host has received, after it has woken the event loop.
     pub(crate) fn on_woken(&mut self, world: &mut World) {
         for signal in world.host.take_signals() {
             let (name, options) = match signal {
@@ -45,7 +45,7 @@ impl Signals {
         }
     }
 
-    /// Begins a shutdown that has waited for the end of a script, or for the first base of the log.
+    /// Begins a shutdown that was waiting for a script to end, or for the log's first base file to be written.
     pub(crate) fn turn(&mut self, world: &mut World) {
         if let Some(options) = self.after_script.take() {
             shut_down_by_signal(world, options);
@@ -65,7 +65,7 @@ impl Signals {
         }
     }
 
-    /// Asserts that no shutdown is forgotten.
+    /// Asserts that a shutdown waits for a script only while a script is running.
     pub(crate) fn check(&self, world: &World) {
         assert!(
             self.after_script.is_none() || world.scripts.busy.is_some(),
@@ -74,7 +74,7 @@ impl Signals {
     }
 }
 
-/// Whether a shutdown waits for the first base of the log, and that base exists now.
+/// Whether a shutdown was waiting for the log's first base file, and that file is written now.
 fn has_awaited_base(world: &World) -> bool {
     world.persist.shutdown_after_rewrite.is_some() && !world.persist.progress().needs_base
 }
@@ -89,9 +89,8 @@ pub(crate) fn next_shutdown_step(world: &World) -> Micros {
     }
 }
 
-/// Ends the process after a signal. Waits first until the replicas have all changes, and until periodic work
-/// goes on if DEBUG PAUSE-CRON has stopped it. If the log has no base yet, waits for that too: systemd, which
-/// sends the signal, cannot see a refusal.
+/// Ends the process after a signal. First waits until the replicas have all changes, and until DEBUG PAUSE-CRON is
+/// lifted. If the log has no base file yet, waits for it instead of refusing: systemd would not see a refusal.
 fn shut_down_by_signal(world: &mut World, options: ShutdownOptions) {
     let progress = world.persist.progress();
     let is_first_base = progress.needs_base && progress.failure.is_none();
@@ -126,8 +125,8 @@ fn has_handed_over(world: &World) -> bool {
     world.cluster.is_some() && world.replication.is_replica()
 }
 
-/// Begins the last snapshot while the shutdown still waits for replicas: the process may be killed before the wait
-/// is over, as containers are after ten seconds.
+/// Begins the final snapshot while the shutdown still waits for replicas, because the process may be killed before
+/// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(world: &mut World) {
     let end = world.replication.backlog.end();
     let is_sealed = world.replication.sealed_offset.is_some();
@@ -138,13 +137,13 @@ pub(crate) fn begin_last_save(world: &mut World) {
     if !is_wanted || !is_sealed || ending.saved_at.is_some() || world.orders.is_cron_paused {
         return;
     }
-    // Do not cancel a rewrite: the log may need its new base, and has all changes anyway.
+    // Do not cancel an AOF rewrite for the snapshot: the log may need the new base file, and has all changes anyway.
     if world.persist.is_rewriting() {
         return;
     }
     ending.saved_at = Some(end);
     cancel_running_save(&mut world.ctx());
-    // An error was logged. Then the process tries again before it ends.
+    // `start_save` logs any error. The save is then tried again just before the process ends.
     let _logged = start_save(&mut world.ctx(), SaveKind::Snapshot);
 }
 
@@ -223,7 +222,7 @@ pub(crate) fn continue_shutdown(world: &mut World, requests: &mut Requests) {
     }
 }
 
-/// Redirects the clients whose writes were postponed to the new primary, and ends the process.
+/// Redirects the clients with postponed writes to the new primary, and then ends the process.
 fn end_after_handover(world: &mut World, requests: &mut Requests) {
     let Some(ending) = world.replication.pending_shutdown.take() else {
         return;

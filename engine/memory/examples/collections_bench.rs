@@ -71,7 +71,7 @@ fn hash(key: &[u8]) -> u64 {
     mixed(u128::from(state))
 }
 
-/// Mixes the bits of the lower half.
+/// Mixes the lower 64 bits of `x` into a hash.
 fn mixed(x: u128) -> u64 {
     let x = u64::try_from(x & u128::from(u64::MAX)).unwrap_or(0);
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -127,10 +127,11 @@ fn best(count: usize, mut run: impl FnMut()) -> f64 {
     times.min().unwrap_or(0) as f64 / (count * repeats) as f64
 }
 
-/// Fills a collection with `insert`. Returns it with a report: the bytes and nanoseconds per member, and the
-/// slowest insertions. The time includes freeing the collection.
+/// Fills a collection with `insert`. Returns it with a report: the bytes and nanoseconds per member, and the slowest
+/// insertions. The time includes freeing the collection.
 ///
-/// Each insertion counts with the fastest of three rounds, so that interruptions by the system do not matter.
+/// Each insertion is timed in three rounds and the fastest time is used, so that interruptions by the system do not
+/// matter.
 fn filled<C>(
     size: usize,
     new: impl Fn() -> C,

@@ -52,9 +52,8 @@ impl Random {
 
 /// Fills a store several times in the same way.
 ///
-/// Returns the last store, the time of the fastest round, and the time of the slowest insertion, in
-/// nanoseconds. Each insertion counts with its fastest round, so that interruptions by the system do not
-/// matter.
+/// Returns the last store, the time of the fastest round, and the time of the slowest insertion, in nanoseconds. For
+/// each insertion the fastest of its times is used, so that interruptions by the system do not matter.
 fn fill(keys: u64) -> (Bytes16, u64, u64) {
     let mut least = vec![u64::MAX; usize::try_from(keys).unwrap_or(0)];
     let mut total = u64::MAX;

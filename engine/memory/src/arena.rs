@@ -1,7 +1,7 @@
 //! An arena: each item gets an index that stays the same until the item is removed.
 //!
-//! The free cells are in a doubly linked list, so that those at the end can be freed a few at a time. An item
-//! at the end keeps all cells before it allocated.
+//! The free cells are in a doubly linked list, so that those at the end can be freed a few at a time. The arena
+//! shrinks only from the end, so a free cell before the last item stays allocated.
 
 use crate::chunked_vec::ChunkedVec;
 
@@ -20,7 +20,7 @@ enum Cell<T> {
     },
 }
 
-/// The items; see the module's text.
+/// A vector whose items keep their index until they are removed.
 #[derive(Clone, Debug)]
 pub(crate) struct Arena<T> {
     cells: ChunkedVec<Cell<T>>,
@@ -37,7 +37,7 @@ impl<T> Arena<T> {
         }
     }
 
-    /// Heap bytes, without what items own.
+    /// Heap bytes of the arena, not counting memory that the items own.
     pub(crate) const fn bytes(&self) -> usize {
         self.cells.bytes()
     }

@@ -25,32 +25,33 @@ use crate::table::{Among, Table};
 /// The capture prefetches records this many home buckets ahead.
 const HOMES_AHEAD: usize = 3;
 
-/// Gets the records of a store.
+/// Receives the records of a store as they were when a capture began.
 pub trait Capture<T> {
-    /// Whether a record should be taken in parts, because taking it at once would take too long.
+    /// Whether the record is so large that it should be passed in parts, with `take_part`.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;
-    /// Takes a record as it was when the capture began. Only its access clock and mark may be newer.
+    /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer.
     fn take(&self, entry: EntryRef<'_, T>);
-    /// Takes the next part of a long record, and returns whether it was the last one. Until then other records may be taken
-    /// as a whole, but no part of another one.
+    /// Receives the next part of a long record, and returns whether it was the last part. Between two parts, whole
+    /// records may arrive, but no part of another long record.
     fn take_part(&self, entry: EntryRef<'_, T>) -> bool;
 }
 
-/// Long records that the receiver has not got completely, although their home buckets are marked as captured.
+/// The long records that are not yet fully captured, although their home buckets are marked as captured.
 #[derive(Debug, Default)]
 struct LongRecords {
     /// The locators of long records that wait to be captured. Each identifies exactly one record.
     waiting: BTreeSet<Locator>,
-    /// The one of which a part was shown.
+    /// The long record that is partly captured, if any.
     begun: Option<Locator>,
 }
 
 /// A capture in progress.
 struct Capturing<T> {
     to: Rc<dyn Capture<T>>,
-    /// The running number of this capture. It distinguishes its bits in a segment from those of earlier captures.
+    /// The sequence number of this capture. It tells the "captured" bits that this capture sets in a segment from
+    /// those of earlier captures.
     number: u64,
-    /// The prefix at which the capture continues: all segments before it are captured.
+    /// The hash prefix at which the capture continues: all segments before it are captured.
     next: u32,
     long: RefCell<LongRecords>,
 }
@@ -80,7 +81,7 @@ impl<T> Capturing<T> {
         }
     }
 
-    /// Shows the rest of a long record.
+    /// Passes all remaining parts of a long record to the receiver.
     fn show_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
         if self.long.borrow().begun != Some(locator) {
             self.to.take(entry);
@@ -91,8 +92,8 @@ impl<T> Capturing<T> {
         }
     }
 
-    /// Passes the records of a home bucket to the receiver. Long ones are queued for later, except for the one at
-    /// `changing`.
+    /// Passes the records of a home bucket to the receiver. Long records are queued for later, except for the record
+    /// at `changing`.
     fn show_home(
         &self,
         table: &Table<T>,

@@ -15,14 +15,14 @@ use crate::pages::{ChunkKind, HeapPages, PAGE_BYTES, PageSource};
 
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of chunks that are chosen to be emptied at a time.
+/// The maximum number of chunks that a compaction empties at a time.
 const LEAVING_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Chunk {
     base: NonNull<u8>,
     bytes: usize,
-    /// The running number of the chunk in its pool. Cells come from the open chunk with the lowest number first.
+    /// The sequence number of the chunk in its pool. Allocation prefers the oldest chunk that has a free cell.
     age: u64,
     used: usize,
     /// The first cell that was never allocated.
@@ -76,7 +76,7 @@ impl CellPool {
         &self.source
     }
 
-    /// Bytes held from the source.
+    /// Bytes of all chunks that the pool has acquired from its source.
     pub(crate) fn chunk_bytes(&self) -> usize {
         self.chunk_bytes
     }
@@ -189,8 +189,8 @@ impl CellPool {
         }
     }
 
-    /// Chooses chunks to be emptied: the newest ones, as long as the others have room for their cells. Returns
-    /// whether there are any.
+    /// Chooses the chunks that a compaction should empty: the newest chunks, as long as their cells fit into the
+    /// remaining chunks. Returns whether any is chosen.
     pub(crate) fn choose_chunks(&mut self) -> bool {
         let mut free = self.chunk_bytes / self.cell_bytes - self.used;
         let newest: Vec<_> = self.open.iter().rev().take(LEAVING_MAX).copied().collect();

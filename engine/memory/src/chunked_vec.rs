@@ -7,9 +7,9 @@
 /// Items in a full chunk.
 const CHUNK: usize = 2048;
 
-/// The largest size with a size class.
+/// The largest allocation, in bytes, that is rounded up to a size class and not to whole pages.
 const SMALL_MAX: usize = 14 << 10;
-/// Larger sizes are rounded up to a multiple of this.
+/// Allocations larger than `SMALL_MAX` are rounded up to a multiple of this many bytes.
 const PAGE: usize = 4 << 10;
 
 /// The size that a typical allocator (jemalloc) uses for a block of `len` bytes: multiples of 16 up to 128,
@@ -30,7 +30,7 @@ const fn rounded(len: usize, step: usize) -> usize {
     (len + (step - 1)) & !(step - 1)
 }
 
-/// The vector; see the documentation of this module.
+/// A vector stored in chunks, so that growing never copies more than one chunk.
 #[derive(Debug)]
 pub(crate) struct ChunkedVec<T> {
     chunks: Vec<Vec<T>>,
@@ -52,7 +52,7 @@ impl<T> ChunkedVec<T> {
         self.len
     }
 
-    /// Heap bytes of the chunks and their list, without what the items own.
+    /// Heap bytes of the chunks and of the list of chunks, not counting memory that the items own.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }

@@ -19,7 +19,7 @@ pub fn crc16_without(bytes: &[u8], stop: u8) -> Option<u16> {
     crc16_in_words(bytes, stop)
 }
 
-/// [`crc16_without`] for all processors.
+/// The portable version of [`crc16_without`]: it needs no special instruction.
 #[inline(never)]
 fn crc16_in_words(bytes: &[u8], stop: u8) -> Option<u16> {
     checksum(bytes, stop, fold, reduce)
@@ -34,7 +34,7 @@ fn checksum(
     fold: impl Fn(u64, u64) -> u64,
     reduce: impl Fn(u64) -> u64,
 ) -> Option<u16> {
-    // The first word has one to eight bytes, so that the others are whole.
+    // The first word takes one to eight bytes, so that all later words have exactly eight.
     let len = bytes.len().wrapping_sub(1) % 8 + 1;
     let mut sum = match bytes.first_chunk() {
         Some(word) => u64::from_be_bytes(*word) >> (64 - 8 * len),
@@ -57,12 +57,13 @@ fn unless_found(crc: u64, is_found: bool) -> Option<u16> {
     (!is_found).then_some(u16::from_be_bytes([high, low]))
 }
 
-/// Fewer than eight bytes as a number.
+/// Reads fewer than eight bytes as one number.
 #[inline(always)]
 fn short_word(bytes: &[u8]) -> u64 {
     let number = |part: &[u8; 4]| u64::from(u32::from_be_bytes(*part));
     match (bytes.first_chunk(), bytes.last_chunk()) {
-        // The two parts have the same bytes where they overlap.
+        // The first four and the last four bytes may overlap. That is harmless: ORing a byte with itself changes
+        // nothing.
         (Some(first), Some(last)) => number(first) << (8 * (bytes.len() - 4)) | number(last),
         _ => bytes
             .iter()
@@ -97,7 +98,7 @@ const fn reduce(sum: u64) -> u64 {
     let high = high ^ (high >> 16);
     let high = high ^ (high >> 8) ^ (high >> 22);
     let sum = (sum ^ high ^ (high << 10) ^ (high << 24)) & 0xffff_ffff;
-    // Reduce in the same way the bits that the factor x^16 moves above bit 32.
+    // The factor x^16 moves more bits above bit 32. Replace these by lower bits too.
     let high = sum >> 16;
     let high = high ^ (high >> 8);
     let sum = (sum << 16 ^ high ^ (high << 10) ^ (high << 24)) & 0xffff_ffff;
@@ -115,14 +116,14 @@ mod x86 {
         _mm_movemask_epi8, _mm_set1_epi8, _mm_unpackhi_epi64, _mm_unpacklo_epi64, _mm_xor_si128,
     };
 
-    /// P without its highest term.
+    /// The CRC polynomial P without its highest term, x^16.
     const LOW_TERMS: u64 = 0x1021;
-    /// x^64 modulo P.
+    /// x^64 modulo the CRC polynomial P.
     const REMAINDER: u64 = 0xb861;
-    /// x^80 divided by P, without the highest term x^64.
+    /// x^80 divided by the CRC polynomial P, without the highest term x^64.
     const QUOTIENT: u64 = 0x1130_3471_a041_b343;
 
-    /// [`super::crc16_without`] with the instruction for the product of two polynomials.
+    /// The version of [`super::crc16_without`] that uses the instruction for carry-less multiplication.
     #[target_feature(enable = "pclmulqdq")]
     pub(super) fn crc16_without(bytes: &[u8], stop: u8) -> Option<u16> {
         // Most keys have 9 to 16 bytes. For these, the code below needs no loop and no further branch.
@@ -158,10 +159,10 @@ mod x86 {
         _mm_cvtsi64_si128(word.cast_signed())
     }
 
-    /// The lower half of `sum` times x^16, modulo P. The upper bits of the result are undefined.
+    /// The lower half of `sum` times x^16, modulo the CRC polynomial P. The upper bits of the result are undefined.
     ///
-    /// The part of this product that P divides is P times the upper half of another product. The remainder is in the lowest
-    /// 16 bits of this part, because `sum` times x^16 has none there.
+    /// This is a Barrett reduction: one multiplication gives the quotient, and a second multiplies it by P. The
+    /// lowest 16 bits of that are the remainder, because they are 0 in `sum` times x^16.
     #[inline]
     #[target_feature(enable = "pclmulqdq")]
     fn reduce(sum: __m128i) -> u64 {

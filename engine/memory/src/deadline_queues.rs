@@ -1,13 +1,14 @@
-//! The two queues of an index by deadline: the present queue, and the old one that a running rebuild empties.
+//! The two queues of an index by deadline: the current queue, and the old queue that a running rebuild empties.
 
 use std::collections::BTreeMap;
 
 use crate::radix_queue::{Locator, RadixQueue};
 use crate::table::Position;
 
-/// The cost of reading the record of an item, in steps. Moving an item in a queue costs one step.
+/// How many steps of the work budget it costs to read one record. Moving an item within a queue costs one step.
 pub(crate) const STEPS_PER_LOOK: u32 = 16;
-/// While a rebuild is running, each change moves this many items to the present queue.
+/// While the queue is being rebuilt, each change of a deadline moves this many items from the old queue to the new
+/// one.
 pub(crate) const REBUILT_PER_CHANGE: u32 = 4;
 /// A rebuild starts when the queue has more than twice the items that it needs, plus this many.
 const FEW: usize = 4096;
@@ -40,7 +41,7 @@ impl DeadlineQueues {
         !self.old.is_empty()
     }
 
-    /// Whether the present queue has so many more items than `needed` that a rebuild should start.
+    /// Whether the current queue has so many more items than `needed` that a rebuild should start.
     #[inline]
     pub(crate) fn needs_rebuild(&self, needed: usize) -> bool {
         self.present.len() > 2 * needed + FEW
@@ -51,7 +52,7 @@ impl DeadlineQueues {
         std::mem::swap(&mut self.present, &mut self.old);
     }
 
-    /// Takes the next expired item of either queue.
+    /// Removes and returns the next expired item, from the old or the current queue.
     pub(crate) fn take_due(&mut self, now_ms: u64, steps: &mut u32) -> Option<Locator> {
         let old = self.old.next(now_ms, steps);
         let (_, locator) = old.or_else(|| self.present.next(now_ms, steps))?;
@@ -75,7 +76,7 @@ impl DeadlineQueues {
         self.old.is_empty() && self.present.is_empty()
     }
 
-    /// Asserts the invariants of both queues. Returns the earliest item of each locator.
+    /// Asserts the invariants of both queues. Returns the earliest queued deadline of each locator.
     pub(crate) fn check(&self) -> BTreeMap<Locator, u64> {
         let mut earliest = BTreeMap::new();
         for queue in [&self.present, &self.old] {

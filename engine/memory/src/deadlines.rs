@@ -1,14 +1,14 @@
 //! The index by deadline: finds expired entries, the entry with the nearest deadline, and random ones.
 //!
 //! The index is a queue of locators, ordered by deadline. To keep changes cheap, it may have outdated items.
-//! A later deadline leaves the item of the key where it is; an earlier deadline adds a second item; a removed
-//! key leaves its items in the queue. An item can therefore come too early, but never too late. When its turn
-//! comes, the index reads the record, and puts the item back at the present deadline if that is later.
-//! When there are more than twice as many items as keys with deadlines, the index rebuilds the queue in small
-//! steps: it moves every key to a new queue once. A bit beside the deadline in the record says to which of
-//! the two queues the key belongs.
-//! Invariants: 1. each record with a deadline has an item at this deadline or earlier, or in `prefetched`. 2.
-//! When no rebuild is running, that bit of every record equals `mark`.
+//! Extending a deadline leaves the key's item where it is; shortening it adds a second item; removing a key leaves
+//! its items in the queue. An item can therefore be due too early, but never too late. When an item is due, the
+//! index reads the record, and queues the item again if the real deadline is later.
+//! When there are more than twice as many items as keys with deadlines, the index rebuilds the queue in small steps:
+//! it moves every key to a new queue once. A bit beside the deadline in the record says to which of the two queues
+//! the key belongs.
+//! Invariants: 1. each record with a deadline has an item at this deadline or earlier, or in `prefetched`. 2. When
+//! no rebuild is running, that bit of every record equals `mark`.
 //! Cost: adding an item is a push. While a rebuild is running, each change also moves a few items.
 //! Units: deadlines in unix milliseconds, below 2^63.
 
@@ -28,20 +28,21 @@ const PREFETCHED_MAX: usize = 16;
 /// How many random items are tried to find an entry with a deadline.
 const DRAWS: u64 = 16;
 
-/// A random entry with a deadline.
+/// The result of choosing a random entry with a deadline.
 pub(crate) enum Drawn {
     Expired(Position),
     Alive,
     Nothing,
 }
 
-/// The index of one store; see the documentation of this module.
+/// The index by deadline of one store: it finds the keys that have expired.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     /// Number of records with a deadline.
     count: usize,
     queues: DeadlineQueues,
-    /// The value of the mark bit, stored beside the deadline, in records that belong to the present queue.
+    /// The value of the mark bit, stored beside the deadline, in records that are in the current queue and not the
+    /// old one.
     mark: u64,
     /// Expired items that were taken from the queue, and whose records are being prefetched.
     prefetched: Vec<Locator>,
@@ -57,14 +58,14 @@ impl Deadlines {
         self.queues.memory()
     }
 
-    /// The word that a record stores for this deadline: the deadline plus the mark bit of the present queue.
+    /// The word that a record stores for this deadline: the deadline plus the mark bit of the current queue.
     #[inline]
     pub(crate) fn word(&self, deadline: u64) -> u64 {
         debug_assert_eq!(deadline & DEADLINE_MARK, 0, "a deadline is below 2^63");
         deadline | self.mark
     }
 
-    /// Counts the removal of a record.
+    /// Updates the number of records with a deadline after a record was removed.
     #[inline]
     pub(crate) fn forget(&mut self, had_deadline: bool) {
         self.count -= usize::from(had_deadline);
@@ -75,8 +76,8 @@ impl Deadlines {
         self.queues.drain(budget)
     }
 
-    /// Updates the index when the deadline of the record at `locator` changes. `old_word` is the present word
-    /// of the record. Returns the new one, which the caller must write.
+    /// Updates the index when the deadline of the record at `locator` changes. `old_word` is the deadline word that
+    /// the record has now. Returns the new word, which the caller must write to the record.
     #[inline]
     pub(crate) fn note_change<T>(
         &mut self,
@@ -91,7 +92,7 @@ impl Deadlines {
                 self.count -= 1;
                 return None;
             }
-            // The existing item comes early enough, so the queue need not change.
+            // The new deadline is not earlier, so the item that is already in the queue is due in time.
             (Some(word), Some(new)) if new >= word & !DEADLINE_MARK => {
                 debug_assert_eq!(new & DEADLINE_MARK, 0, "a deadline is below 2^63");
                 return Some(new | word & DEADLINE_MARK);
@@ -124,7 +125,8 @@ impl Deadlines {
         }
     }
 
-    /// Continues a running rebuild with up to `steps` items: each record gets one item in the present queue.
+    /// Continues a running rebuild with up to `steps` items of the old queue: each record gets one item in the
+    /// current queue.
     fn continue_rebuild<T>(&mut self, table: &mut Table<T>, steps: &mut u32) {
         while *steps > 0
             && let Some(locator) = self.queues.old.take_any()
@@ -140,7 +142,7 @@ impl Deadlines {
         }
     }
 
-    /// If the record has a deadline, adds an item for it to the present queue. Also marks the record as belonging to
+    /// If the record has a deadline, adds an item for it to the current queue. Also marks the record as belonging to
     /// this queue, so that the next rebuild does not lose it.
     fn add_item<T>(&mut self, table: &mut Table<T>, id: EntryId, locator: Locator) {
         let record = table.record(id);
@@ -185,8 +187,8 @@ impl Deadlines {
         }
     }
 
-    /// Finds an entry at `locator` that has expired at `now_ms`. All other entries with this locator get a
-    /// new item.
+    /// Finds an entry at `locator` that has expired at `now_ms`. All other entries with this locator are queued
+    /// again.
     fn due_at<T>(
         &mut self,
         table: &mut Table<T>,
@@ -264,7 +266,7 @@ impl Deadlines {
         self.queues.lower_bound()
     }
 
-    /// Like [`Self::lower_bound`], with the real deadlines of the prefetched entries.
+    /// Like [`Self::lower_bound`], but reads the exact deadlines of the prefetched entries from their records.
     pub(crate) fn estimate_earliest<T>(&self, table: &Table<T>) -> Option<u64> {
         let deadline_at = |locator: &Locator| with_deadline_at(table, *locator)?.deadline();
         let prefetched = self.prefetched.iter().filter_map(deadline_at);
@@ -311,7 +313,7 @@ impl Deadlines {
             if let Some(position) = self.due_at(table, locator, now_ms) {
                 return Drawn::Expired(position);
             }
-            // `due_at` has given the entry a new item.
+            // `due_at` has put the entry back into the queue.
             if with_deadline_at(table, locator).is_some() {
                 return Drawn::Alive;
             }

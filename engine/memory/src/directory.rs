@@ -134,14 +134,14 @@ impl Directory {
         unsafe { std::slice::from_raw_parts_mut(node.slots.as_ptr(), node.len()) }
     }
 
-    /// The first root entry that points to the node of entry `at`, and the number of these entries.
+    /// The range of root entries that point to the same node as entry `at`: its first index and its length.
     fn root_range(&self, at: usize) -> (usize, usize) {
         let root_depth = self.mask.count_ones();
         let span = 1 << (root_depth - self.root[at].root_depth());
         (at & !(span - 1), span)
     }
 
-    /// Each node once, with the index of its first entry in the root.
+    /// Iterates over the distinct nodes, each with the index of its first entry in the root.
     fn nodes(&self) -> impl Iterator<Item = (usize, Node)> {
         let firsts = (0..self.root.len()).filter(|&at| self.root_range(at).0 == at);
         firsts.map(|at| (at, self.root[at]))
@@ -163,7 +163,8 @@ impl Directory {
         (self.shift, self.mask, self.segments) = (64, 0, 1);
     }
 
-    /// Adds `buddy`, the new upper half of the segment of `probe`. Both have depth `depth` now.
+    /// Records that the segment of `probe` was split: `buddy` is its new upper half. Both segments have depth
+    /// `depth` now.
     pub(crate) fn split(&mut self, probe: Probe, buddy: SegmentPtr, depth: u32) {
         debug_assert!(
             (1..=PREFIX_BITS).contains(&depth),
@@ -257,7 +258,7 @@ impl Directory {
         self.trim_root();
     }
 
-    /// Halves the node of entry `at` as long as no segment needs its last bit.
+    /// Halves the node at root entry `at` repeatedly, while none of its segments needs the node's last hash bit.
     fn trim_node(&mut self, at: usize) {
         loop {
             let node = self.root[at];

@@ -56,7 +56,7 @@ impl<'a, T> EntryRef<'a, T> {
         self.record.tag()
     }
 
-    /// The body.
+    /// The value of the entry: an integer, bytes or an object.
     #[inline]
     pub fn body(&self) -> Body<'a, T> {
         // SAFETY: a Store<T> has objects of T only, and 'a borrows the store.
@@ -90,13 +90,13 @@ impl<'a, T> EntryRef<'a, T> {
         }
     }
 
-    /// The mark of the eviction policy; 0 for a new entry, or while there are no marks.
+    /// The mark that the eviction policy keeps for this entry; 0 for a new entry, or if the table stores no marks.
     #[inline]
     pub fn mark(&self) -> u16 {
         self.mark.map_or(0, Cell::get)
     }
 
-    /// Sets the mark, if there are marks; writes only if it differs.
+    /// Sets the eviction mark, if the table stores marks. Writes only if the value differs.
     #[inline]
     pub fn set_mark(&self, mark: u16) {
         if let Some(own) = self.mark
@@ -118,12 +118,12 @@ impl<'a, T> EntryRef<'a, T> {
         line(self.record.address());
     }
 
-    /// Bytes of the record: the size of its size class or of its own block.
+    /// Bytes allocated for the record: its size class, or its own block if it is too large for a slab.
     pub fn record_bytes(&self) -> usize {
         self.slab.capacity(self.id)
     }
 
-    /// Bytes of memory for the record, with its share of the unusable rest of the page.
+    /// Bytes of memory for the record, including its share of the unusable space at the end of its page.
     pub fn footprint(&self) -> usize {
         self.slab.footprint(self.id)
     }

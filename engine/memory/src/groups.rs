@@ -16,7 +16,7 @@ use crate::radix_queue::Locator;
 use crate::segment::{Place, Segment};
 use crate::table::Table;
 
-/// Traces in a full leaf. A removal reads up to this many, four bytes each.
+/// The capacity of a leaf, in traces (32 bits of a key's hash). A removal searches up to this many.
 const LEAF_MAX: usize = 128;
 /// A branch with at most this many traces becomes a leaf again.
 const JOIN: usize = LEAF_MAX / 4;
@@ -32,7 +32,7 @@ const HOME_BITS: u32 = 6;
 const LOST_BITS: u32 = PREFIX_BITS + HOME_BITS - TRACE_BITS;
 const _: () = assert!(HOME_BUCKETS <= 1 << HOME_BITS && GROUPS.is_multiple_of(BLOCK));
 
-/// The top bits of an entry's prefix, and its home bucket.
+/// The 32 hash bits that lead to an entry's bucket: the top bits of its prefix, and its home bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Trace(u32);
 
@@ -47,13 +47,13 @@ impl Trace {
         index(u64::from(self.0) % (1 << HOME_BITS))
     }
 
-    /// The first prefix that has this trace, and the one after the last.
+    /// The range of prefixes that have this trace: its start and its exclusive end.
     fn prefixes(self) -> (u32, u32) {
         let first = self.0 >> HOME_BITS << LOST_BITS;
         (first, first + (1 << LOST_BITS))
     }
 
-    /// The index of the child of a branch that holds this trace. `below` is the number of low bits in which traces
+    /// The index of the child to which a branch passes this trace. `below` is the number of low bits in which traces
     /// within a child may differ.
     #[inline]
     fn child(self, below: u32) -> usize {
@@ -61,7 +61,7 @@ impl Trace {
     }
 }
 
-/// The traces of a group, or a part of them.
+/// A node of the tree that holds the traces of one group.
 #[derive(Debug)]
 enum Node {
     Leaf(Vec<Trace>),
@@ -96,7 +96,7 @@ impl Node {
         }
     }
 
-    /// Asserts the invariants. The traces agree with `path` above the lowest `below` bits.
+    /// Asserts the invariants. All traces in this node must equal `path`, except in the lowest `below` bits.
     fn check(&self, path: u64, below: u32) {
         match self {
             Self::Leaf(traces) => {
@@ -115,11 +115,11 @@ impl Node {
     }
 }
 
-/// The index of one store; see the documentation of this module.
+/// The index by group of one store: it lists the keys of a group, such as a hash slot.
 #[derive(Debug)]
 pub(crate) struct Groups {
     group_of: fn(&[u8]) -> u16,
-    /// All groups in blocks, which are empty until one of their groups gets an entry.
+    /// The root nodes of all groups, in blocks. A block is empty until one of its groups gets an entry.
     blocks: Vec<Vec<Node>>,
     /// Bytes of all blocks and nodes.
     bytes: usize,
@@ -238,7 +238,7 @@ impl Groups {
         true
     }
 
-    /// See [`Store::scan_group`](crate::Store::scan_group).
+    /// Scans the entries of one group; see [`Store::scan_group`](crate::Store::scan_group).
     pub(crate) fn scan<T>(
         &self,
         table: &Table<T>,
@@ -352,7 +352,7 @@ fn shrink(traces: &mut Vec<Trace>, bytes: &mut usize) {
     }
 }
 
-/// Replaces a full leaf by a branch, whose children agree in all but the lowest `below` bits.
+/// Replaces a full leaf by a branch. The traces within each new child differ only in the lowest `below` bits.
 #[cold]
 fn divide(node: &mut Node, below: u32, bytes: &mut usize) {
     let Node::Leaf(traces) = node else { return };
@@ -391,7 +391,7 @@ pub fn place_in_group(hash: u64) -> u64 {
     u64::from(Trace::new(Probe::new(hash).locator()).0)
 }
 
-/// Calls `visit` with the place of every entry that has this trace, whatever its group is.
+/// Calls `visit` with the position of every entry that has this trace, in any group.
 fn each_of_trace<'a, T>(
     table: &'a Table<T>,
     trace: Trace,

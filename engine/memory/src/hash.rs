@@ -27,10 +27,11 @@ const HANDLE_MASK: u64 = (1 << HANDLE_BITS) - 1;
 const HOME_BITS: u32 = 6;
 const HOME_MASK: u64 = (1 << HOME_BITS) - 1;
 const _: () = assert!(PREFIX_BITS + HOME_BITS == Locator::BITS);
-/// 0.3431 in 32-bit fixed point: makes the quadratic in `spread` agree with 2^u - 1 halfway.
+/// 0.3431 in 32-bit fixed point. With this coefficient, the quadratic function in `spread` equals 2^u - 1 at u =
+/// 0.5.
 const BEND: u64 = 0x57d5_66cf;
 
-/// `hash` with the group of the key in those bits that the table does not use.
+/// Stores `group` in those bits of `hash` that the table does not use.
 #[inline]
 #[must_use]
 pub fn hash_with_group(hash: u64, group: u16) -> u64 {
@@ -38,19 +39,19 @@ pub fn hash_with_group(hash: u64, group: u16) -> u64 {
     (hash & !GROUP_MASK) | u64::from(group) << GROUP_SHIFT
 }
 
-/// The group in a hash from [`hash_with_group`].
+/// Extracts the group that [`hash_with_group`] has stored in `hash`.
 #[inline]
 #[must_use]
 pub fn group_in(hash: u64) -> u16 {
     low_u16(index((hash & GROUP_MASK) >> GROUP_SHIFT))
 }
 
-/// Changes the distribution of the top half of a uniform hash, so that the density of keys falls by half from
-/// one end of the directory to the other.
+/// Skews the top half of a uniform hash, so that keys are twice as dense at one end of the directory as at the
+/// other.
 ///
-/// With a uniform distribution, all segments would become full at about the same number of keys, and would be
-/// split in one burst. In this way they are split one after the other. The function is monotone and close to
-/// u -> 2^u - 1.
+/// With a uniform distribution, all segments would become full at about the same number of keys, and would be split
+/// in one burst. With the skew they are split one after the other. The function is monotone and close to u -> 2^u -
+/// 1.
 #[inline]
 pub(crate) fn spread(hash: u64) -> u64 {
     let u = hash >> 32;
@@ -115,13 +116,14 @@ impl Probe {
         low_u32(self.0 >> (64 - PREFIX_BITS))
     }
 
-    /// The locator, which finds the key again without its bytes.
+    /// The key's locator: the hash bits that find its entry again without the key itself.
     #[inline]
     pub(crate) fn locator(self) -> Locator {
         locator(self.prefix(), self.home())
     }
 
-    /// The bits that the slot of this key stores above the record id.
+    /// The hash bits that this key's slot stores above the record id. A lookup compares them before it reads the
+    /// record.
     #[inline]
     pub(crate) fn check(self) -> u64 {
         ((self.0 >> 44) << 6) | (((self.0 & 0xffff) * 60) >> 16)
@@ -167,7 +169,7 @@ impl Slot {
         index((self.0 >> HANDLE_BITS) & HOME_MASK)
     }
 
-    /// The prefix of 28 bits. Its last eight bits are the fingerprint, which the bucket stores.
+    /// The 28-bit hash prefix of the key: 20 bits from the slot, followed by the fingerprint `tag` from the bucket.
     #[inline]
     pub(crate) fn prefix(self, tag: u8) -> u32 {
         (low_u32(self.0 >> 44) << 8) | u32::from(tag)
@@ -242,12 +244,12 @@ pub(crate) fn low_byte(x: u64) -> u8 {
     x as u8
 }
 
-/// The share of all hashes with a prefix in `from..to` after [`spread`], in 32-bit fixed point.
+/// The fraction of all hashes that [`spread`] maps to a prefix in `from..to`, in 32-bit fixed point.
 pub(crate) fn share(from: u32, to: u32) -> u64 {
     unspread(to) - unspread(from)
 }
 
-/// The smallest top half of a hash (32 bits) for which [`spread`] reaches `prefix`.
+/// The inverse of [`spread`]: the smallest upper 32 bits of a hash that map to `prefix` or above.
 fn unspread(prefix: u32) -> u64 {
     let wanted = u64::from(prefix) << 4;
     let (mut low, mut high) = (0_u64, 1 << 32);
@@ -262,12 +264,12 @@ fn unspread(prefix: u32) -> u64 {
     low
 }
 
-/// `keys` times a share in 32-bit fixed point.
+/// Multiplies `keys` by `share`, a fraction in 32-bit fixed point.
 pub(crate) fn scale(keys: usize, share: u64) -> usize {
     usize::try_from((keys as u128 * u128::from(share)) >> 32).unwrap_or(usize::MAX)
 }
 
-/// Number `draw` in the pseudo-random sequence of `seed` (`SplitMix64`).
+/// The `draw`th number of the pseudo-random sequence for `seed` (`SplitMix64`).
 pub(crate) fn mix(seed: u64, draw: u64) -> u64 {
     let x = seed.wrapping_add(draw.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,12 +1,11 @@
 //! The index of entries whose values have deadlines inside, such as a hash with fields that expire.
 //!
-//! The store cannot read the values. The caller notes the earliest deadline inside an entry, and passes a
-//! function that reads it again. The index works like the one of `deadlines`, and may have outdated items as
-//! well: an item comes early enough, or too early. It belongs to entries with a tag from [`INNER_TAGS`] on, and
-//! the lowest bit of such a tag is its mark: it says which of the two queues has the item while a rebuild runs.
+//! The store cannot read the values. So the caller reports the earliest deadline inside an entry, and passes a
+//! function that reads it again. As in `deadlines`, the queue may have outdated items: an item can be due too early,
+//! but never too late. Only entries with a tag of [`INNER_TAGS`] or higher are indexed. The lowest bit of such a tag
+//! is the mark: it says which of the two queues has the item while a rebuild runs.
 //! Invariant: each entry with a deadline inside has an item at this deadline or earlier.
-//! Cost: a store without such entries pays nothing.
-//! Units: unix milliseconds, below 2^63.
+//! Cost: a store without such entries pays nothing. Units: unix milliseconds, below 2^63.
 
 use std::ptr::NonNull;
 
@@ -16,25 +15,25 @@ use crate::radix_queue::Locator;
 use crate::segment::{Place, Segment};
 use crate::table::{Position, Table};
 
-/// Entries whose values have deadlines inside use the tags from this one on. The store uses the lowest bit of these
-/// tags, so ignore that bit when comparing them.
+/// The lowest tag for values with deadlines inside, such as hashes with expiring fields. The store changes the
+/// lowest bit of these tags, so ignore that bit when comparing them.
 pub const INNER_TAGS: u8 = 12;
 
-/// The bit of a tag that says which of the two queues has the entry's item.
+/// The bit of a tag that says whether the entry is in the current queue or, during a rebuild, in the old one.
 const MARK: u8 = 1;
 
 /// A function that reads the earliest deadline inside an entry; `None` if there is none.
 pub type Earliest<T> = fn(EntryRef<'_, T>) -> Option<u64>;
 
-/// The index of one store; see the documentation of this module.
+/// The index of those entries of a store whose values have deadlines inside, such as hash fields.
 #[derive(Debug, Default)]
 pub(crate) struct InnerDeadlines {
     queues: DeadlineQueues,
-    /// The lowest bit in the tags of those entries that belong to the present queue.
+    /// The value of the lowest tag bit in entries that belong to the current queue.
     mark: u8,
     /// The number of items after the last rebuild.
     rebuilt_len: usize,
-    /// The number of entries with a tag from [`INNER_TAGS`] on.
+    /// The number of entries with a tag of [`INNER_TAGS`] or higher.
     entries: usize,
 }
 
@@ -69,14 +68,14 @@ impl InnerDeadlines {
         self.queues.lower_bound()
     }
 
-    /// `tag` with the mark of an entry that belongs to the present queue.
+    /// Returns `tag` with its lowest bit set to the mark of the current queue.
     pub(crate) fn marked_tag(&self, tag: u8) -> u8 {
         debug_assert!(tag >= INNER_TAGS, "the mark would change another tag");
         tag & !MARK | self.mark
     }
 
-    /// Adds an item for the entry at `locator`, whose earliest deadline inside is `at`. The entry must have the
-    /// tag from [`Self::marked_tag`] already.
+    /// Queues the entry at `locator` for time `at`, the earliest deadline inside its value. The entry must already
+    /// have the tag from [`Self::marked_tag`].
     pub(crate) fn note_earliest<T>(
         &mut self,
         table: &mut Table<T>,
@@ -98,7 +97,8 @@ impl InnerDeadlines {
         }
     }
 
-    /// Continues a running rebuild with up to `steps` items: each entry gets one item in the present queue.
+    /// Continues a running rebuild with up to `steps` items of the old queue: each entry gets one item in the
+    /// current queue.
     fn continue_rebuild<T>(
         &mut self,
         table: &mut Table<T>,
@@ -123,7 +123,8 @@ impl InnerDeadlines {
         }
     }
 
-    /// Adds an item at `at` for the entry at `place` to the present queue, and marks the entry as belonging to that queue.
+    /// Adds the entry at `place` to the current queue with deadline `at`, and marks the entry as belonging to that
+    /// queue.
     fn add_item<T>(&mut self, table: &mut Table<T>, segment: &Segment, place: Place, at: u64) {
         let id = segment.slot(place).id();
         let tag = self.marked_tag(table.record(id).tag());
@@ -131,7 +132,8 @@ impl InnerDeadlines {
         self.queues.present.insert(at, segment.locator(place));
     }
 
-    /// Finds the next entry whose value has something expired at `now_ms`, and takes its item out of the queue.
+    /// Finds the next entry whose value has an element that has expired at `now_ms`, and takes the entry out of the
+    /// queue.
     pub(crate) fn next_due<T>(
         &mut self,
         table: &mut Table<T>,
@@ -152,8 +154,8 @@ impl InnerDeadlines {
         Search::Nothing
     }
 
-    /// Finds an entry at `locator` whose value has something expired. All other entries with this locator get a new
-    /// item.
+    /// Finds an entry at `locator` whose value has an expired element. All other entries with this locator are
+    /// queued again.
     fn due_at<T>(
         &mut self,
         table: &mut Table<T>,
@@ -206,7 +208,7 @@ impl InnerDeadlines {
     }
 }
 
-/// The earliest deadline inside an entry. Only entries with a tag from [`INNER_TAGS`] on are given to `earliest`.
+/// The earliest deadline inside an entry's value. Calls `earliest` only if the tag is [`INNER_TAGS`] or higher.
 fn earliest_inside<T>(entry: EntryRef<'_, T>, earliest: Earliest<T>) -> Option<u64> {
     (entry.tag() >= INNER_TAGS)
         .then(|| earliest(entry))

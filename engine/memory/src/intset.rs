@@ -72,7 +72,7 @@ impl<'a> Intset<'a> {
     /// The index of `value`.
     ///
     /// # Errors
-    /// When the set does not have it: the index where it must be inserted.
+    /// If `value` is not in the set: the index at which to insert it.
     pub fn search(self, value: i64) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.len());
         // Most sets are filled in ascending order.
@@ -106,8 +106,8 @@ impl<'a> Intset<'a> {
     }
 }
 
-/// Whether `bytes` from outside are a valid intset: a known width, the stated number of integers, in strictly
-/// ascending order.
+/// Whether untrusted `bytes` are a valid intset: a known width, the stated number of integers, in strictly ascending
+/// order.
 #[must_use]
 pub fn is_readable(bytes: &[u8]) -> bool {
     let [2 | 4 | 8, 0, 0, 0, rest @ ..] = bytes else {

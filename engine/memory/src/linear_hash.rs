@@ -19,17 +19,17 @@ const SHRINK: usize = 5;
 /// How many random positions a sample tries at a time.
 const DRAWN: usize = 4;
 
-/// The table; see the documentation of this module.
+/// A hash table that grows and shrinks by one bucket at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct LinearHash<B> {
     buckets: ChunkedVec<B>,
-    /// 2^(L+1) - 1.
+    /// The mask for the hash bits that select a bucket: 2^(L+1) - 1 in a table of 2^L + s buckets.
     mask: usize,
     elements: usize,
     /// No bucket has more elements than this.
     bound: usize,
-    /// The position of a slow pass over all buckets that lowers `bound` again. The next field is the largest bucket
-    /// that the pass has seen.
+    /// The next bucket of the incremental pass that recomputes `bound`. The following field is the size of the
+    /// largest bucket so far in this pass.
     sweep: usize,
     swept: usize,
 }
@@ -70,7 +70,7 @@ impl<B: Default> LinearHash<B> {
         self.buckets.len()
     }
 
-    /// Heap bytes of the table, without what the buckets own.
+    /// Heap bytes of the table, not counting memory that the buckets own.
     pub(crate) const fn bytes(&self) -> usize {
         self.buckets.bytes()
     }
@@ -102,7 +102,8 @@ impl<B: Default> LinearHash<B> {
         self.buckets.iter()
     }
 
-    /// How many buckets have 0, 1, 2 and so on elements, which `fill` counts. Cost: a pass over all buckets.
+    /// A histogram: how many buckets have 0, 1, 2, ... elements. `fill` counts the elements of a bucket. Cost: a
+    /// pass over all buckets.
     pub(crate) fn bucket_fill(&self, fill: impl Fn(&B) -> usize) -> Vec<usize> {
         let mut buckets = Vec::new();
         for elements in self.iter().map(fill) {
@@ -203,7 +204,7 @@ impl<B: Default> LinearHash<B> {
         bucket
     }
 
-    /// Removes and returns the last bucket with all its elements, which `fill` counts.
+    /// Removes and returns the last bucket with all its elements. `fill` counts the elements of a bucket.
     pub(crate) fn take_last(&mut self, fill: impl Fn(&B) -> usize) -> B {
         let bucket = self.pop().unwrap_or_else(|| std::mem::take(self.at_mut(0)));
         self.elements -= fill(&bucket);
@@ -215,8 +216,8 @@ impl<B: Default> LinearHash<B> {
         self.swept = self.swept.max(fill);
     }
 
-    /// Advances the slow pass by one bucket. After a complete pass, the size of the largest bucket becomes the new
-    /// bound.
+    /// Checks the size of one more bucket. When all buckets have been checked, the largest size becomes the new
+    /// `bound`.
     fn sweep(&mut self, fill: impl Fn(&B) -> usize) {
         if self.sweep < self.buckets.len() {
             self.swept = self.swept.max(fill(self.at(self.sweep)));

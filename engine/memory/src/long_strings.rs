@@ -58,7 +58,7 @@ impl LongStrings {
         self.string_bytes -= heap_bytes(self.strings.remove(index).len());
     }
 
-    /// Frees the last cell; returns whether there was one.
+    /// Frees the last cell of the arena, with its string if it has one. Returns false if no cell is left.
     pub(crate) fn drop_last(&mut self) -> bool {
         let last = self.strings.take_last();
         let bytes = last

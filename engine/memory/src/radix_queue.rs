@@ -131,13 +131,13 @@ struct BucketPosition {
     bucket: usize,
 }
 
-/// The queue; see the documentation of this module.
+/// A priority queue of locators, ordered by a number such as a deadline.
 #[derive(Default)]
 pub struct RadixQueue {
     base: u64,
     /// The bucket whose items are being distributed to narrower buckets.
     redistributing: Option<BucketPosition>,
-    /// The levels. Their number never falls while the queue is in use.
+    /// The levels of buckets, narrowest first. No level is removed while the queue is in use.
     levels: Vec<Level>,
     len: usize,
     blocks: usize,
@@ -157,7 +157,7 @@ impl RadixQueue {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the queue has no items.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -220,15 +220,16 @@ impl RadixQueue {
         Some(item)
     }
 
-    /// Lowers `base` to `number`. Take the highest digit in which the two differ: all items on lower levels move
-    /// into one bucket on that digit's level.
+    /// Lowers `base` to `number`. The highest digit in which they differ selects a level. All items on lower levels
+    /// move into one bucket of that level.
     #[cold]
     fn lower_base(&mut self, number: u64) {
         let target = {
             let old = mem::replace(&mut self.base, number);
             self.place_of(old)
         };
-        // The bucket that was being redistributed starts at the old base, so it is on that digit's level or below.
+        // Cancel a running redistribution: its bucket starts at the old base, so it is on the level of `target` or
+        // below.
         self.redistributing = None;
         let mut gathered = Bucket::default();
         for level in self.levels.iter_mut().take(target.level) {
@@ -250,7 +251,7 @@ impl RadixQueue {
         }
     }
 
-    /// The nearest bucket with items, and the smallest number that belongs to it.
+    /// The first bucket that has items, and the number at which its range starts.
     #[inline]
     fn nearest(&self) -> Option<(BucketPosition, u64)> {
         let level = self.levels.iter().position(|level| level.len > 0)?;
@@ -295,11 +296,10 @@ impl RadixQueue {
         len
     }
 
-    /// Removes the item with the smallest number, if this number is `limit` or less. Returns the number and
-    /// the locator. If the number was inserted far from `base`, it is only a lower bound.
+    /// Removes the item with the smallest number, if this number is `limit` or less. Returns the number and the
+    /// locator. If the number was inserted far from `base`, it is only a lower bound.
     ///
-    /// Each item that is removed or redistributed uses up one of `steps`. Returns `None` when there are none
-    /// left.
+    /// Each item that is removed or redistributed uses up one of `steps`. Returns `None` when `steps` is used up.
     #[inline]
     pub fn next(&mut self, limit: u64, steps: &mut u32) -> Option<(u64, Locator)> {
         loop {
@@ -353,7 +353,7 @@ impl RadixQueue {
         Some(locator(block.items[item]))
     }
 
-    /// Removes the item that [`Self::sample`] returns for the same number.
+    /// Removes the item that [`Self::sample`] would return for `random`.
     pub fn take_sample(&mut self, random: u64) -> Option<Locator> {
         let (at, block, item) = self.draw(random)?;
         let bucket = &mut self.levels[at.level].buckets[at.bucket];
@@ -518,7 +518,7 @@ fn scaled(random: u64, len: usize) -> usize {
     usize::try_from(wide).unwrap_or(0)
 }
 
-/// Whether item number `nth` is among the next `len` items. If not, subtracts these from `nth`.
+/// Returns true if `nth` is less than `len`. Otherwise skips `len` items by subtracting them from `nth`.
 fn pass(nth: &mut usize, len: usize) -> bool {
     let is_here = *nth < len;
     if !is_here {

@@ -15,7 +15,7 @@ pub enum Body<'a, T> {
     Int(i64),
     /// Bytes, stored in the record itself.
     Bytes(&'a [u8]),
-    /// An object of its own.
+    /// An object in a separate heap allocation.
     Object(&'a T),
 }
 
@@ -55,10 +55,10 @@ const FORM_MASK: u8 = 3;
 const KIND_SHIFT: u8 = 5;
 const HEAD_BYTES: usize = 2;
 const DEADLINE_BYTES: usize = 8;
-/// The bit stored beside the deadline that says which queue of the index has the record; see `deadlines`.
+/// The bit in a record's deadline word that says which of the two expiry queues has the record; see `deadlines`.
 pub(crate) const DEADLINE_MARK: u64 = 1 << 63;
 
-/// The offset of the key in a record, indexed by the record's "kind and forms" byte.
+/// The offset of the key in a record, for each value of the record's second byte, which describes its layout.
 const KEY_AT: [u8; 128] = {
     let mut table = [0; 128];
     let mut forms = 0;
@@ -80,7 +80,7 @@ const KEY_AT: [u8; 128] = {
     table
 };
 
-/// The form of the smallest length field that holds `len`.
+/// The two-bit code for the smallest length field that holds `len`: 0 to 3 mean 1, 2, 4 or 8 bytes.
 #[inline]
 fn form_of_len(len: usize) -> u8 {
     match len {
@@ -112,8 +112,8 @@ fn width(form: u8) -> usize {
 /// The layout of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// From the lowest bit: whether there is a deadline (1 bit), the form of the body length (2 bits), the
-    /// form of the key length (2 bits), the kind (2 bits).
+    /// The layout byte. From the lowest bit: whether there is a deadline (1 bit), the width of the body length (2
+    /// bits), the width of the key length (2 bits), the kind of body (2 bits).
     forms: u8,
     pub(crate) key_len: usize,
     pub(crate) body_len: usize,
@@ -151,7 +151,7 @@ impl Plan {
         }
     }
 
-    /// The same layout with another length of the bytes.
+    /// This layout, changed to a body of `body_len` bytes.
     pub(crate) fn with_body_len(self, body_len: usize) -> Self {
         debug_assert_eq!(
             self.kind(),
@@ -216,7 +216,7 @@ fn key_at(forms: u8) -> usize {
     usize::from(KEY_AT[usize::from(forms & 0x7f)])
 }
 
-/// A valid record that stays in place for `'a`.
+/// A reference to a valid record, which is not moved or freed during `'a`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'a> {
     at: NonNull<u8>,
@@ -311,7 +311,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The key. Reads only what is necessary for it.
+    /// The key. Decodes only the parts of the header that are needed to find it.
     #[inline]
     pub(crate) fn key(self) -> &'a [u8] {
         let forms = self.byte(1);
@@ -579,7 +579,7 @@ impl<'a> RecordMut<'a> {
         unsafe { at.write_bytes(0, plan.body_len - from) }
     }
 
-    /// The bytes of the body, which must be of the kind bytes.
+    /// The body for writing. The record must hold bytes, not an integer or an object.
     pub(crate) fn into_bytes(self, plan: &Plan) -> &'a mut [u8] {
         debug_assert_eq!(plan.kind(), Kind::Bytes, "the body is bytes");
         // SAFETY: the body is inside the record.

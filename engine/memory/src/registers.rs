@@ -1,7 +1,7 @@
 //! Arrays of HyperLogLog registers: small numbers that take one byte each, or six bits when they are packed.
 //!
-//! Each function has two versions: one for all processors, and one for those with AVX2, which takes half the time or
-//! less. The compiler makes most of them from the same code.
+//! Each function has a portable version and an AVX2 version, which takes half the time or less. For most functions,
+//! the compiler generates both from the same code.
 
 /// The number of registers in a group: eight bytes unpacked, or six bytes packed.
 const GROUP: usize = 8;
@@ -11,7 +11,8 @@ const GROUPS: usize = 8;
 /// The number of registers that are counted in one block. Their count must fit into a byte.
 const COUNTED: usize = 192;
 
-/// Raises each register to at least its value in `packed`. The number of registers must be a multiple of 64.
+/// Sets each register to the maximum of its value and its value in `packed`. The number of registers must be a
+/// multiple of 64.
 pub fn raise(registers: &mut [u8], packed: &[u8]) {
     debug_assert_eq!(
         registers.len() * 6,
@@ -28,7 +29,7 @@ pub fn raise(registers: &mut [u8], packed: &[u8]) {
     raise_in_words(registers, packed);
 }
 
-/// [`raise`] for all processors.
+/// The portable version of [`raise`].
 fn raise_in_words(registers: &mut [u8], packed: &[u8]) {
     let (targets, _) = registers.as_chunks_mut::<{ GROUP * GROUPS }>();
     let (blocks, _) = packed.as_chunks::<{ PACKED_GROUP * GROUPS }>();
@@ -115,7 +116,7 @@ vectorized! {
             let mut groups = [0; GROUPS];
             for (index, group) in groups.iter_mut().enumerate() {
                 let bits = u64::from_le_bytes(block[index]);
-                // Join neighbours: two registers, then four, then eight.
+                // Pack by joining neighbours: first pairs of registers, then groups of four, then all eight.
                 let pairs = bits & 0x003f_003f_003f_003f | bits >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
                 let fours = pairs & 0x0000_0fff_0000_0fff | pairs >> 4 & 0x00ff_f000_00ff_f000;
                 *group = fours & 0x00ff_ffff | fours >> 8 & 0xffff_ff00_0000;
@@ -139,7 +140,7 @@ fn load(block: &[u8; PACKED_GROUP * GROUPS]) -> [u64; GROUPS] {
     groups
 }
 
-/// Writes the groups. Eight groups of 48 bits are six words.
+/// Writes eight packed groups of 48 bits each to `block`, as six 64-bit words.
 #[inline(always)]
 fn store(block: &mut [u8; PACKED_GROUP * GROUPS], [a, b, c, d, e, f, g, h]: [u64; GROUPS]) {
     let words = [

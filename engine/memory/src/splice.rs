@@ -1,4 +1,4 @@
-//! Editing bytes in the middle, in a vector or in the body of an entry.
+//! Inserts and removes bytes in the middle of a buffer: a vector, or the body of an entry.
 
 use crate::store::EntryMut;
 
@@ -10,11 +10,10 @@ pub trait Splice {
     /// The bytes, to overwrite them in place.
     fn bytes_mut(&mut self) -> &mut [u8];
 
-    /// Replaces `remove` bytes at `at` by `insert` bytes of undefined content, and returns these so that the
-    /// caller can write them.
+    /// Replaces `remove` bytes at `at` by a gap of `insert` bytes, and returns the gap for the caller to fill.
     ///
     /// # Panics
-    /// When there are no `remove` bytes at `at`.
+    /// When the bytes to remove extend past the end of the buffer.
     fn splice(&mut self, at: usize, remove: usize, insert: usize) -> &mut [u8];
 }
 
@@ -40,7 +39,7 @@ impl Splice for Vec<u8> {
     }
 }
 
-/// Edits the body of an entry, which must be of the kind bytes.
+/// Edits the body of an entry, which must be bytes and not an integer or an object.
 impl<T> Splice for EntryMut<'_, T> {
     fn bytes(&self) -> &[u8] {
         match self.body() {

@@ -1,4 +1,4 @@
-//! Functions with a faster version for processors with AVX2, which the compiler makes from the same code.
+//! Compiles a function twice from the same code: a portable version, and a faster one for processors with AVX2.
 
 /// Declares a function that chooses its fastest version for this processor.
 macro_rules! vectorized {

@@ -6,21 +6,21 @@
 
 use bytes::Bytes;
 
-/// The position of a word.
+/// The offset and length of one word of a request in the received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     start: u32,
     len: u32,
 }
 
-/// The value of `start` that marks the span of a large word. `len` is then the index of that large word.
+/// Marks a word that has its own buffer. If `start` has this value, `len` is the index of that buffer.
 const LARGE: u32 = u32::MAX;
 
-/// The largest number of bytes around a word, and before the first one: `$`, ten digits, two line ends.
+/// The maximum RESP overhead of a word, or of the array header: `$` or `*`, ten digits and two line ends.
 const FRAMING_BYTES_MAX: usize = 15;
 
 impl Span {
-    /// A word inside the received bytes.
+    /// The span of a word that lies inside the received bytes.
     #[must_use]
     #[inline]
     #[expect(
@@ -35,7 +35,7 @@ impl Span {
         }
     }
 
-    /// The large word with this index.
+    /// The span of a large word: it refers to the word's own buffer by `index`.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -49,7 +49,7 @@ impl Span {
         }
     }
 
-    /// The same word, after the first `by` bytes were removed from the buffer.
+    /// The span of the same word after the first `by` bytes were removed from the input buffer.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "`by` is at most the start")]
     pub fn shifted_back(self, by: usize) -> Self {
@@ -74,7 +74,7 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// The words with these spans in `bytes` and `large`.
+    /// A request whose `spans` point into the received `bytes`, or to the separate buffers in `large`.
     #[must_use]
     #[inline]
     pub fn new(bytes: &'a [u8], spans: &'a [Span], large: &'a [Bytes]) -> Self {
@@ -119,17 +119,17 @@ impl<'a> Args<'a> {
         (from..self.spans.len().max(from)).map(move |i| self.get(i))
     }
 
-    /// The request exactly as it was received, so that the stream and the log can copy it in one piece. `None`
-    /// unless it is an array of fewer than ten bulk strings in the usual form, whose first word has fewer than ten
+    /// The request exactly as it was received, so that it can be copied in one piece to replicas and the append-only
+    /// file. `None` unless it is a plain RESP array of at most nine words, with a command name of at most nine
     /// bytes.
     #[must_use]
     #[inline]
     pub fn framed(&self) -> Option<&'a [u8]> {
         let (count, name) = (self.spans.len() as u64, self.spans[0]);
         let from = name.start as usize;
-        // For a large word this is out of bounds.
+        // The 8 header bytes before the command name. If the name has its own buffer, this returns `None`.
         let head = self.bytes.get(from.checked_sub(8)?..from)?.first_chunk()?;
-        // Adding a number to the ASCII `0` in the template gives its digit.
+        // Build the expected 8 bytes of array and bulk header: adding a number to an ASCII `0` gives its digit.
         let usual =
             u64::from_le_bytes(*b"*0\r\n$0\r\n") + (count << 8) + (u64::from(name.len) << 40);
         if count > 9 || name.len > 9 || u64::from_le_bytes(*head) != usual {
@@ -137,8 +137,8 @@ impl<'a> Args<'a> {
         }
         let mut end = from + name.len as usize;
         for span in &self.spans[1..] {
-            // The parser has checked the line with the length, except for its line end. Inline requests have no such
-            // line ends.
+            // Check the bytes between two words. The parser has checked the length, but not the line ends; an inline
+            // request fails here.
             let [b'\r', b'\n', b'$', .., b'\r', b'\n'] =
                 self.bytes.get(end..span.start as usize)?
             else {
@@ -150,7 +150,7 @@ impl<'a> Args<'a> {
         framed.ends_with(b"\r\n").then_some(framed)
     }
 
-    /// Word `index` for storing: shares the buffer of a large word, and copies others.
+    /// Returns word `index` as owned bytes. A large word shares its buffer; any other word is copied.
     #[must_use]
     pub fn keep(&self, index: usize) -> Bytes {
         let span = self.spans[index];
@@ -160,14 +160,14 @@ impl<'a> Args<'a> {
         Bytes::copy_from_slice(self.get(index))
     }
 
-    /// Whether word `index` is a large word, which [`Self::keep`] does not copy.
+    /// Whether word `index` is so large that it has its own buffer, which [`Self::keep`] shares instead of copying.
     #[must_use]
     #[inline]
     pub fn is_large(&self, index: usize) -> bool {
         self.spans[index].start == LARGE
     }
 
-    /// An upper bound of [`Self::wire_bytes`], which is not much larger. O(1) unless there are large words.
+    /// A close upper bound of the request's size in RESP ([`Self::wire_bytes`]). O(1) unless there are large words.
     #[must_use]
     #[inline]
     pub fn extent(&self) -> usize {

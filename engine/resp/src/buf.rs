@@ -17,7 +17,7 @@ pub struct ReplyBuf {
     bytes: Vec<u8>,
     splices: Vec<Splice>,
     spliced: usize,
-    /// The limit of the buffer in bytes; 0 if the buffer has exceeded it and is cut.
+    /// The size limit in bytes; 0 once the output has exceeded the limit, after which all output is dropped.
     most: usize,
 }
 
@@ -45,7 +45,7 @@ impl ReplyBuf {
         }
     }
 
-    /// Limits the bytes of the buffer, not counting shared pieces. The limit applies until [`Self::clear`].
+    /// Sets the size limit until the next [`Self::clear`]. Large values shared with the dataset do not count.
     #[inline]
     pub fn limit(&mut self, bytes: usize) {
         debug_assert!(bytes > 0, "not even an error fits");
@@ -54,7 +54,7 @@ impl ReplyBuf {
         }
     }
 
-    /// How many bytes the buffer may take.
+    /// The size limit of the buffer, in bytes.
     #[must_use]
     pub fn most(&self) -> usize {
         self.most
@@ -67,7 +67,7 @@ impl ReplyBuf {
         self.most == 0
     }
 
-    /// The vector for small pieces with room for `bytes` more; `None` if the buffer is cut.
+    /// Reserves `bytes` more bytes and returns the vector to append to; `None` if the buffer has exceeded its limit.
     #[inline]
     pub(super) fn room(&mut self, bytes: usize) -> Option<&mut Vec<u8>> {
         if self.bytes.capacity() - self.bytes.len() < bytes && !self.grow(bytes) {
@@ -120,26 +120,26 @@ impl ReplyBuf {
         self.bytes.is_empty() && self.splices.is_empty()
     }
 
-    /// The size of all shared pieces, in bytes.
+    /// The total size in bytes of the values that the buffer shares instead of copying them.
     #[must_use]
     #[inline]
     pub fn spliced(&self) -> usize {
         self.spliced
     }
 
-    /// The memory of the buffer in bytes, with the shared pieces.
+    /// The memory of the buffer in bytes, including the large values that it shares.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.bytes.capacity() + self.splices.capacity() * size_of::<Splice>() + self.spliced
     }
 
-    /// The allocated capacity for small pieces, in bytes.
+    /// The allocated capacity in bytes, without the large values that the buffer shares.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// The vector to which callers append small pieces.
+    /// The vector to which callers append output that is copied, not shared.
     #[inline]
     pub fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
@@ -163,7 +163,7 @@ impl ReplyBuf {
         }
     }
 
-    /// Inserts a small piece at offset `at` of the small pieces. No shared piece may follow there.
+    /// Inserts `piece` at offset `at` of the copied bytes. No shared value may have been appended after that offset.
     pub(super) fn insert(&mut self, at: usize, piece: &[u8]) {
         debug_assert!(
             self.splices.last().is_none_or(|last| last.at <= at),
@@ -172,7 +172,7 @@ impl ReplyBuf {
         self.bytes.splice(at..at, piece.iter().copied());
     }
 
-    /// Appends all of `other` and leaves it empty. The smaller limit of the two holds from now on.
+    /// Appends all of `other` and leaves it empty. This buffer gets the smaller of the two size limits.
     #[inline]
     pub fn append(&mut self, other: &mut Self) {
         self.most = self.most.min(other.most);
@@ -207,7 +207,7 @@ impl ReplyBuf {
         }));
     }
 
-    /// Empties the buffer, and lifts its limit. Keeps its allocation if this is not larger than `keep` bytes.
+    /// Empties the buffer and removes its size limit. Keeps its allocation if that is at most `keep` bytes.
     #[inline]
     pub fn clear(&mut self, keep: usize) {
         self.most = usize::MAX;
@@ -251,7 +251,7 @@ impl ReplyBuf {
         rest
     }
 
-    /// The present end, for [`Self::truncate`] and [`Self::split_off`].
+    /// Returns the current end position, to pass to [`Self::truncate`] or [`Self::split_off`] later.
     #[must_use]
     #[inline]
     pub fn mark(&self) -> Mark {

@@ -1,5 +1,5 @@
-//! Recognizes HTTP requests. A web page can make a browser send them, to run commands on a server that only the
-//! browser's user can reach.
+//! Recognizes HTTP requests, which are a sign of an attack: a web page can make a browser send them, to run commands
+//! on a server in the user's private network.
 
 /// The line for the server's log when a connection is closed for sending HTTP.
 pub const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like somebody is sending POST or Host: \

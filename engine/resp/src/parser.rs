@@ -23,7 +23,7 @@ const UNAUTHENTICATED_WORD_BYTES_MAX: i64 = 16384;
 /// The first bytes of a TLS handshake. No command begins with them.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
-/// An idle parser keeps room for this many spans.
+/// An idle parser keeps memory allocated for this many word positions.
 const SPANS_KEPT: usize = 1024;
 
 /// The limits for the requests of a client.
@@ -99,12 +99,12 @@ impl fmt::Display for ProtocolError {
 pub enum Stop {
     /// A request is complete. Take it with [`Parser::finish`], then continue.
     Request,
-    /// An inline request follows after complete requests, which must run first. The parser removes the quotes of an
-    /// inline request in place, so it could not parse the request again if an earlier one blocks the client.
+    /// The next request is inline, and the complete requests before it must run first. Parsing an inline request
+    /// changes its bytes, so it could not be parsed again if an earlier request blocks the client.
     Inline,
-    /// The input ends inside a request, or exactly after one.
+    /// The parser needs more input: the bytes end inside a request, or exactly after one.
     NeedMore,
-    /// A large word follows. The buffer has only a part of it.
+    /// The next word is large enough to get its own buffer, and only a part of it has arrived.
     Large {
         /// The offset of the word in the buffer.
         start: usize,
@@ -120,7 +120,7 @@ pub enum Stop {
 pub struct Parser {
     /// The number of words that are missing in the incomplete request; 0 between requests.
     missing: u64,
-    /// The length of the next word, if the line with this length was parsed already.
+    /// The length of the next word, if its `$N` line was parsed already.
     awaiting: Option<usize>,
     /// The words of all complete requests, then those of the incomplete one.
     spans: Vec<Span>,
@@ -154,7 +154,7 @@ impl Parser {
     pub fn cut(&mut self, by: usize) {
         self.forget();
         if by == 0 {
-            // This is the usual case for a long request that arrives in many pieces: do not visit its spans.
+            // Nothing was removed, as is usual while a long request arrives in pieces: skip the loop over its words.
             return;
         }
         debug_assert!(by <= self.pos, "only parsed bytes are removed");
@@ -164,7 +164,7 @@ impl Parser {
         }
     }
 
-    /// Ends a complete request. Its words are `words()[range]`, where `range` is the result.
+    /// Takes the request that was just completed. Returns the index range of its words in `words()`.
     #[inline]
     pub fn finish(&mut self) -> Range<usize> {
         debug_assert_eq!(self.missing, 0, "only a complete request is closed");
@@ -189,7 +189,7 @@ impl Parser {
         self.spans.capacity() * size_of::<Span>() + places + self.large_bytes
     }
 
-    /// Whether there are large words.
+    /// Whether the parser holds a word that is large enough to have its own buffer.
     #[must_use]
     #[inline]
     pub fn has_large(&self) -> bool {
@@ -227,8 +227,8 @@ impl Parser {
         self.forget();
     }
 
-    /// Keeps only one complete request, which is postponed. Its words are `words()[words]`, and it lies from `start`
-    /// to `end` in the buffer. The caller then removes everything before `start` from the buffer.
+    /// Forgets all requests but a postponed one, whose words are `words()[words]` and whose bytes are `start..end`
+    /// of the buffer. The caller then removes everything before `start` from the buffer.
     pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
         debug_assert!(
             words.start < words.end && words.end <= self.first,
@@ -320,8 +320,8 @@ impl Parser {
         Stop::Request
     }
 
-    /// Parses the next words as long as they are short and complete, which nearly all are. Returns whether the
-    /// request is complete.
+    /// Fast path: parses words as long as they are short and fully received. Returns whether the request is
+    /// complete.
     #[inline]
     fn short_words(&mut self, bytes: &[u8]) -> bool {
         let (mut pos, mut missing) = (self.pos, self.missing);
@@ -405,7 +405,7 @@ impl Parser {
     fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<()>, ProtocolError> {
         let rest = &mut bytes[self.pos..];
         if rest.starts_with(TLS_HANDSHAKE) {
-            // A TLS client and this server would wait for each other forever.
+            // Fail now: otherwise the server would wait for a line end, and the TLS client for a handshake.
             return Err(ProtocolError::Encrypted);
         }
         let Some(end) = memchr(b'\n', rest) else {
@@ -447,8 +447,8 @@ fn short_line(bytes: &[u8], pos: usize) -> Option<(usize, usize)> {
     None
 }
 
-/// Parses the number before the next `\r`; it is `None` if it is invalid. Returns it with the offset after
-/// the line end, or `None` if the line is incomplete.
+/// Parses the number before the next `\r`. Returns the number (`None` if invalid) and the offset after the line end.
+/// The whole result is `None` if the line is incomplete.
 fn number_line(bytes: &[u8]) -> Option<(Option<i64>, usize)> {
     let end = memchr(b'\r', bytes)?;
     (bytes.len() > end + 1).then(|| (dovetail_base::number::parse_i64(&bytes[..end]), end + 2))

@@ -40,7 +40,7 @@ const fn headers() -> [[u8; 5]; 100] {
     table
 }
 
-/// Bulk strings up to this length are copied with two moves of fixed size.
+/// Bulk strings up to this length take a fast path that copies them in two fixed-size pieces.
 const SHORT_MAX: usize = 32;
 /// The size of a bulk string of [`SHORT_MAX`] bytes with its header and line end, rounded up.
 const SHORT_ROOM: usize = 40;
@@ -147,7 +147,7 @@ impl Reply<'_> {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
-    /// The name of a field in a map. The caller then writes the value.
+    /// Writes the name of a field in a map. The caller then writes the value.
     pub fn field(&mut self, name: &str) -> &mut Self {
         self.bulk(name.as_bytes());
         self
@@ -191,8 +191,8 @@ impl Reply<'_> {
         }
     }
 
-    /// Most elements of collections are short. For these, this extends the buffer by a fixed size, fills it
-    /// and truncates it, which needs neither a loop nor a call of `memcpy`.
+    /// Writes a short bulk string, the common case. Extends the buffer by a fixed size, fills it and truncates it,
+    /// which needs neither a loop nor a call of `memcpy`.
     #[inline]
     fn short_bulk(&mut self, value: &[u8]) {
         let Some(out) = self.buf.room(SHORT_ROOM) else {
@@ -243,7 +243,7 @@ impl Reply<'_> {
         self.raw(b"\r\n");
     }
 
-    /// Null instead of a bulk string.
+    /// Writes a null where a bulk string is expected: `$-1` in RESP2.
     #[inline]
     pub fn null(&mut self) {
         match self.protocol {
@@ -252,7 +252,7 @@ impl Reply<'_> {
         }
     }
 
-    /// Null instead of an array.
+    /// Writes a null where an array is expected: `*-1` in RESP2.
     pub fn null_array(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.raw(b"*-1\r\n"),
@@ -322,7 +322,7 @@ impl Reply<'_> {
         }
     }
 
-    /// A text with a format of three letters. RESP2: a bulk string.
+    /// Writes a verbatim string; `format` has three letters, such as `txt`. RESP2: a bulk string.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
         debug_assert_eq!(format.len(), 3, "a format has three letters");
         match self.protocol {
@@ -363,7 +363,7 @@ impl Reply<'_> {
         }
     }
 
-    /// Replaces the type of the header at `at`. RESP2 keeps the array.
+    /// In RESP3, replaces the type byte of the array header at `at` by `kind`. Does nothing in RESP2.
     fn set_kind(&mut self, at: usize, kind: u8) {
         if self.is_resp3()
             && let Some(byte) = self.buf.tail().get_mut(at)

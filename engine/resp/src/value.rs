@@ -84,7 +84,7 @@ enum Shape {
     Set,
     Map,
     Push,
-    /// Additional information about the next value, which is ignored.
+    /// A RESP3 attribute: metadata about the next value. The reader discards it.
     Attribute,
 }
 
@@ -100,7 +100,7 @@ impl Shape {
     }
 }
 
-/// An incomplete collection.
+/// An array, map or other collection whose elements have not all arrived yet.
 #[derive(Debug)]
 struct Open {
     shape: Shape,
@@ -108,7 +108,7 @@ struct Open {
     items: Vec<Value>,
 }
 
-/// The type of a string whose length was parsed already.
+/// The type of a string with a length prefix: bulk string, bulk error or verbatim string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Text {
     Bulk,
@@ -131,7 +131,7 @@ pub struct ValueReader {
     at: usize,
     /// The number of unread bytes that were already searched for a line end.
     searched: usize,
-    /// The type and length of the string that follows.
+    /// The type and length of the next string, if its header line was parsed but its body was not.
     awaited: Option<(Text, usize)>,
     /// The incomplete collections, the outermost first.
     open: Vec<Open>,
@@ -277,7 +277,7 @@ impl ValueReader {
         let value = match text {
             Text::Bulk => Value::Bulk(body.to_vec()),
             Text::Error => Value::Error(body.to_vec()),
-            // Three letters of format and a colon.
+            // Skip the prefix of a verbatim string, such as `txt:`.
             Text::Verbatim => Value::Bulk(body.get(4..).ok_or(BadReply::Ending)?.to_vec()),
         };
         self.at += whole;

@@ -25,9 +25,9 @@ pub struct FileId(pub u64);
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
-    /// Read an existing file.
+    /// Opens an existing file for reading.
     Read,
-    /// Append to an existing file, and read it.
+    /// Opens an existing file for appending and reading.
     Append,
     /// Create a file, or empty an existing one.
     Create,
@@ -49,9 +49,9 @@ pub enum Sync {
 pub struct FinishedSync {
     /// The file.
     pub file: FileId,
-    /// The length of the file when the sync was requested. All bytes before it are durable.
+    /// The length of the file when the sync was requested. If it has succeeded, all these bytes are durable.
     pub len: u64,
-    /// The error, after which these bytes may be lost.
+    /// Whether the sync has succeeded. After an error, the bytes that were not synced before may be lost.
     pub result: Result<(), SystemError>,
 }
 
@@ -86,15 +86,15 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system. Also when `path` is a folder, a pipe or a device: a read could wait forever.
     fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId>;
-    /// Closes a file. [`Self::take_finished_sync`] still reports a running sync of it.
+    /// Closes a file. If a sync of it is still running, [`Self::take_finished_sync`] reports the result later.
     fn close(&mut self, file: FileId);
     /// The length of the file, in bytes.
     ///
     /// # Errors
     /// Those of the system.
     fn len(&mut self, file: FileId) -> DiskResult<u64>;
-    /// Appends `bytes` or their beginning, and returns how many were written: at least one, unless `bytes`
-    /// is empty.
+    /// Appends `bytes`, or only a prefix of them. Returns how many were written: at least one, unless `bytes` is
+    /// empty.
     ///
     /// # Errors
     /// When nothing was written, for example because the disk is full.
@@ -109,17 +109,17 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system.
     fn truncate(&mut self, file: FileId, len: u64) -> DiskResult<()>;
-    /// Makes everything durable that was written so far, and waits for it.
+    /// Makes all bytes written to the file durable, and blocks until they are.
     ///
     /// # Errors
-    /// When the bytes may be lost. Do not retry; see the rules above.
+    /// When the bytes may be lost. Do not retry: the system may have dropped them already.
     fn sync(&mut self, file: FileId, what: Sync) -> DiskResult<()>;
     /// Starts a sync on a background thread. Each file has one running sync at a time: requests that come
     /// meanwhile are combined into one further sync.
     fn start_sync(&mut self, file: FileId, what: Sync);
-    /// The next finished sync of [`Self::start_sync`], in the order in which they end. The disk wakes the
-    /// event loop for each. Combined requests have one result. For a file that is not open, the sync fails
-    /// at once.
+    /// Takes the result of the next finished [`Self::start_sync`], in the order of completion. The disk wakes the
+    /// event loop for each. Requests that were combined into one sync have one result. For a file that is not open,
+    /// the sync fails at once.
     fn take_finished_sync(&mut self) -> Option<FinishedSync>;
     /// A handle to the same file system that another thread can use. Each handle has its own open files and
     /// its own syncs.
@@ -139,8 +139,8 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system, also when there is no such file.
     fn remove(&mut self, path: &Path) -> DiskResult<()>;
-    /// Whether another process is writing the file, which it has opened with [`Open::Create`]. Disks of a
-    /// single process need not know this.
+    /// Whether another process has opened the file with [`Open::Create`] and is still writing it. An implementation
+    /// that only one process uses may always return false.
     fn is_being_written(&mut self, _path: &Path) -> bool {
         false
     }

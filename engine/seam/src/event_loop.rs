@@ -6,32 +6,32 @@ use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
 use super::poller::{Event, Poller, SystemError};
 
-/// What an event loop begins with.
+/// The state with which an event loop starts.
 #[derive(Debug)]
 pub enum LoopStart<Sockets> {
-    /// No connections.
+    /// The first start: there are no connections yet.
     Fresh,
-    /// All sockets of the previous poller, and its counters.
+    /// A start after a switch of the poller, with all sockets and the counters of the previous one.
     Adopted(Sockets, LoopCounters),
 }
 
 /// Why an event loop has ended.
 #[derive(Debug)]
 pub enum LoopEnd<Sockets> {
-    /// The machine is finished.
+    /// The machine (the program that the loop runs) has ended.
     Finished,
     /// The machine wants to continue with another poller.
     Switch {
         /// The name of that poller.
         to: &'static str,
-        /// All sockets, with the data that waits on them.
+        /// All sockets, with their unread and unsent bytes.
         sockets: Sockets,
         /// The counters so far.
         counters: LoopCounters,
     },
     /// The poller could not be opened; the sockets that it should have adopted are unchanged.
     OpenFailed {
-        /// All sockets, with the data that waits on them.
+        /// All sockets, with their unread and unsent bytes.
         sockets: Sockets,
         /// The counters so far.
         counters: LoopCounters,
@@ -40,14 +40,14 @@ pub enum LoopEnd<Sockets> {
     },
 }
 
-/// How the loop goes on after a turn.
+/// What the event loop does after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnOutcome {
-    /// Another turn.
+    /// The loop runs another turn.
     Again,
-    /// Nothing: the machine is finished.
+    /// The loop ends, because the machine is finished.
     Finished,
-    /// A loop over the poller with this name.
+    /// The loop ends, and a new one starts with the poller of this name.
     Switch(&'static str),
 }
 
@@ -98,7 +98,7 @@ pub fn run_event_loop<P: Poller>(
     }
 }
 
-/// The state of an event loop between two turns. The simulation calls the turns itself.
+/// The state of an event loop between two turns. The simulation uses it to run one turn at a time.
 #[derive(Debug)]
 pub struct EventLoop {
     out: Outbox,
@@ -134,7 +134,8 @@ impl EventLoop {
         if std::mem::take(&mut out.listeners_changed) {
             let lacks_encryption = !P::ENCRYPTS && host.needs_encryption();
             if lacks_encryption || P::HAS_THREADS != out.wants_threads {
-                // Restart the same poller with other layers (TLS, I/O threads). The next loop takes the listeners.
+                // Restart the same poller, to add TLS or to add or remove I/O threads. The next loop takes the new
+                // listeners.
                 return Ok(TurnOutcome::Switch(P::NAME));
             }
             take_listeners(poller, host);
@@ -169,7 +170,8 @@ impl EventLoop {
                 machine.expect(conn);
             }
             if !out.actions.is_empty() {
-                // Apply them before taking the next event, because `fill` and `pause` change that event.
+                // Apply the actions before taking the next event, because `fill` and `pause` change what that event
+                // is.
                 apply_actions(poller, machine, out);
             }
         }
@@ -198,8 +200,8 @@ impl EventLoop {
             .map_or(TurnOutcome::Again, TurnOutcome::Switch))
     }
 
-    /// Carries out the last requests of the machine, before the poller releases its sockets. The next loop takes
-    /// new listeners.
+    /// Applies the machine's last actions before the poller releases its sockets, and returns the counters. New
+    /// listeners are left for the next loop.
     pub fn end<P: Poller>(mut self, poller: &mut P, machine: &mut dyn Machine) -> LoopCounters {
         apply_actions(poller, machine, &mut self.out);
         self.counters.calls = poller.calls().after(self.counters.calls);

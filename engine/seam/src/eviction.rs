@@ -10,25 +10,26 @@
 
 pub use dovetail_memory::{Locator, RadixQueue};
 
-/// How a hit updates the access clock and the mark of a key.
+/// How a hit (a read or write) updates a key's access clock and its mark, the sixteen bits that belong to the
+/// policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Touch {
-    /// A hit sets the clock to the present second.
+    /// A hit sets the key's access clock to the current second.
     Clock,
-    /// A hit sets the clock, and the mark to the fraction of the second, in units of 1/65,536 s.
+    /// A hit sets the key's access clock, and stores the fraction of the second in its mark, in units of 1/65,536 s.
     FineClock,
     /// Like [`Self::FineClock`], but only for writes. A read changes nothing.
     FineClockOfWrites,
-    /// A hit sets the clock, and is counted in the low bits of the mark.
+    /// A hit sets the key's access clock, and increments a counter in the low bits of its mark.
     Count {
-        /// The largest count: all of its bits are ones.
+        /// The maximum of the counter. It also serves as a bit mask, so it must be a power of two minus one.
         most: u16,
     },
     /// A hit sets the clock, and updates the LFU counter of Redis in the low byte of the mark. The counter grows with
     /// a probability that falls as it grows (`lfu-log-factor`), and shrinks with time (`lfu-decay-time`).
     Frequency,
-    /// A hit is counted in the low six bits of the mark, in four steps for each doubling. The clock and the other
-    /// bits keep their values from the insertion of the key.
+    /// A hit updates a logarithmic counter in the low six bits of the key's mark: four more for twice as many hits.
+    /// The clock and the other bits keep the time at which the key was created.
     Age,
 }
 
@@ -37,12 +38,12 @@ pub enum Touch {
 pub struct Resident {
     /// Identifies the key.
     pub key: Locator,
-    /// The mark, as the policy and the hits have written it.
+    /// Sixteen bits of the policy's own data for this key. Hits may update them, too.
     pub mark: u16,
-    /// The time of the last access in units of 1/65,536 s, as precise as [`Touch`] makes it.
+    /// The time of the last access in units of 1/65,536 s. Its precision depends on the policy's [`Touch`].
     pub clock: u64,
-    /// The size of the record in bytes, without further allocations of a large value. Only if
-    /// [`PolicyEntry::weighs`] is set, else 0.
+    /// The size of the key's record in bytes, without the separate allocations of a large value. 0 unless
+    /// [`PolicyEntry::weighs`] is set.
     pub bytes: u32,
 }
 
@@ -52,10 +53,10 @@ pub trait Residents {
     fn now(&self) -> u64;
     /// The number of keys.
     fn count(&self) -> usize;
-    /// The key with this locator; `None` if it was removed or may no longer be chosen. If two keys have the
-    /// same locator, this finds one of them.
+    /// The key with this locator; `None` if it was removed or may no longer be evicted. If two keys have the same
+    /// locator, this finds one of them.
     fn find(&self, key: Locator) -> Option<Resident>;
-    /// Sets the mark of a key, if the key exists.
+    /// Stores sixteen bits of the policy's own data with a key, if the key exists.
     fn set_mark(&mut self, key: Locator, mark: u16);
     /// A random key, nearly uniformly distributed.
     fn sample(&mut self) -> Option<Resident>;
@@ -69,7 +70,7 @@ pub trait Residents {
             visit(resident);
         }
     }
-    /// The key with the nearest deadline; `None` if no key has one, or `steps` is used up.
+    /// The key that expires first; `None` if no key has a deadline, or the work budget `steps` is used up.
     fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident>;
 }
 
@@ -78,30 +79,30 @@ pub trait Residents {
 pub struct Victim {
     /// Identifies the key.
     pub key: Locator,
-    /// Compares the candidates of several databases: the highest rank is evicted.
+    /// The priority for eviction: among the candidates of all databases, the one with the highest rank is evicted.
     pub rank: u64,
 }
 
 /// The result of [`EvictionPolicy::pick`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
-    /// The policy has chosen this key and forgotten it. If the engine does not remove the key, it must add it to the
-    /// policy again.
+    /// The key to evict. The policy no longer tracks it: if the engine keeps the key, it must add it to the policy
+    /// again.
     Victim(Victim),
-    /// No key yet. The next call continues the search.
+    /// The work budget ran out before a key was found. The next call continues the search.
     OutOfSteps,
     /// There are no keys to choose from.
     Nothing,
 }
 
-/// The memory of a policy in bytes, without the marks.
+/// The memory of a policy in bytes, without the sixteen bits that are stored with each key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PolicyMemory {
-    /// For keys in the database.
+    /// The memory for tracking keys that are in the database.
     pub residents: usize,
-    /// For keys that were removed (ghost entries).
+    /// The memory for remembering keys that were removed (ghost entries).
     pub ghosts: usize,
-    /// For the sketch that estimates access frequencies.
+    /// The memory of the sketch that estimates access frequencies.
     pub sketch: usize,
 }
 
@@ -115,9 +116,9 @@ impl PolicyMemory {
 
 /// Chooses the keys to evict. It is `Send` because a background thread frees large policies.
 pub trait EvictionPolicy: Send {
-    /// Adds a key that was inserted or has got its first deadline, and returns its mark. The call can come
-    /// some time later when many keys are new. A new policy gets all existing keys in this way. The same key
-    /// may enter twice. Called only if [`PolicyEntry::enters`] is set.
+    /// Tells the policy about a key that was inserted or has got its first deadline. Returns the key's initial mark.
+    /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for
+    /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
     fn enter(&mut self, _resident: Resident) -> u16 {
         0
     }
@@ -125,8 +126,8 @@ pub trait EvictionPolicy: Send {
     /// Chooses the next key to evict, with about `steps` operations at most.
     fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick;
 
-    /// Drops a part of the data about removed keys, so that its size stays proportional to the number of keys
-    /// in the database. Called after keys have entered, and periodically.
+    /// Drops some of the policy's data about removed keys, so that its memory stays proportional to the number of
+    /// keys in the database. Called after new keys were added, and periodically.
     fn tidy(&mut self, _keys: &mut dyn Residents, _steps: &mut u32) {}
 
     /// The memory that the policy uses.
@@ -171,7 +172,7 @@ pub struct PolicyEntry {
 }
 
 impl PolicyEntry {
-    /// Whether keys need marks with this policy.
+    /// Whether the engine must store a mark (sixteen bits for the policy) with each key.
     #[must_use]
     pub fn marks(&self) -> bool {
         if let Touch::Count { most } = self.touch {

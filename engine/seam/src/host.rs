@@ -79,11 +79,11 @@ pub struct Certificate {
 /// The certificates in use, for INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsCertificates {
-    /// The one that clients see.
+    /// The certificate that this server shows to its clients.
     pub server: Option<Certificate>,
     /// The certificate that this server shows when it connects to other servers, if that is a separate one.
     pub client: Option<Certificate>,
-    /// The certificate of the trusted authority that expires first.
+    /// Of the trusted CA certificates, the one that expires first.
     pub authority: Option<Certificate>,
 }
 
@@ -111,7 +111,7 @@ pub enum Lookup {
 /// The work of a child process. It gets its own disk and returns the reason if it fails.
 pub type Job<'j> = dyn FnMut(&mut dyn Disk, &mut dyn ProgressReporter) -> Result<(), String> + 'j;
 
-/// The connection of a job to the process that has started it.
+/// Lets a job in a child process report to its parent process.
 pub trait ProgressReporter {
     /// Reports how many keys the job has written so far. Cheap enough to call after every few keys.
     fn report_keys(&mut self, keys: u64);
@@ -124,7 +124,7 @@ pub trait ProgressReporter {
     }
     /// Lets the job finish even if the process that has started it is killed. Otherwise both end together.
     fn outlive_parent(&mut self) {}
-    /// Tells the process that the job rewrites the append-only file: a rewrite may run on other processors than a
+    /// Declares that the job rewrites the append-only file, because a rewrite may be pinned to other CPUs than a
     /// snapshot.
     fn begin_rewrite(&mut self) {}
     /// Sends bytes to the parent process, which must have started the job with [`Output::Piped`]. Waits while
@@ -153,7 +153,7 @@ pub struct ChildProgress {
     pub keys: u64,
     /// Memory that the child no longer shares with its parent (copy on write), in bytes: now, and the peak.
     pub cow_bytes: [u64; 2],
-    /// When the child has sent this report, on the clock of [`Now::monotonic`].
+    /// The time at which the child sent this report, on the clock of [`Now::monotonic`].
     pub reported_at: Micros,
 }
 
@@ -187,22 +187,24 @@ pub trait Conversation {
     fn send(&mut self, bytes: &[u8]);
     /// Waits for bytes of the client, and appends them to `input`. Returns false if no more will come.
     fn receive(&mut self, input: &mut Vec<u8>) -> bool;
-    /// Reads both clocks.
+    /// Reads the monotonic clock and the wall clock.
     fn now(&mut self) -> Now;
     /// Ends this process.
     fn end(self: Box<Self>) -> !;
 }
 
-/// In which process [`Host::fork_debug_child`] has returned. It returns in both.
+/// The result of [`Host::fork_debug_child`]. Like `fork`, that call returns in both processes; this tells them
+/// apart.
 pub enum DebugFork {
-    /// In the server.
+    /// This process is the server, the parent of the fork.
     Server {
-        /// How long this process was stopped, in microseconds.
+        /// How long the fork has blocked the server, in microseconds.
         stopped_us: u64,
         /// The process id of the child.
         pid: u32,
     },
-    /// In the child, which must not use connections, files or received bytes of the server, nor return to the event loop.
+    /// This process is the child forked for SCRIPT DEBUG. It must not use the server's connections, files or
+    /// received bytes, nor return to the event loop.
     Child(Box<dyn Conversation>),
 }
 
@@ -218,11 +220,11 @@ impl fmt::Debug for DebugFork {
 /// The output of the process forked for SCRIPT DEBUG, for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DebugOutput {
-    /// Nothing new.
+    /// There is no new output yet.
     Nothing,
-    /// These bytes.
+    /// New output to send to the client.
     Bytes(Vec<u8>),
-    /// Nothing more: the child has ended.
+    /// The child has ended, so no more output will come.
     Ended,
 }
 
@@ -231,39 +233,40 @@ pub enum DebugOutput {
 pub enum AllocatorRequest {
     /// Read a number.
     Number,
-    /// Set a number, and return the one before.
+    /// Set a number, and return its previous value.
     Set(i64),
     /// Read a text.
     Text,
-    /// Do what the name stands for.
+    /// Run the allocator's action of this name, without reading or setting a value.
     Run,
 }
 
 /// The allocator's answer to an [`AllocatorRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AllocatorValue {
-    /// To `Number` and `Set`.
+    /// The answer to a `Number` or `Set` request.
     Number(i64),
-    /// To `Text`.
+    /// The answer to a `Text` request.
     Text(String),
-    /// To `Run`.
+    /// The answer to a `Run` request.
     Done,
 }
 
 /// The services of the process for the engine. Calls are synchronous and short unless stated otherwise.
 pub trait Host {
-    /// Writes one line to the log, if the directive `loglevel` includes its level.
+    /// Writes one line to the server's log, if the directive `loglevel` includes the level of `event`.
     fn log(&mut self, event: LogEvent, line: &str);
-    /// Writes a line to the log, like [`Self::log`]. Structured formats also show some values of the line as members
-    /// of their own.
+    /// Writes a line to the server's log, like [`Self::log`]. Structured formats such as JSON also get the given
+    /// values as separate fields.
     fn log_with(&mut self, event: LogEvent, line: &str, _fields: &[LogField<'_>]) {
         self.log(event, line);
     }
-    /// The state of the sentinel, if the engine serves the clients of one. Only the sentinel's commands know its type.
+    /// The sentinel's state, if this process runs as a sentinel. Only the sentinel's commands know the concrete
+    /// type.
     fn sentinel(&self) -> Option<&dyn std::any::Any> {
         None
     }
-    /// Sets whether the server is a replica. Each line of the log shows this.
+    /// Sets whether the server is a replica. Each line of the server's log shows this role.
     fn set_replica(&mut self, _is_replica: bool) {}
     /// The signals that have arrived since the last call.
     fn take_signals(&mut self) -> Vec<StopSignal>;
@@ -282,7 +285,7 @@ pub trait Host {
     fn max_connections(&self, _name: &str) -> usize {
         usize::MAX
     }
-    /// The endpoint of another server, from an IP address or `localhost`.
+    /// Parses the address of another server, given as an IP address or `localhost`.
     ///
     /// # Errors
     /// For any other name: to resolve it, the event loop would have to wait for a name server.
@@ -316,14 +319,14 @@ pub trait Host {
     /// # Errors
     /// When a value cannot be applied. Nothing has changed then.
     fn reconfigure(&mut self, config: &mut Config) -> Result<(), HostError>;
-    /// Reads the certificates again that `config` names, and uses them for new connections.
+    /// Reloads the certificates that `config` names, and uses them for new connections.
     ///
     /// # Errors
-    /// When they cannot be used. The former ones stay in use.
+    /// When they cannot be used. The old certificates stay in use.
     fn update_certificates(&mut self, _config: &Config) -> Result<(), HostError> {
         Ok(())
     }
-    /// Replaces the configuration file atomically with what `edit` makes of its text.
+    /// Passes the text of the configuration file to `edit`, and replaces the file atomically with the result.
     ///
     /// # Errors
     /// When there is no file, or it cannot be read or written.
@@ -378,8 +381,8 @@ pub trait Host {
     }
     /// Ends the process abnormally: `assert`, `oom`, `panic` or `segfault`, for the subcommands of DEBUG.
     fn crash(&mut self, how: &str);
-    /// Starts the program again in this process, after a pause in which nothing accepts connections. The engine
-    /// does not survive this: the call returns only if it fails, with the reason.
+    /// Restarts the program in this process, after a pause in which nothing accepts connections. On success the call
+    /// never returns; otherwise it returns the reason.
     fn restart(&mut self, _pause: Micros) -> HostError {
         HostError("there is no process to start again".to_owned())
     }
@@ -399,8 +402,8 @@ pub trait Host {
     fn take_child_output(&mut self) -> Option<Vec<u8>> {
         None
     }
-    /// The last progress report of the child and, once, how it has ended. A failure is reported at once. A
-    /// successful end comes only after the engine has taken all data of the child.
+    /// Returns the child's last progress report, and how it has ended, if it has; the end is returned only once. A
+    /// failure is reported at once, a success only after the engine has taken all output of the child.
     fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         (ChildProgress::default(), None)
     }
@@ -414,8 +417,8 @@ pub trait Host {
     fn fork_debug_child(&mut self, _client: ConnId) -> Result<DebugFork, HostError> {
         Err(HostError("there are no child processes here".to_owned()))
     }
-    /// Passes on bytes of `client` to the process forked for its SCRIPT DEBUG. Does not wait: returns how many bytes
-    /// that process has room for.
+    /// Forwards input of `client` to the process forked for its SCRIPT DEBUG. Does not block: returns how many of
+    /// the bytes were taken.
     fn send_to_debug_child(&mut self, _client: ConnId, _bytes: &[u8]) -> usize {
         0
     }
@@ -475,7 +478,7 @@ pub trait Host {
 
 /// The services of the process for the event loop itself.
 pub trait LoopHost<ListenSocket> {
-    /// Reads both clocks.
+    /// Reads the monotonic clock and the wall clock.
     fn now(&mut self) -> Now;
     /// Whether the poller must be able to encrypt connections. The loop asks when listeners or the settings for
     /// TLS have changed.

@@ -14,7 +14,7 @@ use dovetail_resp::ReplyBuf;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectTicket(pub u64);
 
-/// A request of the machine to its poller, except for sending replies.
+/// Something that the machine asks its poller to do. Replies are sent separately.
 #[derive(Debug)]
 pub enum Action {
     /// See [`super::poller::Poller::fill`].
@@ -28,7 +28,7 @@ pub enum Action {
     },
     /// See [`super::poller::Poller::connect`]. The loop answers at once with [`Machine::on_connect_started`].
     Connect {
-        /// Identifies the answer.
+        /// The machine's number for this attempt. `on_connect_started` gets it back.
         ticket: ConnectTicket,
         /// The address to connect to.
         peer: Endpoint,
@@ -48,22 +48,22 @@ pub enum Action {
 /// The requests of the machine to the event loop, and the counters that the loop gives to the machine.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// The loop carries them out in order, before it takes the next event.
+    /// The actions for the poller. The loop carries them out in order, before it takes the next event.
     pub actions: Vec<Action>,
     /// The name of the poller to continue with after this turn.
     pub switch_to: Option<&'static str>,
-    /// The host has new listeners, which the poller must take after this turn. Then the loop also checks whether its
-    /// poller has the needed layers (TLS, I/O threads).
+    /// Set when the host has new listeners for the poller to take after this turn. The loop then also checks whether
+    /// it must restart the poller for TLS or I/O threads.
     pub listeners_changed: bool,
     /// Whether the last [`Action::Options`] asks for I/O threads. The loop itself sets this field.
     pub wants_threads: bool,
     /// The counters of the loop at the last wait.
     pub counters: LoopCounters,
-    /// The load of each thread that receives and sends. Empty with `io-threads 1`.
+    /// The load of each I/O thread. Empty with `io-threads 1`.
     pub thread_loads: Vec<ThreadLoad>,
 }
 
-/// The counters of the event loop. They continue when the poller changes.
+/// The counters of the event loop. They are not reset when the poller changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoopCounters {
     /// How many times the loop has waited.
@@ -74,7 +74,7 @@ pub struct LoopCounters {
     pub calls: CallCounts,
 }
 
-/// A deterministic program: the engine, Sentinel, or the responder that benchmarks measure pollers with.
+/// The deterministic program that an event loop runs: the engine, Sentinel, or the null responder of the benchmarks.
 pub trait Machine {
     /// Called before the first wait and after every switch of the poller, with the name of the poller.
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox);
@@ -83,7 +83,7 @@ pub trait Machine {
     /// Hints that an event of this connection follows soon: the machine may load its state into the processor's
     /// cache.
     fn expect(&self, _conn: ConnId) {}
-    /// Answers an [`Action::Connect`], before the next event: the id of the new connection, or why the
+    /// Reports the result of an [`Action::Connect`], before the next event: the id of the new connection, or why the
     /// attempt could not start. [`Event::Connected`] says later whether the attempt succeeded.
     fn on_connect_started(&mut self, _ticket: ConnectTicket, _result: Result<ConnId, SystemError>) {
     }

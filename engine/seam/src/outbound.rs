@@ -21,7 +21,7 @@ pub struct Target {
     pub tls_host: Option<String>,
 }
 
-/// How far a connection has come.
+/// The progress of opening an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The event loop was asked to connect.
@@ -37,7 +37,7 @@ struct Connection<T> {
     data: T,
     stage: Stage,
     output: ReplyBuf,
-    /// Bytes that the poller has taken and not sent.
+    /// How many bytes the poller has accepted for this connection but not sent yet.
     unsent: usize,
 }
 
@@ -53,7 +53,7 @@ pub struct OutboundConnections<T> {
     last_output: Vec<(ConnId, ReplyBuf)>,
     /// Connections that the event loop could not even begin to open.
     failed: VecDeque<(ConnectTicket, SystemError)>,
-    /// Connections that the machine has forgotten, and that the poller must still close.
+    /// Connections that are no longer in the table, and that the poller must still close.
     unwanted: Vec<(ConnId, Close)>,
 }
 
@@ -71,9 +71,10 @@ impl<T> Default for OutboundConnections<T> {
     }
 }
 
-/// The requests of the machine.
+/// The operations that the machine calls to open, use and close connections.
 impl<T> OutboundConnections<T> {
-    /// No connections. Their tickets begin at `first`, so that two machines on one event loop have different ones.
+    /// An empty table whose tickets begin at `first`, so that two machines on one event loop never use the same
+    /// ticket.
     #[must_use]
     pub fn with_tickets_from(first: ConnectTicket) -> Self {
         Self {
@@ -94,7 +95,8 @@ impl<T> OutboundConnections<T> {
         ticket
     }
 
-    /// Opens a connection inside the process, which has its id already. The machine itself reports its events.
+    /// Adds a connection inside the process, which already has an id. Its events come from the machine, not the
+    /// poller.
     pub fn open_internal(&mut self, data: T, conn: ConnId) -> ConnectTicket {
         let ticket = self.add(data);
         self.on_connect_started(ticket, Ok(conn));
@@ -114,24 +116,24 @@ impl<T> OutboundConnections<T> {
         ticket
     }
 
-    /// The machine's data of a connection.
+    /// The data that the caller has stored with a connection.
     #[must_use]
     pub fn get(&self, ticket: ConnectTicket) -> Option<&T> {
         Some(&self.connections.get(&ticket)?.data)
     }
 
-    /// The machine's data of a connection, to change them.
+    /// The data that the caller has stored with a connection, for changing them.
     pub fn get_mut(&mut self, ticket: ConnectTicket) -> Option<&mut T> {
         Some(&mut self.connections.get_mut(&ticket)?.data)
     }
 
-    /// The number of connections, also of those that are not open yet.
+    /// The number of connections, including those that are not open yet.
     #[must_use]
     pub fn len(&self) -> usize {
         self.connections.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no connections.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.connections.is_empty()
@@ -143,7 +145,7 @@ impl<T> OutboundConnections<T> {
         all.map(|(ticket, connection)| (*ticket, &connection.data))
     }
 
-    /// Whether output can be written now.
+    /// Whether the connection is established, so that output can be written to it.
     #[must_use]
     pub fn is_open(&self, ticket: ConnectTicket) -> bool {
         self.open_conn(ticket).is_some()
@@ -226,13 +228,14 @@ impl<T> OutboundConnections<T> {
         !self.failed.is_empty() || !self.unwanted.is_empty()
     }
 
-    /// Closes connections for which there was no [`Action`] yet. Call it in every turn.
+    /// Adds an [`Action`] to close each removed connection that the poller still has open. Call it in every turn.
     pub fn close_unwanted(&mut self, actions: &mut Vec<Action>) {
         let unwanted = self.unwanted.drain(..);
         actions.extend(unwanted.map(|(conn, how)| Action::Close(conn, how)));
     }
 
-    /// Removes a connection that could not even be attempted. Call it in every turn until it returns `None`.
+    /// Removes and returns a connection whose attempt could not start. Call it in every turn until it returns
+    /// `None`.
     pub fn next_failed(&mut self) -> Option<(ConnectTicket, T, SystemError)> {
         let (ticket, error) = self.failed.pop_front()?;
         debug_assert!(
@@ -298,7 +301,7 @@ impl<T> OutboundConnections<T> {
                     connection.output.is_empty(),
                     "a part of the output would be sent again"
                 );
-                // An idle connection needs no buffer, and a node of a large cluster has a thousand.
+                // Free the buffer: a node of a large cluster has a thousand connections, and idle ones need none.
                 connection.output.clear(0);
             }
         }
@@ -311,7 +314,7 @@ impl<T> OutboundConnections<T> {
 
 /// Handlers for the events of the poller. They return `None` for a connection that is not in this table.
 impl<T> OutboundConnections<T> {
-    /// The connection that the poller calls `conn`.
+    /// The ticket of the connection whose id in the poller is `conn`.
     #[must_use]
     pub fn ticket_of(&self, conn: ConnId) -> Option<ConnectTicket> {
         self.tickets_by_conn.get(&conn).copied()
@@ -341,7 +344,7 @@ impl<T> OutboundConnections<T> {
         }
     }
 
-    /// A connection is open now.
+    /// Marks a connection as established. Returns its ticket and its data.
     pub fn on_open(&mut self, conn: ConnId) -> Option<(ConnectTicket, &mut T)> {
         let ticket = self.ticket_of(conn)?;
         let connection = self.connections.get_mut(&ticket)?;

@@ -36,14 +36,14 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// Longest part of `dbfilename` in the name of an unfinished snapshot.
+/// The most bytes of `dbfilename` that are used in the name of a snapshot's temporary file.
 const STEM_BYTES_MAX: usize = 128;
 
 /// A disk that the engine and its persistence share.
 pub type SharedDisk = Rc<RefCell<dyn Disk>>;
 
-/// The part of the file name `dbfilename` that the names of unfinished snapshots contain. They must not exceed the
-/// 255 bytes that file systems allow.
+/// Shortens `dbfilename` for use in the name of a snapshot's temporary file, which must not exceed the 255 bytes
+/// that file systems allow.
 #[must_use]
 pub fn unfinished_stem(dbfilename: &str) -> &str {
     &dbfilename[..dbfilename.floor_char_boundary(STEM_BYTES_MAX)]
@@ -78,13 +78,13 @@ pub struct Settings {
     pub pid: u32,
     /// The file name of the snapshot in `dir`.
     pub snapshot: String,
-    /// The prefix of the file names of the log.
+    /// The prefix of the names of the append-only files (`appendfilename`).
     pub log: String,
-    /// The folder of the log in `dir`.
+    /// The folder of the append-only files in `dir` (`appenddirname`).
     pub log_folder: String,
     /// When the log is synced.
     pub fsync: Fsync,
-    /// Whether the log is not synced while a snapshot or base file is written.
+    /// Whether the log is not synced while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
     pub no_fsync_on_rewrite: bool,
     /// The format of the log's base file.
     pub base_format: Format,
@@ -108,7 +108,7 @@ pub enum FileRole {
     /// The base of a log: a snapshot, commands, or a snapshot followed by commands. The first bytes tell
     /// whether it begins with a snapshot.
     Base,
-    /// Commands.
+    /// An incremental file of the log: the commands that follow the base file.
     Increment,
 }
 
@@ -130,7 +130,7 @@ pub struct StoredFile {
 pub struct StoredFiles {
     /// The files in the order in which they must be loaded.
     pub files: Vec<StoredFile>,
-    /// Messages for the log of the server.
+    /// Messages for the server's log.
     pub notes: Vec<String>,
 }
 
@@ -141,14 +141,14 @@ pub struct LogEnd {
     pub len: u64,
     /// The checksum in the last checksum line (a "seal") of the file; zero if there is none.
     pub seal: u64,
-    /// Whether the file ends with that checksum line.
+    /// Whether the file ends with a checksum line.
     pub is_sealed: bool,
 }
 
-/// The state of the stored files when the log starts.
+/// Whether the stored files match the dataset in memory when the log starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogStart {
-    /// The engine has loaded them. New records follow after this end.
+    /// The dataset was loaded from the stored files. New records are appended at this end of the last file.
     Loaded(LogEnd),
     /// The files do not contain the present dataset, which is only in memory. They stay unchanged until a new base
     /// file is finished.
@@ -160,7 +160,7 @@ pub enum LogStart {
 pub enum SaveKind {
     /// A snapshot.
     Snapshot,
-    /// The base file of the log. It contains everything that was appended before.
+    /// The base file of the log. It includes all changes that were appended to the log before.
     Base,
 }
 
@@ -186,8 +186,8 @@ pub struct Progress {
     pub released: u64,
     /// Everything before this offset survives a power failure.
     pub durable_offset: u64,
-    /// Whether replies to reads must also wait for `released`: they can show a write that a power failure
-    /// would undo.
+    /// Whether replies to reads must also wait for `released`, because a read could reveal a write that is not
+    /// durable yet.
     pub delays_reads: bool,
     /// Why the log cannot be written now. The server refuses writes with this reason.
     pub failure: Option<LogFailure>,
@@ -209,7 +209,7 @@ pub struct Progress {
     pub delayed_fsyncs: u64,
     /// The longest time that a batch has waited to be written.
     pub longest_write_delay: Micros,
-    /// The longest sync for which replies have waited since the last call.
+    /// The duration of the longest sync that has delayed replies since the last call of `advance`.
     pub slowest_sync: Micros,
 }
 
@@ -262,8 +262,7 @@ pub enum PersistError {
     Missing(PathBuf),
     /// This folder has files of a log but no manifest. The string is the name of one file.
     NoManifest(PathBuf, String),
-    /// The file at this path is shorter than the given number of bytes, which it had when the log moved on to the
-    /// next file.
+    /// The log file at this path is too short: it had this many bytes when the log switched to the next file.
     Truncated(PathBuf, u64),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
@@ -318,9 +317,9 @@ pub type PersistResult<T> = Result<T, PersistError>;
 
 /// Stores the dataset.
 pub trait Persistence: fmt::Debug {
-    /// The name of this implementation in the table.
+    /// The name of this kind of persistence, as in its `PersistenceEntry`.
     fn name(&self) -> &'static str;
-    /// Whether this implementation keeps a log. If so, it needs the records of every turn.
+    /// Whether this implementation writes an append-only log. If so, it needs the records of every turn.
     fn keeps_log(&self) -> bool;
     /// Applies a changed configuration. A log that has begun keeps its folder and file names.
     fn apply(&mut self, settings: &Settings);
@@ -352,8 +351,8 @@ pub trait Persistence: fmt::Debug {
     /// When the files cannot be prepared. The log continues as before. If that becomes known only later,
     /// [`Self::finish_save`] reports it.
     fn begin_save(&mut self, now: Now, purpose: SaveKind) -> PersistResult<Save>;
-    /// Prepares to write the file of `save` in the background, for an engine without a child process. `packer` makes
-    /// the bytes of the file.
+    /// Prepares to write the file of `save` on a background thread, for an engine that does not fork. `packer`
+    /// compresses the data and adds the checksum.
     ///
     /// # Errors
     /// When this kind of persistence cannot do that.
@@ -364,11 +363,11 @@ pub trait Persistence: fmt::Debug {
     ) -> PersistResult<Box<dyn BackgroundSave>> {
         Err(PersistError::NoPersistence)
     }
-    /// Takes over a file that is complete, synced, and renamed to its target. If that is still pending, ask
+    /// Finishes a save whose file is complete, synced, and renamed to its target. If this returns `Pending`, call
     /// [`Self::poll_save`] for the result when the event loop is woken.
     ///
     /// # Errors
-    /// When that fails. The file is removed, and the older files stay valid.
+    /// When the new file cannot be put to use. It is removed, and the older files stay valid.
     fn finish_save(&mut self, now: Now, save: Save) -> Poll<PersistResult<()>>;
     /// The result of the last [`Self::finish_save`], if that was pending. It is returned once.
     ///
@@ -379,8 +378,8 @@ pub trait Persistence: fmt::Debug {
     }
     /// Removes the incomplete file of a save that has not succeeded.
     fn abort_save(&mut self, now: Now, save: Save);
-    /// Notes that a save begun by another instance of [`Persistence`] still runs. Its end is reported to this
-    /// instance.
+    /// Tells this instance that a save begun by another [`Persistence`] is still running. This instance will get the
+    /// call that finishes or aborts it.
     fn note_running_save(&mut self) {}
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
     /// persistence takes over.

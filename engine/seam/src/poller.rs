@@ -42,7 +42,7 @@ pub struct SystemError {
 }
 
 impl SystemError {
-    /// An error that no system call has reported.
+    /// An error that is only a text, because it does not come from a system call.
     #[must_use]
     pub const fn described(what_and_why: &'static str) -> Self {
         Self {
@@ -131,7 +131,7 @@ pub enum Event<'a> {
         /// At least one byte.
         bytes: &'a mut [u8],
     },
-    /// The buffer of a `fill` is full.
+    /// The buffer that was passed to `Poller::fill` is full.
     Filled {
         /// The connection that sent the bytes.
         conn: ConnId,
@@ -144,19 +144,19 @@ pub enum Event<'a> {
         /// The connection.
         conn: ConnId,
     },
-    /// The kernel has sent only a part of a reply, and has reported that too late for `unsent` to count the rest.
+    /// The kernel has sent only a part of a reply. The poller learned this too late to include the rest in `unsent`.
     Stalled {
         /// The connection.
         conn: ConnId,
         /// The unsent rest of the output, in bytes.
         unsent: usize,
     },
-    /// The kernel has taken all output that it had refused before.
+    /// All output that was waiting for room in the socket's buffer has now been passed to the kernel.
     Drained {
         /// The connection.
         conn: ConnId,
     },
-    /// The last event of a connection. Its slot is free from now on.
+    /// The connection is closed. This is its last event; the `slot` of its id may be reused from now on.
     Closed {
         /// The connection.
         conn: ConnId,
@@ -216,7 +216,7 @@ pub struct SocketOptions {
     pub source: Option<IpAddr>,
     /// How many threads may receive and send, including that of the event loop. With 1, the event loop works alone.
     pub io_threads: u32,
-    /// The other threads serve all connections all the time, and not only under load. For tests.
+    /// Whether the I/O threads serve all connections all the time, and not only under load. For tests.
     pub io_threads_always: bool,
 }
 
@@ -243,11 +243,11 @@ pub struct CallCounts {
     pub sqes: u64,
     /// Completion queue entries of `io_uring`.
     pub cqes: u64,
-    /// How many other threads receive and send for the event loop at the moment.
+    /// How many I/O threads currently receive and send for the event loop.
     pub io_threads: u32,
-    /// Events with input that came from such threads.
+    /// Events with input that came from I/O threads.
     pub threaded_events: u64,
-    /// Replies that such threads were given.
+    /// Replies that were passed to I/O threads.
     pub threaded_replies: u64,
 }
 
@@ -266,16 +266,16 @@ impl CallCounts {
     }
 }
 
-/// The load of a thread that receives and sends.
+/// The load of one I/O thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadLoad {
-    /// The connections that it serves.
+    /// How many connections the thread serves.
     pub connections: usize,
     /// Events with input that came from this thread.
     pub reads: u64,
-    /// Replies that it was given.
+    /// How many replies were passed to this thread.
     pub writes: u64,
-    /// How much of the last second it has used a processor, in percent.
+    /// The CPU use of the thread in the last second, in percent.
     pub busy_percent: u8,
 }
 
@@ -346,8 +346,8 @@ pub trait Poller: Sized {
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError>;
     /// The next event, valid until the next call; `None` ends the turn.
     fn next(&mut self) -> Option<Event<'_>>;
-    /// A connection whose events follow soon, if the poller knows one. After each event, the loop calls this until
-    /// it returns `None`, and tells the machine.
+    /// A hint for prefetching: a connection whose events follow soon, if the poller knows one. After each event, the
+    /// loop calls this until it returns `None`, and passes the hints to the machine.
     #[inline]
     fn coming(&mut self) -> Option<ConnId> {
         None
@@ -355,18 +355,17 @@ pub trait Poller: Sized {
     /// Takes the whole reply without a copy and leaves the buffer empty. Call it at most once for each
     /// connection in a turn.
     fn send(&mut self, conn: ConnId, reply: &mut ReplyBuf);
-    /// The bytes of earlier replies that the kernel has refused so far; [`Event::Drained`] reports when they
-    /// have been sent. Output that `io_uring` has queued and not yet tried does not count. The answer is
-    /// valid until the next `send` or `wait`.
+    /// How many bytes of earlier replies still wait because the kernel had no room; [`Event::Drained`] reports when
+    /// they are sent. Output that `io_uring` has queued and not yet tried does not count. The answer is valid until
+    /// the next `send` or `wait`.
     fn unsent(&self, conn: ConnId) -> usize;
     /// Receives directly into `buffer` until its length is `wanted`, so that only the kernel copies a large
     /// value. There is no `Received` for `conn` before [`Event::Filled`].
     fn fill(&mut self, conn: ConnId, buffer: Vec<u8>, wanted: usize);
     /// Stops or resumes reading.
     fn pause(&mut self, conn: ConnId, reading: Reading);
-    /// Closes the connection. A graceful close also sends what `send` takes later in the same turn.
-    /// [`Event::Closed`] follows when the kernel no longer uses the socket. A second call with `Now` ends a
-    /// graceful close at once.
+    /// Closes the connection; [`Event::Closed`] follows when the kernel no longer uses the socket. A graceful close
+    /// also sends replies that are passed to `send` later in the same turn. A second call with `Now` cuts it short.
     fn close(&mut self, conn: ConnId, how: Close);
     /// How many connections are open, including those that are being opened or closed. Only the TLS layer uses this,
     /// to make room by ending unfinished handshakes; it ends none if the answer is 0.

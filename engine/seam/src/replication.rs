@@ -40,18 +40,18 @@ pub struct ChangeBatch<'a> {
 /// A position in the replication stream between two changes: it is outside of commands and transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Boundary {
-    /// Bytes of the stream before it.
+    /// The number of bytes in the stream before this position.
     pub offset: u64,
-    /// The database that is selected there.
+    /// The database that is selected at this position of the stream.
     pub db: DbIndex,
 }
 
-/// A way by which changes travel to other servers.
+/// A transport that carries this server's changes to other servers.
 pub trait ReplicationLink: fmt::Debug {
     /// The name for messages.
     fn name(&self) -> &'static str;
-    /// Whether changes are sent. If nothing needs them, the engine does not record them. A link that is added
-    /// through the parts of the engine must always give the same answer.
+    /// Whether the link wants changes. If nothing wants them, the engine does not record them. Only the built-in
+    /// link for `PSYNC` may change its answer; an added link must not.
     fn is_active(&self) -> bool;
     /// Sends changes. The engine calls it after it has executed them, and before their clients get replies.
     /// This call must not wait for the network.
@@ -59,12 +59,13 @@ pub trait ReplicationLink: fmt::Debug {
     /// Tells the link this server's role, which decides what the link may ask for. Called when the dataset is
     /// loaded, and after each change of the role.
     fn set_role(&mut self, _role: LinkRole) {}
-    /// The next connection on which the link asks for the changes of this server, as a replica. The link wakes the event
-    /// loop when there is one.
+    /// The next connection on which the link acts as a replica and asks for this server's changes. The link wakes
+    /// the event loop when there is one.
     fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
         None
     }
-    /// Opens a connection on which the link answers as a primary. `None`: the link brings no changes.
+    /// Opens a connection on which the link acts as this server's primary. `None` if the link cannot deliver
+    /// changes.
     fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
         None
     }
@@ -72,7 +73,7 @@ pub trait ReplicationLink: fmt::Debug {
     fn status(&self) -> Option<LinkStatus> {
         None
     }
-    /// The next line for the log.
+    /// Takes the link's next message for the server's log.
     fn take_notice(&mut self) -> Option<LinkNotice> {
         None
     }
@@ -81,24 +82,24 @@ pub trait ReplicationLink: fmt::Debug {
 /// The role of this server, as far as it concerns a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkRole {
-    /// The server gives no changes, because it is a replica or is loading its data.
+    /// The server has no changes for the link, because it is a replica or is loading its data.
     Replica,
-    /// The server gives its changes to the link.
+    /// The server is a primary, and passes its changes to the link.
     Primary,
     /// The server is a primary that may have lost data since its last write to the link. The link first compares the
     /// server's data with its own.
     ReturnedPrimary,
 }
 
-/// The address under which a replica follows a link: `replicaof replication-log 0`.
+/// The host name that makes a replica follow a link instead of a server: `replicaof replication-log 0`.
 pub const LINK_HOST: &str = "replication-log";
 
 /// A connection between the engine and a link in the same process. Dropping it closes it.
 pub trait LinkConnection: fmt::Debug {
     /// The next event. The link wakes the event loop when there is one.
     fn next_event(&mut self) -> Option<LinkEvent>;
-    /// Takes bytes of the engine. It must not wait for the network. `boundary` is their end, if that is known to be between
-    /// two changes.
+    /// Passes output of the engine to the link. It must not wait for the network. `boundary` is the stream position
+    /// at the end of `output`, if that is known to be between two changes.
     fn send(&mut self, output: &ReplyBuf, boundary: Option<Boundary>);
     /// How many of the sent bytes the link may need again. The engine keeps them in its backlog, and sends little
     /// more until the number falls.
@@ -108,9 +109,9 @@ pub trait LinkConnection: fmt::Debug {
 /// An event of a connection with a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// The link has sent at least one byte.
+    /// Bytes from the link to the engine; never empty.
     Received(Vec<u8>),
-    /// There are no changes, but the other servers can be reached.
+    /// A heartbeat: the link has no changes to deliver, but can still reach the other servers.
     Alive,
     /// The link has closed the connection. This is the last event.
     Closed,
@@ -128,11 +129,11 @@ pub struct LinkStatus {
 }
 
 impl LinkStatus {
-    /// The state of a link that does not take the changes of this server until an operator has decided something.
+    /// The `state` of a link that refuses this server's changes until an operator intervenes.
     pub const REFUSED: &'static str = "refused";
 }
 
-/// A line for the log.
+/// A message of a link for the server's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkNotice {
     /// Whether this needs the attention of an operator.
@@ -164,7 +165,7 @@ pub struct AckPolicyEntry {
     pub open: fn(copies: u32) -> Box<dyn AckPolicy>,
 }
 
-/// Sends every reply at once, without acknowledgements.
+/// The policy of asynchronous replication: replies never wait for replicas.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asynchronous;
 

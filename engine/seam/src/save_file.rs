@@ -1,7 +1,7 @@
-//! How the file of a snapshot is written: in pieces, with syncs, under a temporary name until it is complete.
+//! Writes the file of a snapshot: in pieces, with syncs, under a temporary name until it is complete.
 //!
-//! A child process, the server itself or a thread of the disk uses this. An older file stays whole until the new one
-//! replaces it.
+//! This runs in a child process, in the server itself or on a background thread. An older file stays intact until
+//! the new one replaces it.
 
 use super::disk::{Disk, DiskResult, FileId, Open, Sync};
 use super::persistence::Save;
@@ -54,11 +54,12 @@ impl SaveFile {
         Ok(())
     }
 
-    /// Syncs and closes the file, and gives it its final name. `written`: whether everything was written. Returns the
-    /// length.
+    /// Syncs and closes the file, renames it to its target, and returns its length. `written` is the result of the
+    /// writes.
     ///
     /// # Errors
-    /// That of `written`, or those of the disk. The temporary file is removed then, and an older target stays as it was.
+    /// The error in `written`, or those of the disk. The temporary file is removed then, and an older target stays
+    /// as it was.
     pub fn complete(
         self,
         disk: &mut dyn Disk,
@@ -80,13 +81,13 @@ impl SaveFile {
     }
 }
 
-/// The usual size of a piece.
+/// The usual size of one buffer in `Pieces`, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
 /// [`Pieces::append_all`] copies pieces shorter than this, so that they do not each hold the memory of a full piece.
 const COPIED_BYTES: usize = PIECE_BYTES / 4;
 
-/// Encoded data of a snapshot that wait for the disk or for replicas. They are in pieces, because a long buffer that
-/// grows would be copied again and again, while clients wait.
+/// Encoded data of a snapshot that wait for the disk or for replicas. They are split into several buffers (pieces),
+/// because one growing buffer would be copied again and again while clients wait.
 #[derive(Debug, Default)]
 pub struct Pieces {
     pieces: VecDeque<Vec<u8>>,
@@ -94,7 +95,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Appends `bytes`, perhaps to a new piece.
+    /// Appends `bytes` to the last piece, or to a new one if they do not fit.
     pub fn append(&mut self, bytes: &[u8]) {
         let has_room = |piece: &Vec<u8>| piece.len() + bytes.len() <= piece.capacity();
         if !self.pieces.back().is_some_and(has_room) {
@@ -104,7 +105,7 @@ impl Pieces {
         self.append_to_last(bytes);
     }
 
-    /// Appends `bytes` to the same piece as the bytes before them.
+    /// Appends `bytes` to the last piece, even if it must grow.
     pub fn append_to_last(&mut self, bytes: &[u8]) {
         match self.pieces.back_mut() {
             Some(piece) => piece.extend_from_slice(bytes),
@@ -153,7 +154,7 @@ impl Pieces {
     }
 }
 
-/// A string that may be compressed. It is in one piece with its length.
+/// The location of a string that may be compressed. The string and its encoded length are in the same piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LongText {
     /// The position of the string's encoded length, counted from the beginning of the first piece.
@@ -162,7 +163,7 @@ pub struct LongText {
     pub len: usize,
 }
 
-/// Encoded data without compression.
+/// Encoded data of a snapshot, before compression.
 #[derive(Debug, Default)]
 pub struct RawData {
     /// The data.
@@ -175,9 +176,9 @@ pub struct RawData {
 pub trait Packer: fmt::Debug + Send {
     /// Tells the packer which strings in the next pieces may be compressed.
     fn announce(&mut self, long_texts: &[LongText]);
-    /// Returns the bytes of the file for the next piece.
+    /// Compresses the next piece, and returns the bytes to write to the file.
     fn pack(&mut self, piece: &[u8]) -> &[u8];
-    /// Returns the last bytes of the file.
+    /// Returns the bytes that end the file, after the last piece.
     fn end(&mut self) -> &[u8];
 }
 
@@ -192,15 +193,17 @@ pub enum Part {
 
 /// Writes the file of a [`Save`] in the background, so that the event loop never waits for the disk.
 pub trait BackgroundSave: fmt::Debug {
-    /// Whether the last data were written, so that the next can follow. The event loop is woken when that changes.
+    /// Whether the previous data have been written, so that `write` may be called again. The event loop is woken
+    /// when that changes.
     ///
     /// # Errors
     /// Why the data could not be written. The file is removed then.
     fn is_ready(&mut self) -> DiskResult<bool>;
-    /// Packs and writes `raw`. Call it only when [`Self::is_ready`].
+    /// Compresses and writes `raw`. Call it only when [`Self::is_ready`].
     fn write(&mut self, raw: RawData, part: Part);
     /// Bytes of memory of the data that are being written.
     fn memory(&self) -> usize;
-    /// Ends the writing, and waits until the disk no longer uses the file. The caller removes it.
+    /// Stops writing, and waits until the background thread no longer uses the file. The caller must remove the
+    /// file.
     fn cancel(&mut self);
 }

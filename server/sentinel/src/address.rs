@@ -1,7 +1,7 @@
 //! The address of a server: a hostname or IP address, and a port.
 //!
-//! Invariant: a host has neither spaces nor commas, so that it fits into a line of the configuration
-//! file, into a hello and into a command.
+//! Invariant: a host has neither spaces nor commas, because those separate the fields of the configuration file, of
+//! hello messages and of commands.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,7 +81,7 @@ pub(crate) fn read_host(word: &[u8]) -> Option<String> {
 pub(crate) struct HostCache(BTreeMap<String, IpAddr>);
 
 impl HostCache {
-    /// The IP address of `host`: itself, or the last result of resolving it.
+    /// The IP address of `host`: `host` itself if it is an IP address, or else the cached result of resolving it.
     pub(crate) fn ip(&self, host: &str) -> Option<IpAddr> {
         host.parse().ok().or_else(|| self.0.get(host).copied())
     }
@@ -97,7 +97,7 @@ impl HostCache {
         };
     }
 
-    /// Whether two addresses are the same server, as far as the resolved hostnames tell.
+    /// Whether two addresses name the same server. Hostnames are compared by their cached IP addresses.
     pub(crate) fn are_same(&self, one: &Address, other: &Address) -> bool {
         let hosts = || match (self.ip(&one.host), self.ip(&other.host)) {
             (Some(one), Some(other)) => one == other,

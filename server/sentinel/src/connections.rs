@@ -13,7 +13,7 @@ use std::net::IpAddr;
 
 /// The largest number of commands without a reply on one connection.
 const PENDING_MAX: usize = 100;
-/// The longest reply that is accepted: INFO of a primary with very many replicas.
+/// The size limit for a reply. It leaves room for the INFO of a primary with very many replicas.
 const REPLY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The purpose of a connection.
@@ -35,7 +35,7 @@ pub(crate) enum PendingRequest {
     Info,
     /// SENTINEL IS-MASTER-DOWN-BY-ADDR about this primary.
     DownReport(PrimaryId),
-    /// The transaction that makes a node a primary or a replica.
+    /// The MULTI/EXEC with REPLICAOF that makes a server a primary or a replica.
     RoleChange,
     /// FAILOVER FENCE with this epoch.
     Fence(u64),
@@ -71,7 +71,7 @@ pub(crate) struct NodeConnection {
 #[derive(Debug)]
 pub(crate) enum ConnectionEvent {
     Reply(PendingRequest, Value),
-    /// A message of a channel, or a value that no command has requested.
+    /// A pub/sub message, or any other value that is not the reply to a pending command.
     Message(Value),
 }
 
@@ -79,14 +79,14 @@ pub(crate) enum ConnectionEvent {
 #[derive(Debug)]
 pub(crate) struct NodeConnections {
     outbound: OutboundConnections<NodeConnection>,
-    /// Requests to the event loop.
+    /// Actions that the event loop has yet to perform on these connections.
     actions: Vec<Action>,
     /// Whether the connections are encrypted.
     uses_tls: bool,
 }
 
 impl NodeConnections {
-    /// No connections yet.
+    /// An empty set of connections.
     pub(crate) fn new(uses_tls: bool) -> Self {
         Self {
             outbound: OutboundConnections::default(),
@@ -95,7 +95,7 @@ impl NodeConnections {
         }
     }
 
-    /// Starts to connect to `peer`, whose name or address in the configuration is `host`.
+    /// Starts to connect to the endpoint `peer`. `host` is its hostname or IP address as configured.
     pub(crate) fn open(
         &mut self,
         (node_id, kind): (NodeId, ConnectionKind),
@@ -171,7 +171,7 @@ impl NodeConnections {
         }
     }
 
-    /// The ticket of a connection of the poller; `None` if the connection is not one of these.
+    /// The ticket for the poller's connection `conn`; `None` if this sentinel did not open that connection.
     pub(crate) fn ticket_of(&self, conn: ConnId) -> Option<ConnectTicket> {
         self.outbound.ticket_of(conn)
     }
@@ -190,7 +190,7 @@ impl NodeConnections {
         while self.outbound.next_failed().is_some() {}
     }
 
-    /// Records that a connection has opened. Returns its node and its purpose, if it is still wanted.
+    /// Records that a connection has opened. Returns its node and its purpose; `None` if it was closed meanwhile.
     pub(crate) fn note_open(
         &mut self,
         conn: ConnId,
@@ -211,7 +211,7 @@ impl NodeConnections {
         self.outbound.send_output(send);
     }
 
-    /// Asserts that tickets and connections of the poller agree.
+    /// Asserts that the tickets and the poller's connection ids map to each other consistently.
     pub(crate) fn check(&self) {
         self.outbound.check();
     }
@@ -247,7 +247,8 @@ impl NodeConnections {
                 Some(request) => ConnectionEvent::Reply(request, value),
                 None => ConnectionEvent::Message(value),
             },
-            // This includes the replies to AUTH, CLIENT SETNAME and SUBSCRIBE, which do not matter.
+            // On a pub/sub connection every value counts as a message, even the replies to AUTH, CLIENT SETNAME and
+            // SUBSCRIBE.
             ConnectionKind::PubSub => ConnectionEvent::Message(value),
         };
         Ok(value.map(to_event).map(|event| (connection.node_id, event)))

@@ -1,4 +1,4 @@
-//! The process, as the engine inside a sentinel sees it. The sentinel's commands reach the watcher through it.
+//! The `Host` for the engine that serves a sentinel's clients. Command handlers reach the `Watcher` through it.
 
 use crate::host::SentinelHost;
 use crate::watcher::Watcher;
@@ -67,7 +67,7 @@ impl Host for EngineHost {
         self.process().draw_secret(bytes)
     }
 
-    // The other calls come from CONFIG, DEBUG and MEMORY, which a sentinel does not have.
+    // Only CONFIG, DEBUG and MEMORY call the methods below, and a sentinel has none of these commands.
 
     fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
         no_config_command()

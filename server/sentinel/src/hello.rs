@@ -9,10 +9,10 @@ use std::fmt;
 
 /// The channel on which sentinels publish their hellos.
 pub(crate) const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
-/// Larger epochs are refused: after the largest possible one there could be no further election.
+/// The highest accepted epoch. It leaves room to count up, so that a bad epoch cannot block all further elections.
 pub(crate) const EPOCH_MAX: u64 = 1 << 62;
 
-/// What a hello says about a primary.
+/// The fields of a hello message that describe a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement<'a> {
     pub(crate) name: &'a str,
@@ -20,7 +20,7 @@ pub(crate) struct Announcement<'a> {
     pub(crate) config_epoch: u64,
 }
 
-/// A hello: its sender, and one primary.
+/// A hello message: it describes the sentinel that sent it, and one primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello<'a> {
     pub(crate) run_id: &'a str,

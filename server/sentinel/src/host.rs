@@ -39,13 +39,13 @@ pub trait SentinelHost: fmt::Debug {
     fn facts(&mut self) -> ProcessStats;
     /// Resolves a hostname without blocking; see [`dovetail_seam::host::Host::look_up`].
     fn look_up(&mut self, name: &str, port: u16) -> Lookup;
-    /// The address of this machine that `peer` would see.
+    /// The local IP address that a connection to `peer` would use.
     fn own_address(&mut self, peer: &Endpoint) -> Option<IpAddr>;
-    /// Replaces the configuration file by `edit` of its contents, atomically. The new file is synced to
-    /// disk when this returns.
+    /// Passes the text of the configuration file to `edit`, and replaces the file by the result, atomically and
+    /// synced to disk.
     ///
     /// # Errors
-    /// Contains the text for the log; the file is unchanged.
+    /// With the text for the server's log; the file is unchanged.
     fn save(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError>;
     /// Reads the file with the users, which `aclfile` names.
     ///
@@ -61,7 +61,7 @@ pub trait SentinelHost: fmt::Debug {
     fn write_acl_file(&mut self, _path: &[u8], _text: &[u8]) -> Result<(), HostError> {
         Err(HostError("there are no files here".to_owned()))
     }
-    /// Fills `bytes` with random bits that nobody can guess, for a password.
+    /// Fills `bytes` with cryptographically secure random bits, for a password.
     ///
     /// # Errors
     /// When there is no source of such bits.

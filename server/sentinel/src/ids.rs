@@ -1,25 +1,25 @@
 //! The ids of watched primaries, replicas and sentinels. Ids are never reused.
 
-/// Names a watched primary, whatever its address is.
+/// Identifies a watched primary. The id stays the same when a failover changes the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PrimaryId(pub(crate) u64);
 
-/// Names a replica.
+/// Identifies a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReplicaId(pub(crate) u64);
 
-/// Names another sentinel.
+/// Identifies another sentinel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PeerId(pub(crate) u64);
 
-/// Names a server within its group.
+/// Identifies the primary or one of the replicas within a `Group`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerId {
     Primary,
     Replica(ReplicaId),
 }
 
-/// Names a watched process.
+/// Identifies a watched process: a primary, a replica or another sentinel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeId {
     Server(PrimaryId, ServerId),

@@ -16,21 +16,22 @@ use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::ConnectTicket;
 
-/// How often a node must be heard of.
+/// The timing for monitoring a node: how often it is polled, and when it counts as down.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
     /// The node counts as down after it has been silent for this long.
     pub(crate) down_after: Micros,
-    /// The time between two INFO; `None` for a sentinel.
+    /// The time between two INFO commands; `None` if the node is a sentinel, which gets no INFO.
     pub(crate) info: Option<Micros>,
 }
 
-/// The state of a watched process. Its owner lends it to other parts for reading only.
+/// The state of a watched primary, replica or sentinel. Only its owner changes it; other modules read it.
 #[derive(Debug)]
 pub(crate) struct Node {
     id: NodeId,
     pub(crate) address: Address,
-    /// The tickets of the latest connections. A ticket stays here after its connection has ended.
+    /// The tickets that identify the latest connections to the node. A ticket stays here after its connection has
+    /// ended.
     command_connection: Option<ConnectTicket>,
     pubsub_connection: Option<ConnectTicket>,
     /// When the last connection attempt began.
@@ -55,15 +56,15 @@ pub(crate) struct Node {
     /// The role that the server last reported, and since when it has that role.
     pub(crate) role: Role,
     pub(crate) role_since: Micros,
-    /// Since when neither the server's primary nor its fence epoch has changed.
+    /// When the server last reported another primary, or another epoch of FAILOVER FENCE.
     pub(crate) unchanged_since: Micros,
     /// Since when this sentinel sees the server as subjectively down (`+sdown`).
     pub(crate) sdown_since: Option<Micros>,
-    /// SCRIPT KILL was sent, because a script keeps the node busy.
+    /// Whether SCRIPT KILL was sent because the node replied BUSY.
     pub(crate) is_script_kill_sent: bool,
-    /// The last reply to PING asks for a password.
+    /// Whether the last reply to PING was an authentication error.
     pub(crate) is_login_refused: bool,
-    /// The server has reported the role of a primary at least once.
+    /// Whether the server has ever reported the role of a primary.
     pub(crate) was_primary: bool,
 }
 
@@ -137,8 +138,8 @@ impl Node {
         !self.awaits_info && self.info_received_at.is_none_or(|at| world.since(at) > age)
     }
 
-    /// Replaces silent connections, opens missing ones, and sends what is due. Returns an event for each connection
-    /// that was silent.
+    /// Reopens connections that are silent or missing, and sends PING and INFO when due. Returns an event for each
+    /// connection that was silent.
     pub(crate) fn keep_contact(
         &mut self,
         periods: Periods,
@@ -156,10 +157,11 @@ impl Node {
             let connection = world.connections.connection(ticket);
             connection.filter(|it| world.since(it.started_at) > world.timers.reconnect_min_age)
         };
-        // This also ends a pending connection attempt, which the system would retry for minutes with growing pauses.
+        // A late reply closes the connection. That also aborts a hanging connect, which the kernel would retry for
+        // minutes.
         let is_reply_late = self.unanswered_for(world).0 > down_after.0 / 2;
         let is_command_silent = is_reply_late && old(self.command_connection).is_some();
-        // Every server receives hellos from this sentinel itself, so messages must keep arriving.
+        // A silent pub/sub connection is broken: at least this sentinel's own hellos must arrive on it.
         let silence_max = world.timers.publish_period.0.saturating_mul(3);
         let is_pubsub_silent = old(self.pubsub_connection)
             .is_some_and(|it| world.since(it.received_at).0 > silence_max);
@@ -248,7 +250,7 @@ impl Node {
         }
     }
 
-    /// Closes the command connection. The next one goes to `address`, without a pause.
+    /// Changes the node's address. Closes the command connection, so that it reconnects to `address` without delay.
     pub(crate) fn move_to(&mut self, address: Address, world: &mut World) {
         (self.address, self.connect_attempted_at) = (address, None);
         self.hang_up(world);
@@ -266,7 +268,7 @@ impl Node {
         }
     }
 
-    /// Sends a command; `false` if the node is not connected or too many replies are missing.
+    /// Sends a command; `false` if the node is not connected or too many replies are pending.
     pub(crate) fn send_command(
         &self,
         request: PendingRequest,
@@ -393,12 +395,12 @@ impl Node {
     }
 }
 
-/// The name of a command at a node, which may have renamed it.
+/// The name under which a node knows `command`, after `sentinel rename-command`.
 fn name_of<'a>(command: &'a str, settings: Option<&'a Settings>) -> &'a str {
     settings.map_or(command, |settings| settings.name_of(command))
 }
 
-/// Updates since when a node is subjectively down. Returns the event if that has changed.
+/// Marks a node as subjectively down or as up again. Returns `+sdown` or `-sdown` if the state has changed.
 pub(crate) fn note_sdown(
     since: &mut Option<Micros>,
     is_down: bool,

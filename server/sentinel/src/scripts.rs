@@ -28,7 +28,7 @@ pub(crate) struct Job {
     pub(crate) runs: u32,
 }
 
-/// All scripts, oldest first.
+/// The scripts that are running or waiting, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
     jobs: VecDeque<Job>,
@@ -127,7 +127,7 @@ impl Scripts {
         let Some(at) = self.jobs.iter().position(has_pid) else {
             return;
         };
-        // Exit code 1 asks for another run. A killed script runs again, too.
+        // Run the script again if it exited with code 1 or was killed by a signal.
         if matches!(end, ScriptEnd::Exit(1) | ScriptEnd::Signal(_)) {
             self.retry_or_drop(at, timers, now);
         } else if let Some(job) = self.jobs.remove(at).filter(|_| code != 0) {

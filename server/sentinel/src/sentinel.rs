@@ -91,15 +91,15 @@ fn network(server: &ServerConfig) -> Network {
     }
 }
 
-/// Keeps only the directives about clients. The others, such as `replicaof` and `appendonly`, have no effect on a
-/// sentinel.
+/// Keeps only the directives about client connections. Others, such as `replicaof` and `appendonly`, have no effect
+/// on a sentinel.
 fn for_clients(server: ServerConfig) -> ServerConfig {
     let mut config = ServerConfig::default();
     let io_threads = config.network.io_threads;
     (config.network, config.tls) = (server.network, server.tls);
     (config.limits, config.security) = (server.limits, server.security);
     config.network.io_threads = io_threads;
-    // The file may rename commands that only servers have.
+    // Ignore `rename-command`: the file may rename commands that a sentinel does not have.
     config.security.rename_command.0.clear();
     // Reserve no connections for operators, because such connections could not run SENTINEL.
     config.limits.maxclients_reserved = 0;
@@ -130,7 +130,8 @@ impl Machine for Sentinel {
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
         self.watcher.borrow_mut().world.set_time(now);
-        // The engine may still run commands. The watcher saves their changes before any reply leaves.
+        // The engine goes first, because it may still run commands. The watcher then saves their changes before any
+        // reply is sent.
         self.engine.end_turn(now, out);
         self.watcher.borrow_mut().finish_turn();
         self.pass_on(out);

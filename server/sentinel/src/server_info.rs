@@ -15,7 +15,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// The name in replies and events.
+    /// The role as replies and events spell it.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Primary => "master",
@@ -24,12 +24,12 @@ impl Role {
     }
 }
 
-/// How many copies must have a write before the primary acknowledges it.
+/// How many servers must have a write before the primary acknowledges it (`replication-mode`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Copies {
-    /// A majority of this many copies of the dataset, including the primary.
+    /// A majority of this many servers, counting the primary.
     Majority(u32),
-    /// All copies.
+    /// The primary and all its replicas.
     All,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct ServerInfo {
     /// The id of the process, new at every start.
     pub(crate) run_id: String,
     pub(crate) role: Option<Role>,
-    /// Whether a primary is handing over to a replica.
+    /// Whether the server is a primary with a FAILOVER command in progress.
     pub(crate) is_handing_over: bool,
     /// The replicas of a primary.
     pub(crate) replicas: Vec<Address>,
@@ -48,21 +48,21 @@ pub(crate) struct ServerInfo {
     pub(crate) is_primary_link_up: bool,
     /// For how long a replica has been disconnected from its primary.
     pub(crate) primary_link_down_for: Option<Micros>,
-    /// Whether the server holds anything: it has keys, a replication offset, or has once been in sync with a primary.
+    /// Whether the server may hold data: it has keys or a replication offset, or it was once in sync with a primary.
     pub(crate) has_data: bool,
     /// Replicas with the lowest number are promoted first; 0 means never.
     pub(crate) priority: u32,
     /// The current replication id, and the previous one.
     pub(crate) replication_ids: [String; 2],
-    /// Up to which offset the data also belong to the previous replication id.
+    /// The offset up to which the server's history is also that of its previous replication id.
     pub(crate) shared_offset: i64,
     /// The replication offset of a replica.
     pub(crate) offset: u64,
     /// Whether sentinels may show the replica to clients.
     pub(crate) is_announced: bool,
-    /// How many copies must have a write; `None` if writes do not wait.
+    /// How many servers must have a write before it is acknowledged; `None` if writes do not wait for replicas.
     pub(crate) copies: Option<Copies>,
-    /// The epoch of the failover for which the server is fenced.
+    /// The epoch of the FAILOVER FENCE that is in force on the server, if there is one.
     pub(crate) fenced_epoch: Option<u64>,
 }
 
@@ -103,7 +103,8 @@ impl ServerInfo {
                 "master_replid2" => {
                     server_info.replication_ids[1] = value.chars().take(64).collect()
                 }
-                // The field names the first offset that is not shared; -1 if there is no previous id.
+                // The value is the first offset after the end of the previous replication id; -1 if there is no
+                // previous id.
                 "second_repl_offset" => {
                     let first = value.parse::<i64>().unwrap_or(0);
                     server_info.shared_offset = first.saturating_sub(1).max(0);

@@ -1,8 +1,8 @@
-//! TILT mode: after a clock has jumped, a sentinel goes on watching but starts no failover for a while,
-//! because the silence of the nodes may be its own fault.
+//! TILT mode: after a clock has jumped, a sentinel goes on watching but starts no failover for a while, because the
+//! nodes may seem silent only because the sentinel itself was stalled.
 //!
-//! All periods use the monotonic clock. The wall clock is compared as well, because the monotonic one
-//! stands still while the machine is suspended.
+//! All periods use the monotonic clock. The wall clock is compared as well, because the monotonic one stands still
+//! while the machine is suspended.
 
 use crate::timers::Timers;
 use dovetail_base::{Micros, Now};
@@ -45,7 +45,7 @@ impl Tilt {
     }
 }
 
-/// Whether either clock has moved by more than `trigger`; the wall clock also backwards.
+/// Whether either clock has advanced by more than `trigger`, or the wall clock has gone back by that much.
 fn has_clock_jumped(before: Now, now: Now, trigger: Micros) -> bool {
     let by_wall = now.unix_us.abs_diff(before.unix_us);
     now.monotonic.minus(before.monotonic).max(Micros(by_wall)) > trigger

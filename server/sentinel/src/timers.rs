@@ -45,9 +45,9 @@ timers! {
     tilt_period: "TILT-PERIOD", 30_000;
     /// Time that a replica may take to follow its new primary.
     reconf_timeout: "SLAVE-RECONF-TIMEOUT", 10_000;
-    /// Minimum age of a connection that is closed because it is silent.
+    /// A silent connection is closed and reopened only if it is at least this old.
     reconnect_min_age: "MIN-LINK-RECONNECT-PERIOD", 15_000;
-    /// Time after which an election has failed.
+    /// An election without a winner fails after this time.
     election_timeout: "ELECTION-TIMEOUT", 10_000;
     /// Time after which a running script is killed.
     script_runtime: "SCRIPT-MAX-RUNTIME", 60_000;

@@ -34,7 +34,7 @@ pub(crate) struct Network {
     pub(crate) password: Vec<u8>,
 }
 
-/// The state that all parts share. It knows none of the watched nodes.
+/// The state that all parts of a sentinel share. It does not contain the watched servers or the other sentinels.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) host: Box<dyn SentinelHost>,
@@ -53,7 +53,7 @@ pub(crate) struct World {
     rng: Rng,
     last_id: u64,
     host_cache: HostCache,
-    /// Channel and text of the events that subscribers have not got yet.
+    /// The events that are not yet published to subscribers, as channel and text.
     messages: Vec<(&'static str, String)>,
 }
 
@@ -155,7 +155,7 @@ impl World {
         self.messages.push((event.name, text));
     }
 
-    /// Channel and text of the events since the last call.
+    /// Takes the events that are not yet published to subscribers, as channel and text.
     pub(crate) fn take_messages(&mut self) -> Vec<(&'static str, String)> {
         std::mem::take(&mut self.messages)
     }
@@ -194,12 +194,12 @@ impl World {
         !address.is_name() || self.options.resolve_hostnames
     }
 
-    /// Whether two addresses are the same server, as far as the resolved hostnames tell.
+    /// Whether two addresses name the same server. Hostnames are compared by their cached IP addresses.
     pub(crate) fn is_same(&self, one: &Address, other: &Address) -> bool {
         self.host_cache.are_same(one, other)
     }
 
-    /// An address as replies, events and hellos name it: with the IP address, or with the hostname if
+    /// The form of `address` for replies, events and hellos. It has the IP address, or the hostname if
     /// `announce-hostnames` is on or the IP address is unknown.
     pub(crate) fn announced(&self, address: &Address) -> Address {
         let host = match self.host_cache.ip(&address.host) {

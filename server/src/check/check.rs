@@ -1,4 +1,4 @@
-//! Detects what a path of the command line refers to, and checks its files.
+//! Detects whether a path on the command line is a snapshot, a log, a manifest or a folder, and checks its files.
 
 use super::folder;
 use super::log::{self, Reading};
@@ -21,11 +21,11 @@ pub(crate) struct CheckOptions {
     pub(crate) top: usize,
     /// Longest allowed argument of a command, in bytes.
     pub(crate) word_bytes: u64,
-    /// Find the offset at which a log can be cut so that it has no commands after this time, in unix seconds.
+    /// A time in unix seconds. If set, find the offset at which to truncate a log to remove all later commands.
     pub(crate) until: Option<i64>,
 }
 
-/// The position of a file in its log.
+/// Whether a file is the last one of a multi-part log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Position {
     Last,
@@ -36,11 +36,11 @@ enum Position {
 pub(crate) enum FileType {
     /// A snapshot. Commands may follow it.
     Snapshot,
-    /// Commands.
+    /// Commands, as in an append-only file.
     Log,
-    /// The list of the files of a log.
+    /// A manifest, which lists the files of a multi-part log.
     Manifest,
-    /// An empty file with the name of a snapshot.
+    /// An empty file whose name says that it should be a snapshot.
     EmptySnapshot,
 }
 
@@ -181,7 +181,7 @@ fn read_file(
     let head = source.head();
     let file_type = match report.role {
         Role::Increment => FileType::Log,
-        // The name matters only if the content is not decisive.
+        // A base file can be a snapshot or commands. Its content decides, or else its name.
         Role::Base => match detect_type(head, &report.path) {
             Some(FileType::Manifest) | None => FileType::Log,
             Some(file_type) => file_type,
@@ -238,8 +238,8 @@ fn check_snapshot(
     )
 }
 
-/// The verdict on a snapshot that could not be read to its end. Unknown contents may be damage, or come from a
-/// newer version. The checksum at the end of the file decides, if the file contains only the snapshot.
+/// The verdict on a snapshot that could not be read to its end. Unknown contents may be damage, or come from a newer
+/// version. If the file contains only the snapshot, its checksum tells which.
 fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, Unreadable> {
     let is_telling = !matches!(
         error.reason,
@@ -268,7 +268,7 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     })
 }
 
-/// The start of a log in a file, and its bytes that were read already.
+/// The offset in a file at which the commands begin, and their first bytes if those were read already.
 #[derive(Debug, Default)]
 struct LogStart {
     at: u64,

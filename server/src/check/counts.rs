@@ -4,19 +4,19 @@ use std::borrow::Borrow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The maximum number of keys of a [`Tally`]; all further ones share one counter.
+/// The maximum number of separate counters in a [`Tally`]; all further names share one counter.
 const ROWS_MAX: usize = 4096;
 
-/// A number of things, and the sum of their bytes.
+/// A number of items, such as keys or commands, and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) number: u64,
-    /// The sum of the bytes of these things in the file.
+    /// The total size of the counted items in the file, in bytes.
     pub(crate) bytes: u64,
 }
 
 impl Count {
-    /// Counts one more.
+    /// Counts one more item of this size.
     #[inline]
     pub(crate) fn add(&mut self, bytes: u64) {
         self.number += 1;
@@ -59,7 +59,7 @@ impl<K: Ord> Tally<K> {
         self.rows.iter()
     }
 
-    /// The shared counter of all further keys.
+    /// The shared counter for all keys that came after the limit on separate counters was reached.
     pub(crate) fn rest(&self) -> Count {
         self.rest
     }

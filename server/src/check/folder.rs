@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// Suffix of all manifests, and prefix of unfinished ones.
+/// The name of every manifest ends with `SUFFIX`. The name of an unfinished one also has a prefix.
 const SUFFIX: &str = ".manifest";
 const TEMPORARY: &str = "temp-";
 /// Largest size of a manifest. A real one is far smaller: one line per file, of at most 1024 bytes.

@@ -44,7 +44,7 @@ convert!(bool, u8, u64, i64, usize => |value| value);
 convert!(&str, &String => |text| Quoted(text));
 convert!(String => |text| Quoted(&text));
 convert!(&std::path::PathBuf => |path| Quoted(&path.to_string_lossy()));
-// Printable ASCII stays; other bytes and the backslash are escaped as in Rust.
+// Converts bytes to a JSON string. Backslashes and bytes that are not printable ASCII are escaped as in Rust.
 convert!(&[u8] => |bytes| Quoted(&bytes.escape_ascii().to_string()));
 
 impl<T: Into<Self>> From<Option<T>> for Json {

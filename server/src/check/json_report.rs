@@ -128,12 +128,12 @@ fn tail(file: &FileReport) -> Option<Json> {
     })
 }
 
-/// A counter, after a first member `name` that says what is counted.
+/// A JSON object with the member `name: value`, which says what is counted, and then the count and the bytes.
 fn count(name: &str, value: impl Into<Json>, count: &Count) -> Json {
     object! { name: value.into(), "count": count.number, "bytes": count.bytes }
 }
 
-/// The counters of a database, after a first member `name`.
+/// A JSON object with the member `name: value`, and then the counters of `database`.
 fn database(name: &str, value: u64, database: &Database) -> Json {
     object! {
         name: value,

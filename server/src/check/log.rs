@@ -28,7 +28,7 @@ pub(crate) struct Largest {
     pub(crate) bytes: u64,
 }
 
-/// The first timestamp after a requested time. The log can be cut before it.
+/// The first timestamp annotation after the time of `--truncate-to-timestamp`. The log can be cut before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Later {
     /// The length of the file without this timestamp and everything after it.
@@ -56,17 +56,17 @@ pub(crate) struct Log {
     pub(crate) time_range: Option<(i64, i64)>,
     /// The first timestamp after the requested time.
     pub(crate) later: Option<Later>,
-    /// Other annotations.
+    /// The number of annotations other than timestamps.
     pub(crate) notes: u64,
-    /// Batches with a valid checksum, and their bytes.
+    /// The number and size of the batches of commands that have a valid checksum.
     pub(crate) seals: Count,
     pub(crate) largest: Largest,
     /// Offset up to which the log is intact.
     pub(crate) whole_to: u64,
 }
 
-/// Complete commands inside an incomplete record. They mean that the record is probably not torn, but has a
-/// damaged length.
+/// Complete commands found inside a record that seems incomplete. They suggest that the record has a damaged length,
+/// and was not cut off by a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EnclosedCommands {
     /// Offset of the incomplete record.
@@ -265,7 +265,8 @@ pub(crate) fn find_enclosed_commands(
     Ok(None)
 }
 
-/// Offsets that look like the start of a record after a line end: `*`, digits, line end, `$`, digit.
+/// The offsets in `bytes` at which a command seems to start: after a line end come `*`, digits, a line end, `$` and
+/// a digit.
 fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
     let ends = bytes.windows(3).enumerate();
     let places = ends.filter_map(|(at, end)| (end == b"\r\n*").then_some(at + 2));

@@ -173,7 +173,7 @@ fn cut_if_allowed(
     if !args.json {
         print(&remark);
     }
-    // `--truncate-to-timestamp` has failed if later commands are still in the log, even if the log is whole.
+    // `--truncate-to-timestamp` has failed if later commands are still in the log, even if the log is intact.
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
     let least = if is_left {
         Status::Unreadable

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-/// Bytes that are read.
+/// How many bytes of the log are read for the preview.
 const LOOKED_AT: usize = 4096;
 /// The maximum number of records that are shown, and of arguments of each.
 const RECORDS_MAX: usize = 4;
@@ -54,14 +54,14 @@ fn first_line(bytes: &[u8]) -> (String, &[u8]) {
     }
 }
 
-/// The start of data that is not a record.
+/// Shows the first bytes of data that is not a record, escaped.
 fn other(bytes: &[u8]) -> String {
     let start = &bytes[..bytes.len().min(OTHER_BYTES)];
     let more = if start.len() < bytes.len() { "..." } else { "" };
     format!("{}{more}", start.escape_ascii())
 }
 
-/// The arguments of a command, as far as they are complete.
+/// Formats the command at the start of `bytes`, even an incomplete one. Returns the text and the bytes after it.
 fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
     let (count, mut rest) = header(bytes, b'*')?;
     let mut words = Vec::new();

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 /// The part of a log that the user wants to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CutRequest {
-    /// A torn tail.
+    /// An incomplete end of the log, as a crash leaves it.
     Tail,
     /// All commands after this time, in unix seconds.
     Later(i64),
@@ -53,11 +53,11 @@ pub(crate) enum Outcome {
 /// Why a file is not truncated.
 #[derive(Debug)]
 pub(crate) enum RepairError {
-    /// A file has other damage than a torn tail.
+    /// A file has damage other than an incomplete end.
     Damage(PathBuf, String),
     /// The file is not the last one of its log. The second path is the manifest.
     NotLast(PathBuf, PathBuf),
-    /// There are no commands.
+    /// The input contains no commands that could be removed.
     NoLog,
     /// The log has no timestamps.
     NoTimes,
@@ -65,7 +65,7 @@ pub(crate) enum RepairError {
     NothingLeft(i64),
     /// The snapshot at the start of the log was written after the requested time.
     BaseLater(PathBuf, i64),
-    /// The damage is probably more than a torn tail.
+    /// The log seems to have an incomplete end, but complete commands inside it suggest other damage.
     Doubtful(EnclosedCommands),
     /// The length of the file changed during the check.
     Changed(PathBuf),
@@ -128,7 +128,7 @@ impl fmt::Display for RepairError {
 
 impl std::error::Error for RepairError {}
 
-/// A truncation that is allowed.
+/// A planned truncation that has passed all safety checks.
 #[derive(Debug)]
 struct Plan<'c> {
     file: &'c FileReport,
@@ -174,7 +174,7 @@ fn damage(file: &FileReport) -> RepairError {
     RepairError::Damage(file.path.clone(), file.verdict.to_string())
 }
 
-/// Fails if one of the files is unreadable, or has other damage than a torn tail.
+/// Fails if one of the files is unreadable, or has damage other than an incomplete end.
 fn refuse_damage(files: &[FileReport]) -> Result<(), RepairError> {
     let is_wrong =
         |file: &&FileReport| matches!(file.verdict, Verdict::Damaged(_) | Verdict::Unreadable(_));
@@ -184,7 +184,7 @@ fn refuse_damage(files: &[FileReport]) -> Result<(), RepairError> {
         .map_or(Ok(()), |file| Err(damage(file)))
 }
 
-/// Plans the removal of a torn tail. It is allowed only if all other files are intact.
+/// Plans the removal of the log's incomplete end. It is allowed only if all other files are intact.
 fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>, RepairError> {
     if checked.status() == Status::Whole {
         return Ok(None);
@@ -260,7 +260,7 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>, RepairEr
     }))
 }
 
-/// Refuses a file that a manifest in its folder lists, unless it is the last one there.
+/// Fails if a manifest in the same folder lists the file at `path` and further files after it.
 fn refuse_before_others(path: &Path) -> Result<(), RepairError> {
     let folder = folder::folder_of(path);
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else {

@@ -8,7 +8,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-/// The overall status, which becomes the exit code. Of several files, the highest status counts.
+/// The overall status, which becomes the exit code. With several files, the highest status wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Status {
     /// Everything can be read.
@@ -76,11 +76,11 @@ pub(crate) enum Damage {
     Snapshot(RdbError),
     /// The commands are damaged.
     Log(LogError),
-    /// The file has a torn tail, and is not the last one of its log.
+    /// The file has an incomplete end, although it is not the last file of its log.
     TornInMiddle(Tail),
     /// The manifest lists the file, but it does not exist.
     Missing,
-    /// The file is empty, and its name is that of a snapshot.
+    /// The file is empty, although its name says that it should be a snapshot.
     Empty,
     /// The manifest is damaged.
     Manifest(ManifestError),
@@ -125,7 +125,7 @@ pub(crate) fn tail_text(tail: Tail) -> String {
 pub(crate) enum Verdict {
     /// The file is intact.
     Whole,
-    /// The file is the last one of a log and has a torn tail, which can be removed.
+    /// The file is the last one of a log and has an incomplete end, which can be removed.
     Torn {
         /// How the log ends.
         tail: Tail,
@@ -135,7 +135,7 @@ pub(crate) enum Verdict {
     Damaged(Damage),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
-    /// The log has a command of a module, with this name.
+    /// The log contains a module's command with this name.
     Module(String),
     /// The file could not be read.
     Unreadable(Unreadable),
@@ -183,11 +183,11 @@ impl fmt::Display for Verdict {
 /// The role of a file in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The file was named directly.
+    /// The file was given on the command line, not found through a manifest.
     Alone,
     /// The manifest lists the file as the base.
     Base,
-    /// The manifest lists the file as an increment.
+    /// The manifest lists the file as an incremental file.
     Increment,
     Manifest,
 }
@@ -225,7 +225,7 @@ pub(crate) struct FileReport {
 }
 
 impl FileReport {
-    /// A report without contents.
+    /// A report with a verdict, but without a snapshot or commands.
     pub(crate) fn new(path: PathBuf, role: Role, verdict: Verdict) -> Self {
         Self {
             path,
@@ -244,7 +244,7 @@ impl FileReport {
 #[derive(Debug)]
 pub(crate) struct Checked {
     pub(crate) path: PathBuf,
-    /// Files that the manifest lists as replaced; they are not loaded.
+    /// Files that the manifest marks as history: a rewrite has replaced them, and they are not loaded.
     pub(crate) history: Vec<String>,
     /// The manifest, if there is one, and then the files in loading order.
     pub(crate) files: Vec<FileReport>,

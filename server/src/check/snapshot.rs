@@ -25,7 +25,7 @@ const MAGIC_BYTES: usize = 9;
 /// Length of the checksum at the end.
 const SUM_BYTES: u64 = 8;
 
-/// A key for the report.
+/// One of the largest keys, as the report shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
     /// The start of the key's name.
@@ -91,7 +91,7 @@ pub(crate) struct Snapshot {
     pub(crate) databases: BTreeMap<u64, Database>,
     /// Sum of all databases.
     pub(crate) total: Database,
-    /// Keys by type byte.
+    /// The number and size of the keys, for each RDB type byte.
     pub(crate) kinds: BTreeMap<u8, Count>,
     /// Keys with an empty collection, which a server does not load.
     pub(crate) skipped: u64,
@@ -119,7 +119,7 @@ impl Snapshot {
     }
 }
 
-/// The name of a type byte, as the command TYPE returns it.
+/// The name that TYPE returns for values with the RDB type byte `kind`.
 pub(crate) const fn type_name(kind: u8) -> &'static str {
     match value_types::kind(kind) {
         Some(kind) => kind.name(),
@@ -155,7 +155,7 @@ pub(crate) fn read(source: SourceFile, top: usize) -> io::Result<Outcome> {
     let head = source.head();
     let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
     let mut counter = Counter::new(magic.to_string(), top);
-    // With batches of one key, damage hides only the damaged key and not the ones before it.
+    // Read one key at a time, so that all keys before a damaged one are counted.
     let mut reader = Reader::new(source, read_options(1));
     let result = loop {
         match reader.next() {
@@ -188,7 +188,7 @@ struct Counter {
     db: u64,
     /// Counters of the current database.
     database: Database,
-    /// Keys by type byte; an array, because this is updated for every key.
+    /// Counters for each RDB type byte; an array, because this is updated for every key.
     kinds: Box<[Count; 256]>,
     /// A large key whose offset is not known yet: the reader reports only where it ends.
     unplaced: Option<(u64, Key)>,
@@ -210,7 +210,7 @@ impl Counter {
         }
     }
 
-    /// Counts an event. Returns whether it was the last.
+    /// Counts one event of the RDB reader. Returns whether the snapshot has ended.
     fn take(&mut self, event: Event<'_>) -> bool {
         match event {
             Event::Keys(batch) => self.keys(batch),
@@ -263,7 +263,7 @@ impl Counter {
         }
     }
 
-    /// Sets the offset of the last large key, which ends at `end`.
+    /// Records the pending large key, now that the offset `end` of its end is known.
     #[inline]
     fn place(&mut self, end: u64) {
         if let Some((bytes, key)) = self.unplaced.take() {

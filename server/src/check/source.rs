@@ -53,13 +53,13 @@ impl SourceFile {
         self.len
     }
 
-    /// The first bytes of the file, without taking them. Valid only before the first read.
+    /// The first bytes of the file, without consuming them. Valid only before the first read.
     pub(crate) fn head(&self) -> &[u8] {
         &self.back
     }
 
-    /// Gives back the last bytes, so that the next read returns them again. All bytes that were given back
-    /// before must have been read.
+    /// Pushes the bytes that were read last back, so that the next read returns them again. Bytes from an earlier
+    /// call must have been read by then.
     pub(crate) fn give_back(&mut self, bytes: Vec<u8>) {
         debug_assert!(
             self.taken == self.back.len(),

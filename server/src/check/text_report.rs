@@ -16,7 +16,7 @@ const LAST_SECOND: i64 = 253_402_300_799;
 const WORD_BYTES: usize = 48;
 /// The maximum number of commands that are listed by name.
 const COMMANDS_SHOWN: usize = 40;
-/// The maximum number of names that are shown of a list.
+/// The maximum number of names that the report shows in one list.
 const NAMES_SHOWN: usize = 20;
 
 /// Appends a line to a string.
@@ -68,7 +68,7 @@ fn describe(out: &mut String, file: &FileReport) {
     out.push('\n');
 }
 
-/// Remarks on the verdict.
+/// Appends the remarks that explain the verdict on `file`.
 fn notes(out: &mut String, file: &FileReport) {
     if file.unused > 0 {
         let unused = grouped(file.unused);
@@ -100,7 +100,7 @@ fn notes(out: &mut String, file: &FileReport) {
     }
 }
 
-/// The reason to suspect other damage than a torn tail.
+/// The text that explains why the damage is probably more than an incomplete end.
 pub(crate) fn enclosed_text(enclosed: &super::log::EnclosedCommands) -> String {
     format!(
         "probably more than a torn tail: the record at byte {} is incomplete, but contains {} from \
@@ -313,7 +313,7 @@ pub(crate) fn shown(text: &Excerpt) -> String {
     word(&text.text, text.len)
 }
 
-/// The first names, and the number of the others.
+/// Joins the first `NAMES_SHOWN` names, and adds "and N more" for the rest.
 fn listed(names: impl ExactSizeIterator<Item = String>) -> String {
     let more = names.len().saturating_sub(NAMES_SHOWN);
     let mut out = names.take(NAMES_SHOWN).collect::<Vec<_>>().join(" ");

@@ -18,7 +18,7 @@ const LOCK_PAUSE: Micros = Micros::from_millis(3);
 /// The minimum size of each of the journal's two record areas. It is enough for about a hundred nodes.
 const PLACE_BYTES_MIN: usize = 32 << 10;
 
-/// The files, which both threads share.
+/// `nodes.conf` and its journal, shared by the two threads that write them.
 #[derive(Debug)]
 pub(super) struct Files {
     journal: Mutex<JournalFile>,
@@ -33,8 +33,8 @@ impl Files {
         }
     }
 
-    /// Writes a version so that a restart reads it. It goes into the journal, or into `nodes.conf` if `is_complete`
-    /// or if the journal cannot be written.
+    /// Saves a version of the cluster state so that it survives a restart. It goes into the journal, or into
+    /// `nodes.conf` if `is_complete` or if the journal cannot be written.
     pub(super) fn save(&self, version: &Version, is_complete: bool) -> Done {
         let mut journal = lock(&self.journal);
         if !is_complete && journal.write(version).is_ok() {
@@ -63,7 +63,7 @@ impl Files {
     /// Writes the journal record which says that `nodes.conf` is up to date.
     ///
     /// # Errors
-    /// When the journal could have its former record after a power failure.
+    /// When a power failure could still bring back the journal's previous record.
     pub(super) fn close(&self, closing: &Version) -> io::Result<()> {
         lock(&self.journal).close(closing)
     }
@@ -88,7 +88,7 @@ pub(super) struct NodeFile {
     path: PathBuf,
     /// The open file, which holds the lock.
     locked: File,
-    /// The last version that this process has written to the file.
+    /// The id of the last version that this process has written to `nodes.conf`.
     present: VersionId,
 }
 
@@ -113,7 +113,7 @@ impl NodeFile {
             let is_locked = match file.try_lock() {
                 Ok(()) => true,
                 Err(TryLockError::WouldBlock) => false,
-                // Some file systems have no locks.
+                // Some file systems do not support locks: continue without one.
                 Err(TryLockError::Error(_)) => true,
             };
             // The former owner of the lock may have replaced the file meanwhile.
@@ -162,17 +162,18 @@ impl NodeFile {
         &self.path
     }
 
-    /// Replaces the file by a new one, which is locked as well, unless it has a later version already.
+    /// Replaces `nodes.conf` by a new, locked file with `version`. Does nothing if it has that version or a later
+    /// one.
     ///
     /// # Errors
-    /// Those of the system. The file may have the new version nevertheless: see `present`.
+    /// When a system call fails. The file may have the new version nevertheless: see `present`.
     fn replace(&mut self, version: &Version) -> io::Result<()> {
         if version.id() <= self.present {
             return Ok(());
         }
         let text = version.text().as_bytes();
         let (file, done) = put(&self.path, text, &mut |file| {
-            // No other process knows the name, so this fails only where there are no locks.
+            // No other process knows the temporary file, so locking fails only on file systems without locks.
             let _ignored = file.try_lock();
         });
         if let Some(file) = file {
@@ -182,7 +183,7 @@ impl NodeFile {
     }
 }
 
-/// The journal of this process. Only the owner of `nodes.conf` opens it.
+/// The journal of `nodes.conf`. Only the process that has locked `nodes.conf` opens it.
 #[derive(Debug)]
 struct JournalFile {
     path: PathBuf,
@@ -227,7 +228,7 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Writes the record which says that `nodes.conf` is up to date, or removes the journal: both mean the same.
+    /// Marks `nodes.conf` as up to date, by writing the record `closing` or else by removing the journal.
     ///
     /// # Errors
     /// When neither is certain to survive a power failure.
@@ -266,7 +267,7 @@ fn put(
     if done.is_ok() || is_at(&file, path).unwrap_or(false) {
         return (Some(file), done);
     }
-    // The first error is the one to report.
+    // Ignore a failed cleanup: the caller needs the original error.
     let _ignored = fs::remove_file(&temporary);
     (None, done)
 }

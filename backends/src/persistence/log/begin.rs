@@ -12,27 +12,27 @@ use dovetail_seam::persistence::{
 };
 use std::path::Path;
 
-/// A log that is not open yet.
+/// Opens or creates the AOF.
 pub(super) struct Opener<'s> {
-    /// The disk handle in which the last increment will be opened.
+    /// The disk handle through which the last incremental file will be opened.
     pub(super) files: Files,
     pub(super) folder: Folder,
     pub(super) settings: &'s Settings,
 }
 
-/// A log whose last increment is open in `files`.
+/// An AOF that has just been opened: its last incremental file is open in `files`.
 pub(super) struct Opened {
     pub(super) files: Files,
     pub(super) folder: Folder,
     pub(super) increment: Increment,
     /// Whether the manifest lists `increment`.
     pub(super) is_listed: bool,
-    /// Size of the files before `increment`.
+    /// The total size of the AOF files that come before `increment`.
     pub(super) earlier_bytes: u64,
 }
 
 impl Opener<'_> {
-    /// The files to load: those of the log, or else the snapshot.
+    /// Returns the files to load at startup: the AOF files, or else the snapshot.
     pub(super) fn find_stored(&mut self) -> PersistResult<StoredFiles> {
         let mut notes = Vec::new();
         self.folder.load()?;
@@ -92,10 +92,10 @@ impl Opener<'_> {
         }
     }
 
-    /// Opens an existing log, to append to its last increment.
+    /// Opens an existing AOF, to append to its last incremental file.
     fn resume(mut self, end: LogEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
         self.folder.make()?;
-        // A killed process may have left data in the page cache only: sync those before appending to them.
+        // Sync the files before appending: a killed process may have left their data only in the page cache.
         for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
             self.files.sync_file(&part.path)?;
         }
@@ -126,7 +126,7 @@ impl Opener<'_> {
         Ok(opened)
     }
 
-    /// Creates the next increment, and adds it to `manifest`.
+    /// Creates the next incremental file, and adds it to `manifest`.
     fn add_increment(&self, manifest: &mut Manifest) -> PersistResult<Increment> {
         let entry = self.folder.next_incr()?;
         let path = self.folder.at(&entry.name);
@@ -135,7 +135,7 @@ impl Opener<'_> {
         Ok(Increment::empty(file, path))
     }
 
-    /// Makes `manifest` durable. Its last file is `increment`.
+    /// Writes `manifest` durably. `increment` is the last file that it lists.
     fn list(
         &mut self,
         manifest: Manifest,
@@ -192,7 +192,7 @@ impl Opener<'_> {
         self.list(manifest, increment, base_len)
     }
 
-    /// Starts a log while the server runs. The stored files stay until the first base is finished.
+    /// Starts an AOF while the server runs. The old files stay until the first rewrite has finished.
     pub(super) fn start_live(mut self) -> PersistResult<Opened> {
         self.folder.load()?;
         self.folder.make()?;
@@ -224,7 +224,7 @@ fn expect_same(loaded: &[StoredFile], stored: &[StoredFile], folder: &Folder) ->
     }
 }
 
-/// The checksum state for appending to a file with this end.
+/// Returns the checksum state with which to continue a file whose end is described by `end`.
 fn sealer(end: LogEnd) -> Sealer {
     if end.len == 0 {
         Sealer::new()

@@ -29,7 +29,7 @@ use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_log::OpenLog;
 use std::task::Poll;
 
-/// The name of the mode whose base files have this format.
+/// The name of the persistence mode (`aof` or `hybrid`) whose base files have this format.
 pub(super) const fn name(base_format: Format) -> &'static str {
     match base_format {
         Format::Commands => "aof",
@@ -37,7 +37,7 @@ pub(super) const fn name(base_format: Format) -> &'static str {
     }
 }
 
-/// Stores a log, and snapshots on request.
+/// The persistence modes `aof` and `hybrid`: they write an AOF, and snapshots on request.
 #[derive(Debug)]
 pub(super) struct Log {
     /// The disk handle of the event loop. The jobs of the open log use other handles.

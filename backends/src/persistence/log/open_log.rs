@@ -23,15 +23,15 @@ use std::task::Poll;
 /// otherwise fill the memory.
 const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// Whether a restart would load the current increment.
+/// Whether the manifest lists the current incremental file, so that a restart would load it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Listing {
-    /// The manifest lists the increment.
+    /// The manifest lists the file.
     Listed,
-    /// The increment is temporary until the next base, because the log was switched on while the server runs.
+    /// The file is temporary until the first rewrite ends, because `appendonly` was switched on at run time.
     NewLog,
-    /// The increment is temporary until the next base, because a sync has failed. The stored log ends at this offset,
-    /// so replies to later changes wait for the base.
+    /// The file is temporary until the next rewrite ends, because a sync has failed. The listed files end at this
+    /// offset, so replies to later changes wait for that rewrite.
     AfterFailedSync(u64),
 }
 
@@ -41,15 +41,15 @@ enum Rewrite {
     None,
     /// The engine or its child process is writing the base.
     Writing,
-    /// The base waits for the job that installs it.
+    /// The base file is written, and waits for the job that adds it to the manifest.
     Written(Save),
     Installing,
-    /// The engine has not asked for this result yet.
+    /// The rewrite has ended with this result, which the engine has not collected yet.
     Ended(PersistResult<()>),
 }
 
-/// The changes made since a rewrite began. They wait until the rotation (the switch to a new increment) has ended,
-/// which decides the file that they go to.
+/// Changes made since a rewrite began. They are held back until the switch to a new incremental file (the rotation)
+/// has ended, because its result decides which file they go to.
 #[derive(Debug, Default)]
 struct HeldChanges {
     records: Vec<u8>,
@@ -61,9 +61,9 @@ struct HeldChanges {
 #[derive(Debug)]
 pub(super) struct OpenLog {
     settings: Settings,
-    /// The time of the last call.
+    /// The time that the engine passed with its latest call.
     now: Now,
-    /// The disk handle in which the current increment is open.
+    /// The disk handle through which the current incremental file is open.
     files: Files,
     writer: Writer,
     syncs: Syncs,
@@ -71,7 +71,7 @@ pub(super) struct OpenLog {
     /// If the log was switched on at run time: the offset where it began. Cleared when its first base is durable.
     durable_limit: Option<u64>,
     released: u64,
-    /// Size of the files before the current increment.
+    /// The total size of the AOF files that come before the current incremental file.
     earlier_bytes: u64,
     /// Size of the log at startup, or after the last rewrite.
     size_after_rewrite: u64,
@@ -80,23 +80,23 @@ pub(super) struct OpenLog {
     /// The jobs that change the folder. Each returns the new state of the folder.
     folder_jobs: Jobs<(Folder, FolderChange)>,
     rewrite: Rewrite,
-    /// One entry for each rotation that has not ended. There are several only if rewrites were aborted.
+    /// The changes held back for each pending switch to a new incremental file. Several only after aborted rewrites.
     rotations: VecDeque<HeldChanges>,
     is_rotating: bool,
-    /// The offset where the last rotation began the current increment, or why that rotation failed.
+    /// The offset at which the current incremental file begins, or the error of the last switch to a new file.
     last_rotation: PersistResult<u64>,
     is_history_removal_due: bool,
 }
 
 impl Drop for OpenLog {
-    /// Waits for the running job, which could otherwise change the folder while the next log begins.
+    /// Waits for the running job: it must not change the AOF folder while the next AOF is opened.
     fn drop(&mut self) {
         self.folder_jobs.wait();
     }
 }
 
 impl OpenLog {
-    /// Continues `opened`. The next change starts at `offset`.
+    /// Starts appending to the AOF `opened`. The next change starts at `offset`.
     pub(super) fn new(opened: Opened, settings: &Settings, offset: u64) -> Self {
         let (listing, durable_limit) = match opened.is_listed {
             true => (Listing::Listed, None),
@@ -159,7 +159,7 @@ impl OpenLog {
         }
         progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
         let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
-        // While writes wait for a job, the end of that job wakes the event loop.
+        // Set no deadline while writes wait for a job: the end of that job wakes the event loop.
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
         progress.next_deadline = deadlines.min().filter(|_| !waits_for_job);
         progress.size = self.total_bytes();
@@ -180,7 +180,7 @@ impl OpenLog {
         self.work(now);
     }
 
-    /// Begins a rewrite, whose base will have all changes so far. Returns the files for that base.
+    /// Begins an AOF rewrite, whose base file will have all changes so far. Returns the file names to write it to.
     pub(super) fn begin_rewrite(&mut self, now: Now) -> PersistResult<Save> {
         self.rewrite = Rewrite::Writing;
         self.rotations.push_back(HeldChanges::default());
@@ -195,7 +195,7 @@ impl OpenLog {
         Ok(self.folder.base_save(&self.settings))
     }
 
-    /// Installs the base of the rewrite. [`Self::poll_rewrite`] has the result.
+    /// Starts installing the finished base file of a rewrite. [`Self::poll_rewrite`] returns the result.
     pub(super) fn finish_rewrite(&mut self, now: Now, base: Save) {
         self.rewrite = Rewrite::Written(base);
         self.work(now);
@@ -212,10 +212,10 @@ impl OpenLog {
         }
     }
 
-    /// Aborts the rewrite. The log continues in the increment that the rewrite has begun.
+    /// Aborts the rewrite. The AOF continues in the incremental file that the rewrite has created.
     pub(super) fn abort_rewrite(&mut self, now: Now) {
         if matches!(self.rewrite, Rewrite::Installing) {
-            // Otherwise a running job could pick up the base of the next rewrite, which has the same name.
+            // Wait for the install job, or it could pick up the next rewrite's base file, which has the same name.
             self.finish_jobs();
         }
         self.rewrite = Rewrite::None;
@@ -293,8 +293,8 @@ impl OpenLog {
         self.syncs.poll(self.now.monotonic, &self.files, path);
     }
 
-    /// When the next sync starts. No sync starts while a rotation is pending, because the rotation syncs the file
-    /// itself.
+    /// The time of the next sync. `None` while a switch to a new incremental file is pending, because that switch
+    /// syncs the file itself.
     fn next_sync(&self) -> Option<Micros> {
         let start = self.syncs.next_start(self.fsync(), self.writer.written());
         start.filter(|_| self.rotations.is_empty())
@@ -309,7 +309,7 @@ impl OpenLog {
             self.start_installation(base.clone());
             return true;
         }
-        // After a failed sync, a power loss may bring back a manifest that needs the replaced files.
+        // Keep the replaced files after a failed sync: a power loss may bring back a manifest that lists them.
         let is_due = std::mem::take(&mut self.is_history_removal_due)
             && !self.folder.manifest().history.is_empty()
             && self.syncs.failure().is_none();
@@ -330,8 +330,8 @@ impl OpenLog {
         });
     }
 
-    /// Starts the oldest rotation, or ends it with an error. Returns false while the changes before it are being
-    /// written.
+    /// Starts the oldest pending switch to a new incremental file, or fails it after a write error. Returns false if
+    /// it must wait because earlier changes are still being written.
     fn start_rotation(&mut self) -> bool {
         if self.writer.has_job() {
             return false;
@@ -382,7 +382,7 @@ impl OpenLog {
         }
     }
 
-    /// Continues in the increment `next`, at `offset`.
+    /// Makes `next` the current incremental file. Its first change starts at `offset`.
     fn switch_file(&mut self, next: NextIncrement, offset: u64) {
         let earlier = self.writer.switch_file(next.increment);
         self.syncs.on_new_file(earlier.path);
@@ -390,14 +390,14 @@ impl OpenLog {
             self.earlier_bytes += earlier.len;
             match next.manifest.map(|manifest| manifest.synced) {
                 None => self.listing = Listing::AfterFailedSync(offset),
-                // A power loss may bring back the old manifest, which does not list the new increment.
+                // The manifest was not synced: a power loss may bring back the old one, without the new file.
                 Some(Err(error)) => self.syncs.fail(error),
                 Some(Ok(())) => {}
             }
         }
     }
 
-    /// Notes how the oldest rotation has ended, and passes on the changes that have waited for it.
+    /// Records the result of the oldest switch to a new file, and gives the changes held back for it to the writer.
     fn end_rotation(&mut self, result: PersistResult<u64>) {
         (self.is_rotating, self.last_rotation) = (false, result);
         if let Some(held) = self.rotations.pop_front()
@@ -414,7 +414,8 @@ impl OpenLog {
         self.listing = Listing::Listed;
         self.earlier_bytes = base.len;
         self.size_after_rewrite = self.total_bytes();
-        // If the manifest is not synced, a power loss may leave either manifest. The files of both still exist.
+        // If this sync has failed, a power loss may leave the old or the new manifest. The files of both still
+        // exist.
         let synced = base.manifest.synced;
         synced.inspect_err(|error| self.syncs.fail(error.clone()))?;
         self.syncs.on_new_base(self.last_rotation.clone()?);
@@ -422,7 +423,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Waits until all jobs have ended, including those that follow from their results.
+    /// Waits until all jobs have ended, including follow-up jobs that start meanwhile.
     fn finish_jobs(&mut self) {
         while self.writer.has_job() || self.folder_jobs.is_running() {
             let have_results = self.writer.wait_for_job() && self.folder_jobs.wait();
@@ -442,7 +443,7 @@ impl OpenLog {
         self.running_snapshots > 0 || !matches!(self.rewrite, Rewrite::None | Rewrite::Ended(_))
     }
 
-    /// Whether the file system may make a write wait. This is ignored under `appendfsync always`: all replies wait
+    /// Whether a write might block because the disk is busy. Never true under `appendfsync always`: all replies wait
     /// for the disk anyway, and handing the write to a thread would cost time.
     fn is_disk_busy(&self) -> bool {
         self.settings.fsync != Fsync::Always

@@ -17,32 +17,32 @@ pub(super) enum FolderChange {
     RemovedHistory,
 }
 
-/// The job that ends the current increment and creates the next one.
+/// The job that closes the current incremental AOF file and creates the next one.
 #[derive(Debug)]
 pub(super) struct Rotation {
-    /// The disk handle in which the increments are open.
+    /// The disk handle through which the incremental files are open.
     pub(super) files: Files,
-    /// The current increment, and its length.
+    /// The current incremental file. `len` is its length.
     pub(super) file: FileId,
     pub(super) len: u64,
-    /// Whether the manifest lists the current increment, and no sync of that file has failed.
+    /// Whether the manifest lists the current incremental file, and no sync of that file has failed.
     pub(super) is_intact: bool,
 }
 
 /// The result of a [`Rotation`].
 #[derive(Debug)]
 pub(super) struct Rotated {
-    /// The result of the sync of the old increment, if there was a sync.
+    /// The result of syncing the old incremental file. `None` if it was not synced.
     pub(super) synced: Option<DiskResult<()>>,
-    /// The new increment. After an error, the log continues in the old one.
+    /// The new incremental file. After an error, the AOF continues in the old one.
     pub(super) next: DiskResult<NextIncrement>,
 }
 
-/// The increment in which the log continues.
+/// The new incremental file in which the AOF continues.
 #[derive(Debug)]
 pub(super) struct NextIncrement {
     pub(super) increment: Increment,
-    /// The manifest that lists the increment. `None` if the increment is temporary.
+    /// The result of writing the manifest that lists the file. `None` if the file is temporary.
     pub(super) manifest: Option<Committed>,
 }
 
@@ -52,7 +52,7 @@ impl Rotation {
         let synced = (self.is_intact).then(|| self.files.sync(self.file, Sync::All));
         let next = match synced {
             Some(Ok(())) => self.list_next(folder),
-            // The stored log may lack its end, and changes after a gap must never be loaded.
+            // The old file may have lost its end. Leave the new file unlisted: no restart may load past a gap.
             Some(Err(_)) | None => {
                 create_temporary_increment(&self.files, folder).map(|increment| NextIncrement {
                     increment,
@@ -66,7 +66,7 @@ impl Rotation {
         Rotated { synced, next }
     }
 
-    /// Creates the next increment, and lists it in the manifest.
+    /// Creates the next incremental file, and lists it in the manifest.
     fn list_next(&self, folder: &mut Folder) -> DiskResult<NextIncrement> {
         let entry = folder.next_incr()?;
         let path = folder.at(&entry.name);
@@ -89,8 +89,8 @@ impl Rotation {
     }
 }
 
-/// Creates an increment that no manifest lists until the next base is installed. It replaces an earlier one, whose
-/// changes will be in that base.
+/// Creates an incremental file that no manifest lists until the next base file is installed. It replaces an earlier
+/// temporary file, whose changes will be in that base file.
 pub(super) fn create_temporary_increment(files: &Files, folder: &Folder) -> DiskResult<Increment> {
     let path = folder.temporary_increment();
     files.discard(&path);

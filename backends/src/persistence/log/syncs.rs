@@ -35,10 +35,10 @@ struct Failure {
     durable: u64,
 }
 
-/// The syncs of the log.
+/// Tracks the syncs of the AOF, and the offset up to which it is durable.
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
-    /// The offset of the last successful sync.
+    /// The offset up to which the last successful sync has covered the changes.
     synced: u64,
     running: Option<RunningSync>,
     failure: Option<Failure>,
@@ -47,7 +47,7 @@ pub(super) struct Syncs {
     /// The earliest start of the next sync under `appendfsync everysec`. The next field is the same for `always`.
     next_everysec: Micros,
     next_always: Micros,
-    /// The longest sync that has ended since [`Self::take_slowest`].
+    /// The duration of the slowest sync since the last call of [`Self::take_slowest`].
     slowest: Micros,
 }
 
@@ -66,7 +66,7 @@ impl Syncs {
         failure.map_or(self.synced, |failure| failure.durable)
     }
 
-    /// Why nothing more becomes durable.
+    /// The error of the failed sync, if any. No later change counts as durable until a rewrite succeeds.
     pub(super) fn failure(&self) -> Option<&DiskError> {
         self.failure.as_ref().map(|failure| &failure.error)
     }
@@ -112,7 +112,7 @@ impl Syncs {
         while self.is_running()
             && let Some(end) = files.take_finished_sync()
         {
-            // Other results belong to files that a base has replaced.
+            // Skip the results for other files: a rewrite has replaced those files.
             let Some(sync) = self.running.take_if(|sync| sync.file == end.file) else {
                 continue;
             };
@@ -134,7 +134,8 @@ impl Syncs {
     /// Notes the result of a blocking sync of the current file, which has all changes before `offset`.
     pub(super) fn on_blocking_sync(&mut self, result: DiskResult<()>, offset: u64) {
         match (result, &mut self.running) {
-            // The running sync must succeed too: the kernel reports lost data to only one of two simultaneous syncs.
+            // Count `offset` as synced only if the background sync succeeds too: the kernel reports lost data to
+            // only one of two simultaneous syncs.
             (Ok(()), Some(sync)) => sync.offset = offset,
             (Ok(()), None) => self.synced = offset,
             (Err(error), _) => {

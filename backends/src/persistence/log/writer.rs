@@ -15,10 +15,10 @@ use std::path::PathBuf;
 const RETRY_AFTER: Micros = Micros::from_millis(100);
 /// A batch that waits this long to be written counts as delayed.
 const LONG_DELAY: Micros = Micros::from_secs(2);
-/// Capacity that a batch keeps after a write.
+/// The maximum capacity that the batch's buffer keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
 
-/// An increment of the log that is open for appending.
+/// An incremental AOF file that is open for appending.
 #[derive(Debug)]
 pub(super) struct Increment {
     pub(super) file: FileId,
@@ -40,7 +40,7 @@ impl Increment {
     }
 }
 
-/// Bytes for the end of the file.
+/// Changes that are appended to the AOF together.
 #[derive(Debug, Default)]
 struct Batch {
     bytes: Vec<u8>,
@@ -48,7 +48,7 @@ struct Batch {
     in_file: usize,
     /// The offset where the last change ends.
     end: u64,
-    /// When the first change came. `None` if there is no change.
+    /// The time at which the first change was added. `None` if the batch has no change.
     since: Option<Micros>,
 }
 
@@ -76,7 +76,7 @@ impl Batch {
 pub(super) struct Writer {
     files: Files,
     increment: Increment,
-    /// The last timestamp annotation in this file, in unix seconds.
+    /// The time in the last timestamp annotation (`aof-timestamp-enabled`) of this file, in unix seconds.
     second: Option<u64>,
     batch: Batch,
     /// When `batch` is to be written. `None` if it has no change.
@@ -91,7 +91,7 @@ pub(super) struct Writer {
 }
 
 impl Drop for Writer {
-    /// Waits for the running job, which could otherwise write while the next log begins.
+    /// Waits for the running job: it must not write while the next AOF is opened.
     fn drop(&mut self) {
         self.jobs.wait();
         self.files.close(self.increment.file);
@@ -136,12 +136,12 @@ impl Writer {
         self.batch.bytes.len() - self.batch.in_file
     }
 
-    /// Whether a job is writing. Calls to the disk would wait for that job.
+    /// Whether a background job is writing a batch. Other calls to the disk would block until it ends.
     pub(super) const fn has_job(&self) -> bool {
         self.jobs.is_running()
     }
 
-    /// The part of the log's progress that concerns writing.
+    /// Returns a `Progress` with only the fields about writing: failure, deadline, and buffered bytes.
     pub(super) fn progress(&self) -> Progress {
         Progress {
             failure: self.failure.clone().map(LogFailure::Write),
@@ -197,7 +197,7 @@ impl Writer {
         }
     }
 
-    /// Gives the batch to a job.
+    /// Starts a background job that writes the batch.
     pub(super) fn start_job(&mut self) {
         (self.write_at, self.job_bytes) = (None, self.waiting_bytes());
         let mut batch = std::mem::take(&mut self.batch);
@@ -246,7 +246,8 @@ impl Writer {
         }
     }
 
-    /// Continues in the empty file `next`. Returns the previous increment, which the caller has closed.
+    /// Switches to the empty file `next`. Returns the previous incremental file, which the caller has closed
+    /// already.
     pub(super) fn switch_file(&mut self, next: Increment) -> Increment {
         debug_assert!(
             self.batch.since.is_none() && !self.has_job(),

@@ -9,7 +9,7 @@ use dovetail_seam::poller::SystemError;
 use std::os::fd::AsFd;
 
 pub(super) fn listener_token(listener: ListenerId) -> u64 {
-    // The generation is the listener's number plus one, because the waker's token has generation 0.
+    // Encode the listener's number plus one as the generation, because generation 0 means the waker.
     ConnId {
         slot: NO_CONN_SLOT,
         generation: listener.number + 1,
@@ -62,7 +62,7 @@ impl<C: Choice> Uring<C> {
             self.ring.count_call();
             match socket::accept(self.sockets.listeners[at].fd.as_fd()) {
                 Ok((fd, _)) => self.add_accepted(listener, fd),
-                // If it is a real failure, the next accept request reports it.
+                // Ignore the error: if it persists, the next accept request of the ring reports it.
                 Err(_) => return,
             }
         }

@@ -8,7 +8,7 @@ use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 
-/// A connection that is limited to one buffer per turn stays limited while each receive brings at least this many
+/// A connection that floods the server is limited to one buffer per turn, as long as each receive has this many
 /// bytes.
 const FLOOD_BYTES: usize = 16 * 1024;
 
@@ -44,7 +44,7 @@ impl<C: Choice> Uring<C> {
         self.record_failure(result);
     }
 
-    /// Cancels the receive into the pool.
+    /// Cancels the connection's request to receive into the shared buffer pool.
     pub(super) fn stop_receiving(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id)
             && conn.requests.is_receiving
@@ -76,7 +76,7 @@ impl<C: Choice> Uring<C> {
         if is_wanted && !conn.has_kept() && !self.is_releasing {
             return Processed::Bytes(id, lease);
         }
-        // The bytes belong to a large value, must follow undelivered bytes, or came after a pause: copy them.
+        // Buffer a copy: the bytes are part of a large value, or earlier input still waits, or reading is paused.
         conn.undelivered.extend_from_slice(self.ring.bytes(&lease));
         self.ring.give_back(lease);
         if let Some(fill) = &mut conn.fill {
@@ -95,7 +95,8 @@ impl<C: Choice> Uring<C> {
         has_kept
     }
 
-    /// Processes the last completion of a receive into the pool. Returns whether the connection needs another one.
+    /// Handles the final completion of a receive into the buffer pool. Returns whether a new receive must be
+    /// started.
     fn after_receiving(&mut self, id: ConnId) -> bool {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return false;
@@ -109,7 +110,7 @@ impl<C: Choice> Uring<C> {
         true
     }
 
-    /// Processes the end of a receive into the pool that brought no bytes.
+    /// Handles a receive into the buffer pool that has completed without bytes.
     pub(super) fn on_receive_end(&mut self, id: ConnId, result: i32) {
         let is_needed = self.after_receiving(id);
         if is_needed && -result == libc::ENOBUFS {
@@ -124,8 +125,8 @@ impl<C: Choice> Uring<C> {
         }
     }
 
-    /// Limits a connection to one buffer per turn for some time. The pool was empty, perhaps because this client
-    /// sends without a pause, and a multishot receive would take all buffers again before other clients get one.
+    /// Limits a connection to one receive buffer per turn for a while. Called when the buffer pool was empty: this
+    /// client may be flooding, and its multishot receive would take all buffers again.
     fn share_pool(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
             conn.small_receives = u8::MAX;
@@ -138,7 +139,7 @@ impl<C: Choice> Uring<C> {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        // If a send has already consumed the error of a reset, the receive sees only the end of the stream.
+        // A reset looks like a normal end of input if a send has already consumed its error. So check for one.
         if unsent(conn) > 0 && !self.is_releasing && poll::is_over(conn.fd.as_fd()) {
             let errno = libc::ECONNRESET;
             return self.fail(id, SystemError { op: "recv", errno });

@@ -95,7 +95,7 @@ impl<S: ReadySource> Readiness<S> {
         self.accept_paused_until = None;
         for at in 0..self.sockets.listeners.len() {
             if self.sockets.listeners[at].is_paused && self.arm_listener(at).is_err() {
-                // The source cannot register the listener yet: try again after a pause.
+                // Registering the listener has failed: try again after another pause.
                 self.sockets.listeners[at].is_paused = true;
                 self.accept_paused_until = Some(now().plus(ACCEPT_PAUSE));
             }

@@ -9,27 +9,27 @@ use dovetail_base::Micros;
 
 /// The length of a window: the time for which the load is measured before a decision.
 const WINDOW: Micros = Micros::from_millis(20);
-/// The number of windows that are ignored after a switch, and the number that are then measured.
+/// After I/O threads start or stop, this many measuring windows are ignored. `COUNTED_WINDOWS` are then measured.
 const SETTLING_WINDOWS: u32 = 1;
 const COUNTED_WINDOWS: u32 = 3;
 /// The event loop counts as busy if it sleeps for less than this percentage of the time.
 const IDLE_PERCENT: u64 = 15;
-/// Threads are kept only if they receive at least this percentage of the bytes that the event loop receives alone.
+/// I/O threads stay on only if the input rate with them is at least this percentage of the rate without them.
 const GAIN_PERCENT: u64 = 110;
-/// The event loop takes over again if the input falls below this percentage of what it has handled alone.
+/// I/O threads are stopped if the input rate falls below this percentage of the rate measured without them.
 const LITTLE_PERCENT: u64 = 60;
-/// The time between two trials. It doubles when a trial changes nothing.
+/// The initial time between two trials of switching I/O threads on or off. It doubles when a trial changes nothing.
 const FIRST_PAUSE: Micros = Micros::from_millis(5_000);
 const LONGEST_PAUSE: Micros = Micros::from_millis(80_000);
 
-/// The threads that serve the connections: that of the event loop, or the I/O threads.
+/// Who serves the connections: the event loop's thread, or the I/O threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Server {
     EventLoop,
     Threads,
 }
 
-/// The work of the event loop's thread since its start.
+/// Running totals that measure the load of the event loop's thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     /// Bytes received from all connections.
@@ -41,9 +41,9 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// An upper bound of the time that the thread has slept since `before`, which is `time` ago. It is the smaller
-    /// of two bounds: the time in the poller (`io_uring` also sends and receives there), and the time off the
-    /// processor (other programs may have taken it).
+    /// An upper bound on how long the thread has slept in the `time` since the measurement `before`. It is the
+    /// smaller of the time in the poller (which includes the I/O of `io_uring`) and the time off the processor
+    /// (which includes preemption).
     fn slept_since(&self, before: &Self, time: u64) -> u64 {
         let busy = self.busy.minus(before.busy).0;
         let waited = self.waited.minus(before.waited).0;
@@ -53,22 +53,23 @@ impl Load {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The best known server works.
+    /// No trial is running: the setup that measured best, with or without I/O threads, is in use.
     Settled,
-    /// The setup that is not the best so far is being tried. The number is the bytes per window of the best setup.
+    /// The other setup (I/O threads on or off) is being tried. The number to beat is the best setup's bytes per
+    /// window.
     Trial(u64),
 }
 
-/// Remembers how much was received with threads and without.
+/// Decides whether to use I/O threads, by comparing the input rates with and without them.
 #[derive(Debug)]
 pub(super) struct Balance {
     best: Server,
     stage: Stage,
-    /// The bytes that the busy event loop has received in a window without threads.
+    /// The bytes per measuring window that the event loop received under full load without I/O threads.
     alone: u64,
     began: Micros,
     at_beginning: Load,
-    /// The number of windows in this stage so far. The next field has the bytes received in the measured ones.
+    /// The number of measuring windows that have ended in the current stage.
     windows: u32,
     sum: u64,
     pause: Micros,
@@ -102,12 +103,12 @@ impl Balance {
         }
     }
 
-    /// Whether the present window is over. Then [`Self::measure`] is due.
+    /// Whether the current measuring window is over, so that the caller must call [`Self::measure`].
     pub(super) fn is_due(&self, now: Micros) -> bool {
         now.minus(self.began) >= WINDOW
     }
 
-    /// Ends a window, and decides again.
+    /// Ends a measuring window, and decides whether the I/O threads should run from now on.
     pub(super) fn measure(&mut self, now: Micros, load: Load) {
         let time = now.minus(self.began).0.max(1);
         // Scale to the length of a window: an idle window may have lasted longer.
@@ -124,7 +125,7 @@ impl Balance {
             (Stage::Settled, Server::Threads)
                 if self.mean() < self.alone * LITTLE_PERCENT / 100 =>
             {
-                // If the load comes back, so do the threads, after a short trial.
+                // The load is low: stop the I/O threads, but allow a new trial as soon as the load returns.
                 (self.best, self.pause, self.next_trial) = (Server::EventLoop, FIRST_PAUSE, now);
                 self.restart();
             }
@@ -141,8 +142,8 @@ impl Balance {
         }
     }
 
-    /// How many bytes the server has received in a window, on average. The first windows do not count, because clients
-    /// slow down while their connections move.
+    /// The average bytes received per measuring window. The first windows after a switch do not count, because
+    /// clients slow down while their connections move between threads.
     fn mean(&self) -> u64 {
         self.sum / u64::from(COUNTED_WINDOWS)
     }

@@ -13,22 +13,23 @@ const KEPT_BYTES: usize = 256 * 1024;
 /// than a new buffer for each.
 const COPIED_BYTES: usize = 2 * 1024;
 
-/// An order of the event loop to an I/O thread, for one of its connections. The ids are those that the machine knows.
+/// An order from the event loop to an I/O thread, about one of its connections. The ids are the engine's ids.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// Serve this connection from now on; with its session, if it is encrypted.
+    /// Serve this connection from now on. An encrypted connection comes with its TLS session.
     Serve(Box<Conn>, Option<Box<Session>>),
-    /// Send the next bytes of [`Orders::copied`], this many.
+    /// Send this many bytes, taken next from [`Orders::copied`].
     Send(ConnId, usize),
     /// Send the next reply of [`Orders::replies`].
     SendWhole(ConnId),
     Pause(ConnId, Reading),
-    /// Stop receiving, and answer with [`Note::Held`]. The event loop has a buffer for the input that follows.
+    /// Stop receiving and confirm with [`Note::Held`], because the event loop wants to pass a buffer for a large
+    /// value.
     Hold(ConnId),
     /// Resume receiving after [`Note::Held`]. If a large value follows, receive it into this buffer.
     GoOn(ConnId, Option<Box<Fill>>),
     Close(ConnId, Close),
-    /// Disconnect a client that has not finished its handshake, to make room for new clients.
+    /// Disconnect a client that has not finished its TLS handshake, to make room for new clients.
     MakeRoom,
 }
 
@@ -40,21 +41,21 @@ pub(super) struct Orders {
     pub(super) copied: Vec<u8>,
     /// All long replies.
     pub(super) replies: Vec<ReplyBuf>,
-    /// The thread must end.
+    /// If set, the thread must end. The value says what happens to its connections.
     pub(super) ending: Option<Ending>,
 }
 
 /// What happens to the connections of a thread that ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The event loop gets them back.
+    /// The thread returns its connections to the event loop.
     Return,
-    /// The thread closes them.
+    /// The thread closes its connections.
     Close,
 }
 
 impl Orders {
-    /// Takes the whole reply, and leaves the buffer empty.
+    /// Adds an order to send `reply` on `conn`. Leaves `reply` empty.
     pub(super) fn send(&mut self, conn: ConnId, reply: &mut ReplyBuf) {
         match reply.as_contiguous() {
             Some(bytes) if bytes.len() <= COPIED_BYTES => {
@@ -99,19 +100,19 @@ impl Batch for Orders {
 /// line that another processor has written.
 #[derive(Debug)]
 pub(super) enum Note {
-    /// The connection has received this many bytes: the next ones of [`Notes::received`].
+    /// The connection has received this many bytes. They come next in [`Notes::received`].
     Received(ConnId, u32),
-    /// The thread receives nothing more from the connection before [`Order::GoOn`].
+    /// The thread has stopped receiving from the connection until it gets [`Order::GoOn`].
     Held(ConnId),
     Stalled(Box<Stalled>),
     Event(Box<PendingEvent>),
-    /// A note that the event loop has processed.
+    /// A placeholder for a report that the event loop has processed already.
     Done,
 }
 
 const _: () = assert!(size_of::<Note>() == 16, "four notes share a cache line");
 
-/// The kernel has refused output: of the first `taken` bytes that the thread was given, `unsent` are not sent yet.
+/// Reports a full send buffer: the thread has got `taken` reply bytes so far, and `unsent` of them still wait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stalled {
     pub(super) conn: ConnId,

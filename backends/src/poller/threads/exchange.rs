@@ -11,21 +11,21 @@ use std::sync::PoisonError;
 
 /// A collection that one thread appends to and another thread takes.
 pub(super) trait Batch: Default {
-    /// Whether there is nothing to tell.
+    /// Whether the batch is empty.
     fn is_empty(&self) -> bool;
-    /// Moves everything of `later` to the end, and leaves it empty.
+    /// Moves all content of `later` to the end of this batch, and leaves `later` empty.
     fn append(&mut self, later: &mut Self);
     /// The bytes of input or replies that the batch holds.
     fn bytes(&self) -> usize;
 }
 
-/// A batch on its way to another thread.
+/// Holds a batch of messages that one thread has sent and another has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox<B> {
     batch: Mutex<B>,
     /// Whether the batch has content. It lets the receiver skip the lock of most empty mailboxes.
     has_some: AtomicBool,
-    /// The receiver has checked the mailbox since the last [`Self::is_left`].
+    /// Whether the receiver has checked the mailbox since the last call of [`Self::is_left`].
     was_seen: AtomicBool,
 }
 
@@ -35,7 +35,7 @@ impl<B: Batch> Mailbox<B> {
         self.batch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds everything of `batch`, and leaves it empty.
+    /// Moves all content of `batch` into the mailbox, and leaves `batch` empty.
     pub(super) fn put(&self, batch: &mut B) {
         self.put_up_to(usize::MAX, batch);
     }
@@ -75,7 +75,8 @@ impl<B: Batch> Mailbox<B> {
         !batch.is_empty()
     }
 
-    /// Whether there is a batch, and the receiver has taken nothing since the last call.
+    /// Whether a batch waits although the receiver has not checked the mailbox since the last call. Detects a hung
+    /// thread.
     pub(super) fn is_left(&self) -> bool {
         !self.was_seen.swap(false, Ordering::Relaxed) && self.has_some.load(Ordering::Relaxed)
     }
@@ -90,7 +91,7 @@ pub(super) struct Sleeper {
 impl Sleeper {
     /// Announces that the thread is about to sleep. The thread must check its mailboxes once more after this.
     pub(super) fn begin_sleep(&self) {
-        // A `store` would do too, but `tests/model` assumes that a `swap` could overwrite it unseen.
+        // A `store` would be correct, but the model checker (`tests/model`) lets a concurrent `swap` miss a `store`.
         self.is_asleep.swap(true, Ordering::Relaxed);
     }
 

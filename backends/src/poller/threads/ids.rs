@@ -1,28 +1,28 @@
-//! The connections of an I/O thread: their ids in the machine and in the poller, and whether input is paused.
+//! The connections of an I/O thread: their ids in the engine and in the poller, and whether input is paused.
 
 use crate::poller::sockets::{PendingEvent, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::Reading;
 
-/// Maps between the connection ids of the machine and those of this thread's poller.
+/// Maps between the connection ids of the engine and those of this thread's poller.
 #[derive(Debug, Default)]
 pub(super) struct ConnIds {
-    /// By the slot of the poller's id.
+    /// The state of each connection, indexed by its slot in this thread's poller.
     served: Vec<Served>,
-    /// Indexed by the slot of the machine's id: the generation of that id, and the poller's id.
+    /// Indexed by the slot of the engine's id: the generation of that id, and the poller's id.
     poller_ids: Vec<(u32, ConnId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Served {
     machine_id: ConnId,
-    /// The bytes of all replies that the poller was given.
+    /// The total bytes of replies that this thread has passed to its poller for the connection.
     taken: u64,
     /// Input is paused until the event loop sends the order to resume.
     is_held: bool,
-    /// Whether the machine wants the input.
+    /// Whether the engine wants the input.
     reading: Reading,
-    /// For this many more receives, the thread expects that another large value may begin.
+    /// A countdown of receives. While it is above 0, the thread expects that another large value may begin.
     large_soon: u8,
 }
 
@@ -73,13 +73,13 @@ impl ConnIds {
         served.taken
     }
 
-    /// Notes that the connection has received `len` bytes. Returns the machine's id, and whether a large value seems
+    /// Notes that the connection has received `len` bytes. Returns the engine's id, and whether a large value seems
     /// to have begun. If so, the thread should stop receiving until the event loop has a buffer for the value.
     pub(super) fn on_received(&mut self, id: ConnId, len: usize) -> (ConnId, bool) {
         let served = &mut self.served[id.index()];
         let is_large = served.large_soon > 0 && len >= SMALL_RECEIVE_BYTES;
-        // Guess only once: after a wrong guess the next would be wrong too, and after a right one the event loop
-        // sends a buffer.
+        // Stop expecting a large value after one guess. If the guess is wrong, the next would be wrong too; if it is
+        // right, the event loop sends a buffer.
         served.large_soon = if is_large {
             0
         } else {
@@ -93,21 +93,21 @@ impl ConnIds {
         self.served[id.index()].large_soon = SMALL_RECEIVES;
     }
 
-    /// Marks the input of a connection as held (paused). Returns the machine's id, or `None` if the input was held
+    /// Marks the input of a connection as held (paused). Returns the engine's id, or `None` if the input was held
     /// already.
     pub(super) fn hold(&mut self, id: ConnId) -> Option<ConnId> {
         let served = &mut self.served[id.index()];
         (!std::mem::replace(&mut served.is_held, true)).then_some(served.machine_id)
     }
 
-    /// Ends the hold on the input of a connection. Returns whether the machine wants that input.
+    /// Clears the pause that `hold` has set. Returns whether the engine wants input from the connection.
     pub(super) fn go_on(&mut self, id: ConnId) -> Reading {
         let served = &mut self.served[id.index()];
         served.is_held = false;
         served.reading
     }
 
-    /// The connections whose input waits.
+    /// The connections whose input is paused until the event loop orders the thread to resume.
     pub(super) fn held(&self) -> Vec<ConnId> {
         let ids = self.poller_ids.iter().map(|(_, id)| *id);
         ids.filter(|id| {
@@ -117,15 +117,15 @@ impl ConnIds {
         .collect()
     }
 
-    /// Notes whether the machine wants the input of a connection. Returns false if the input is held, and must wait in any case.
+    /// Records whether the engine wants input from a connection. Returns false if `hold` keeps it paused anyway.
     pub(super) fn set_reading(&mut self, id: ConnId, reading: Reading) -> bool {
         let served = &mut self.served[id.index()];
         served.reading = reading;
         !served.is_held
     }
 
-    /// Translates the connection id in `event` to the machine's id. Buffered input needs no event, because it stays
-    /// with its connection.
+    /// Translates the connection id in `event` to the engine's id. Drops an event for buffered input, because that
+    /// input stays with its connection.
     pub(super) fn with_machine_id(&self, event: PendingEvent) -> Option<PendingEvent> {
         let mut event = event;
         match &mut event {

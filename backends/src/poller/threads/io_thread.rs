@@ -1,4 +1,4 @@
-//! A thread as the event loop sees it: the orders for the thread, and its reports.
+//! The event loop's side of an I/O thread: it sends orders to the thread, and processes the thread's reports.
 
 use super::SystemPoller;
 use super::batches::{Note, Notes, Order, Orders};
@@ -31,15 +31,15 @@ pub(super) struct IoThread {
     pub(super) thread: Option<Thread>,
     pub(super) waker: Arc<Waker>,
     pub(super) queues: Arc<Queues>,
-    /// For the next hand-over.
+    /// The orders collected in this turn. `hand_over` sends them to the thread.
     pub(super) orders: Orders,
-    /// The thread's batch of reports that the event loop is delivering to the machine.
+    /// The thread's batch of reports that the event loop is delivering to the engine.
     pub(super) notes: Notes,
-    /// The index of the next note for the machine.
+    /// The index in `notes` of the next report to process.
     pub(super) at: usize,
-    /// The index of the next note whose connection has not been prefetched.
+    /// The index in `notes` of the next report whose connection has not been prefetched into the cache.
     ahead: usize,
-    /// The index of the next received byte for the machine.
+    /// The index in `notes.received` of the next byte to deliver to the engine.
     pub(super) from: usize,
     /// How many connections the thread serves.
     pub(super) connections: usize,
@@ -56,19 +56,19 @@ pub(super) struct IoThread {
 /// The event loop's record of a connection that an I/O thread may serve.
 #[derive(Debug, Default)]
 pub(super) struct Place {
-    /// The generation of the connection while a thread serves it.
+    /// The generation of the connection's id while an I/O thread serves it; otherwise `None`.
     pub(super) served: Option<u32>,
-    /// The machine does not know the connection, because the handshake is not complete.
+    /// The engine does not know the connection yet, because its TLS handshake is not complete.
     pub(super) is_unknown: bool,
-    /// The index of the thread.
+    /// The index of the I/O thread that serves the connection.
     pub(super) io_thread: usize,
-    /// The machine gets no more input: the peer has finished, or the machine closes the connection.
+    /// The engine gets no more input: the peer has finished, or the engine closes the connection.
     pub(super) has_input_ended: bool,
     /// Unsent bytes of output, if the kernel has refused some.
     pub(super) unsent: usize,
-    /// The bytes of all replies that the thread was given.
+    /// The total bytes of replies that the event loop has passed to the I/O thread for this connection.
     pub(super) given: u64,
-    /// A large value that the event loop is putting together from what the thread has received.
+    /// A large value that the event loop is assembling from the input that the I/O thread reports.
     pub(super) fill: Option<Box<Fill>>,
 }
 
@@ -142,7 +142,7 @@ impl IoThread {
         }
     }
 
-    /// Takes the next batch. Returns whether there is something to deliver.
+    /// Takes the thread's next batch of reports, once the last one is processed. Returns whether any reports wait.
     pub(super) fn take_notes(&mut self, surely: bool) -> bool {
         if self.at < self.notes.list.len() {
             return true;
@@ -157,7 +157,7 @@ impl IoThread {
             self.calls = self.notes.calls;
         }
         if self.notes.received.len() >= WAITING_BYTES_MAX {
-            // The thread may wait for room.
+            // The I/O thread may be asleep because too much of its input was unread: wake it.
             self.wake();
         }
         has_some
@@ -165,8 +165,8 @@ impl IoThread {
 }
 
 impl Place {
-    /// All unsent bytes of the connection: the `unsent` that the thread has reported after taking `taken` bytes,
-    /// plus the bytes that it was given since.
+    /// The connection's unsent reply bytes. The I/O thread has reported `unsent` when it had got `taken` bytes in
+    /// total; this adds the bytes that were passed to it since.
     pub(super) fn unsent_after(&self, unsent: usize, taken: u64) -> usize {
         unsent + usize::try_from(self.given - taken).unwrap_or(usize::MAX)
     }
@@ -178,17 +178,18 @@ pub(super) fn served(places: &mut [Place], id: ConnId) -> Option<&mut Place> {
     (place.served == Some(id.generation)).then_some(place)
 }
 
-/// The result of processing a note of an I/O thread.
+/// The result of processing one report (`Note`) of an I/O thread.
 pub(super) enum Noted {
     Event(PendingEvent),
-    /// The next bytes of the batch, this many, are input of the connection.
+    /// The connection has input: this many bytes, next in the I/O thread's batch.
     Bytes(ConnId, usize),
-    /// A connection that the machine never knew has ended.
+    /// A connection has ended before the engine learned of it, during its TLS handshake.
     UnknownEnd(ConnId),
 }
 
 impl IoThread {
-    /// The connection of an upcoming note with input, for prefetching. Each note is returned once.
+    /// Looks ahead to a report with input, and returns its connection for prefetching. Returns each report only
+    /// once.
     pub(super) fn coming(&mut self) -> Option<ConnId> {
         self.ahead = self.ahead.max(self.at);
         while self.ahead < self.at + AHEAD {
@@ -201,7 +202,7 @@ impl IoThread {
         None
     }
 
-    /// Processes notes until one concerns the machine, and returns its result.
+    /// Processes the thread's reports until one yields a result for the caller, and returns that result.
     pub(super) fn next_note(&mut self, places: &mut [Place]) -> Option<Noted> {
         while let Some(note) = self.notes.list.get_mut(self.at) {
             self.at += 1;
@@ -231,7 +232,7 @@ impl IoThread {
         None
     }
 
-    /// Passes the next `len` bytes of the batch to the machine, or appends them to the large value that it waits
+    /// Passes the next `len` bytes of the batch to the engine, or appends them to the large value that it waits
     /// for.
     fn on_received(&mut self, conn: ConnId, len: usize, places: &mut [Place]) -> Option<Noted> {
         let place = served(places, conn).filter(|place| !place.has_input_ended);
@@ -248,7 +249,7 @@ impl IoThread {
         fill.buffer.extend_from_slice(bytes);
         self.from += took;
         if took < len {
-            // The rest comes after the value.
+            // The large value is complete. Put the remaining bytes back as a report, to deliver them next.
             self.at -= 1;
             let rest = u32::try_from(len - took).expect("it was a part of a note");
             self.notes.list[self.at] = Note::Received(conn, rest);
@@ -268,7 +269,7 @@ impl IoThread {
         }
     }
 
-    /// Updates the record of the event's connection. Returns what the machine must be told.
+    /// Updates the record of the event's connection. Returns what the engine must be told.
     fn on_event(&mut self, event: PendingEvent, places: &mut [Place]) -> Option<Noted> {
         let place = served(places, event.conn()?)?;
         match &event {

@@ -1,4 +1,4 @@
-//! Measures how full a thread is.
+//! Measures the processor utilization of a thread.
 
 use dovetail_base::Micros;
 

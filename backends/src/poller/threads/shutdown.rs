@@ -8,7 +8,7 @@ use dovetail_base::ConnId;
 use dovetail_seam::poller::SystemError;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Received bytes that the machine has not seen, by slot.
+/// Input that I/O threads have received and the engine has not seen yet, by connection slot.
 type Early = BTreeMap<u32, Vec<u8>>;
 
 impl IoThread {
@@ -84,12 +84,12 @@ impl Shutdown {
     }
 }
 
-/// Keeps the events of a batch.
+/// Saves a thread's undelivered reports: input goes to `early`, and other events to `sockets`.
 fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut Early) {
     let mut from = 0;
     for note in notes.list {
         let event = match note {
-            // A thread resumes all held connections before it ends.
+            // `Held` needs no action: a thread resumes all paused connections before it ends.
             Note::Done | Note::Held(_) => continue,
             Note::Received(conn, len) => {
                 let bytes = &notes.received[from..from + len as usize];
@@ -107,12 +107,12 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
     }
 }
 
-/// Queues an event that the machine has not seen yet in `sockets`.
+/// Queues an event that the engine has not seen yet in `sockets`.
 fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
     let session = event.conn().zip(sockets.tls.as_mut());
     let session = session.and_then(|(conn, tls)| tls.session(conn));
     match event {
-        // The next poller reports the end after the bytes that came before.
+        // Only mark the end of input: the next poller reports it after the connection's buffered bytes.
         PendingEvent::EndOfInput { conn } => match (session, sockets.table.get_mut(conn)) {
             (Some(session), _) => session.return_end(),
             (None, Some(conn)) if conn.phase == Phase::EndOfInput => {
@@ -121,7 +121,7 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
             }
             _ => {}
         },
-        // The connection has ended since, so the machine never learns of it.
+        // The TLS connection has ended since it was accepted, so the engine need not learn of it.
         PendingEvent::Accepted { .. } if session.is_none() => {}
         PendingEvent::Closed { conn, .. } if places[conn.index()].is_unknown => {
             sockets.table.remove(conn);

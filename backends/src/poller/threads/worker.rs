@@ -1,6 +1,6 @@
 //! An I/O thread, which serves some of the connections with a poller of its own.
 //!
-//! Shape: the poller gives the connections other ids than the machine, so that its table has no gaps. `ConnIds`
+//! Shape: the poller gives the connections other ids than the engine, so that its table has no gaps. `ConnIds`
 //! knows both. Received bytes are copied into a batch for the event loop; the replies of a turn arrive in another
 //! batch. A large value is received into a buffer of the event loop, which travels to the thread and back. Before
 //! that, the thread pauses the input of the connection, and reports the pause after all bytes that it has received.
@@ -57,11 +57,11 @@ impl Queues {
     }
 }
 
-/// Everything that a thread gives back when it ends, with the ids that the machine uses.
+/// Everything that a thread gives back when it ends, with the ids that the engine uses.
 #[derive(Debug, Default)]
 pub(super) struct Returned {
     pub(super) conns: Vec<(Conn, Option<Box<Session>>)>,
-    /// The events that the thread has not reported to the event loop yet.
+    /// The reports that the thread has not handed to the event loop yet.
     pub(super) notes: Notes,
     /// Events of encrypted sockets that the thread has taken from its poller and not decrypted yet. The event loop
     /// processes them.
@@ -118,7 +118,7 @@ fn serve<P: SystemPoller>(
         Ok((_, waker)) => Ok(Arc::clone(waker)),
         Err(error) => Err(*error),
     };
-    // The event loop waits for this message.
+    // The send cannot fail: the event loop is waiting for this result.
     let _ignored = ready.send(told);
     let (poller, waker) = opened?;
     Worker {
@@ -168,7 +168,7 @@ struct Worker<P> {
     ending: Option<Ending>,
 }
 
-/// Does not sleep.
+/// Options for a wait that returns at once, without sleeping.
 pub(super) const AT_ONCE: WaitOptions = WaitOptions {
     timeout: Some(Micros(0)),
     min_events: 0,
@@ -202,7 +202,7 @@ impl<P: SystemPoller> Worker<P> {
                 }
                 self.queues.thread.end_sleep();
                 if has_orders {
-                    // The poller may send the replies only in its next wait.
+                    // Queue the replies and poll again: some pollers send only during their next wait.
                     self.carry_out_orders();
                     is_busy = true;
                     continue;
@@ -310,7 +310,7 @@ impl<P: SystemPoller> Worker<P> {
 
     /// Waits until the event loop has taken the last batch or has sent orders. Carries out such orders.
     fn wait_for_room(&mut self) {
-        // The poller may have left earlier nudges unread.
+        // Empty the eventfd first: old wakeups that the poller has not read would end the sleep at once.
         self.waker.reset();
         self.queues.thread.begin_sleep();
         let has_orders = self.queues.orders.take_surely(&mut self.orders);
@@ -355,7 +355,7 @@ impl<P: SystemPoller> Worker<P> {
     }
 }
 
-/// Sends a reply, and notes when the kernel does not take all of it.
+/// Sends a reply. If the kernel does not accept all of it, adds a report for the event loop to `notes`.
 fn send<P: SystemPoller>(
     poller: &mut P,
     ids: &mut ConnIds,
@@ -389,7 +389,7 @@ fn hold<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, notes: &mut Notes, i
     }
 }
 
-/// Receives again from a connection, first into the buffer of a large value if there is one.
+/// Resumes receiving from a connection. If `fill` is given, the next bytes go into that buffer for a large value.
 fn go_on<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, id: ConnId, fill: Option<Box<Fill>>) {
     let reading = ids.go_on(id);
     if let Some(fill) = fill {
@@ -399,7 +399,7 @@ fn go_on<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, id: ConnId, fill: O
     poller.pause(id, reading);
 }
 
-/// Notes an event for the event loop. Returns the connection if a large value seems to have begun.
+/// Adds a poller event to the reports for the event loop. Returns the connection if a large value seems to begin.
 fn note(event: Event<'_>, ids: &mut ConnIds, notes: &mut Notes) -> Option<ConnId> {
     let event = match event {
         Event::Received { conn, bytes } => {
@@ -431,7 +431,7 @@ fn note(event: Event<'_>, ids: &mut ConnIds, notes: &mut Notes) -> Option<ConnId
             result,
         },
         Event::Woken => return None,
-        // The handshake is complete.
+        // In an I/O thread, `Accepted` means that a client has completed its TLS handshake.
         Event::Accepted {
             conn,
             listener,

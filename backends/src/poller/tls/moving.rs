@@ -1,7 +1,7 @@
 //! Moves single encrypted connections from one thread to another.
 //!
-//! A session moves with its connection. Its entries in the lists of the old [`TlsState`] have no effect then, and
-//! the new state makes new entries.
+//! The TLS session moves with its connection. The old thread's [`TlsState`] ignores the entries that its lists still
+//! have for the connection, and the new thread's state adds its own.
 
 use super::session::{Phase, Session};
 use super::state::{Pending, TlsState};
@@ -11,23 +11,23 @@ use dovetail_seam::poller::Event;
 use std::sync::Arc;
 
 impl Session {
-    /// Whether the machine knows the connection.
+    /// Whether the engine has been told of the connection, which happens when the handshake is complete.
     pub(in crate::poller) const fn is_known(&self) -> bool {
         self.origin.is_none()
     }
 
-    /// Whether the machine gets no more input.
+    /// Whether the engine gets no more input.
     pub(in crate::poller) const fn has_input_ended(&self) -> bool {
         self.is_end_reported || matches!(self.phase, Phase::Closing | Phase::Ended)
     }
 
-    /// Bytes that are not encrypted yet.
+    /// The number of reply bytes that wait to be encrypted.
     pub(in crate::poller) const fn unsent(&self) -> usize {
         self.output.unsent
     }
 
-    /// Puts back input that the machine has not received: `early` goes before all other undelivered bytes. `fill`,
-    /// if given, replaces the session's incomplete large value.
+    /// Puts back decrypted input that the engine has not seen: `early` goes in front of all other undelivered bytes.
+    /// `fill`, if given, replaces the large value that the session is receiving.
     pub(in crate::poller) fn return_input(&mut self, mut early: Vec<u8>, fill: Option<Box<Fill>>) {
         if !self.has_input_ended() {
             early.append(&mut self.undelivered);
@@ -38,14 +38,14 @@ impl Session {
         }
     }
 
-    /// Marks the end of the input as not yet reported to the machine.
+    /// Marks the end of the input as not yet reported to the engine.
     pub(in crate::poller) const fn return_end(&mut self) {
         self.is_end_reported = false;
     }
 }
 
 impl TlsState {
-    /// A state without connections for another thread, with the same certificates.
+    /// Creates the TLS state for an I/O thread: it has the same certificates, and no connections.
     pub(in crate::poller) fn for_thread(&self) -> Self {
         let mut state = Self::new(Arc::clone(&self.host));
         state.credentials.clone_from(&self.credentials);
@@ -54,7 +54,7 @@ impl TlsState {
         state
     }
 
-    /// The connections that have pending events for the machine.
+    /// The connections that have pending events for the engine.
     pub(in crate::poller) fn with_events(&self) -> impl Iterator<Item = ConnId> + '_ {
         self.pending.iter().filter_map(|pending| match pending {
             Pending::Event(event) => conn_of(event),
@@ -62,8 +62,8 @@ impl TlsState {
         })
     }
 
-    /// Whether a connection without pending events can move to another thread now. If not, it stays until the
-    /// connections move again.
+    /// Whether a connection without pending events can move to another thread now. If not, it stays on this thread
+    /// until connections are next redistributed.
     pub(in crate::poller) fn may_move(&self, id: ConnId) -> bool {
         match self.sessions.get(id) {
             Some(session) => {
@@ -78,7 +78,7 @@ impl TlsState {
         self.sessions.remove(id)
     }
 
-    /// Takes the next accepted client whose handshake another thread is to make.
+    /// Takes the next accepted client that waits for an I/O thread to do its TLS handshake.
     pub(in crate::poller) fn next_for_others(&mut self) -> Option<(ConnId, Box<Session>)> {
         while let Some(id) = self.for_others.pop() {
             if let Some(session) = self.sessions.remove(id) {
@@ -120,7 +120,7 @@ impl TlsState {
         self.pending.push_back(Pending::Event(event));
     }
 
-    /// Takes the events that the machine has not seen. Buffered input stays with its connection.
+    /// Takes the events that the engine has not seen. Buffered input stays with its connection.
     pub(in crate::poller) fn take_events(&mut self) -> Vec<Event<'static>> {
         let pending = self.pending.drain(..);
         let events = pending.filter_map(|pending| match pending {

@@ -7,29 +7,29 @@ use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Reading, SocketInfo, SystemError};
 use std::fmt;
 
-/// How far a connection has come.
+/// The stage of a TLS connection, from the first byte to its end.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The peer has not sent anything yet.
     New,
-    /// The first bytes of the handshake, which wait until the server has time to begin it.
+    /// The client has sent these first bytes of its handshake, and waits until the server has time to process them.
     Waiting(Vec<u8>),
     /// The handshake is under way.
     Handshake,
-    /// The machine sends and receives.
+    /// The handshake is complete: the engine sends and receives.
     Open,
-    /// The machine closes the connection. It ends when all replies are sent.
+    /// The engine closes the connection. It ends when all replies are sent.
     Closing,
-    /// Only the last event of the poller below is still to come.
+    /// The connection has ended. Only the final event of the wrapped poller is still to come.
     Ended,
 }
 
-/// How a connection began. The machine learns of it when the handshake is complete.
+/// How a connection began. The engine learns of it when the handshake is complete.
 #[derive(Debug)]
 pub(super) enum Origin {
     /// A client has connected.
     Accepted(ListenerId, Box<SocketInfo>),
-    /// The machine has asked for the connection.
+    /// An outgoing connection that the engine has asked for.
     Requested,
 }
 
@@ -38,18 +38,18 @@ pub struct Session {
     pub(super) id: ConnId,
     pub(super) codec: Codec,
     pub(super) phase: Phase,
-    /// How the connection began. `None` as soon as the machine knows the connection.
+    /// How the connection began. `None` as soon as the engine knows the connection.
     pub(super) origin: Option<Origin>,
     pub(super) peer: Peer,
     /// Replies that are not encrypted yet, because the kernel has not taken the ones before.
     pub(super) output: Output,
-    /// The machine expects `Drained`.
+    /// The engine was told that output is stalled, and expects a `Drained` event.
     pub(super) is_stalled: bool,
     pub(super) reading: Reading,
-    /// Decrypted bytes that the machine could not take yet.
+    /// Decrypted bytes that the engine could not take yet.
     pub(super) undelivered: Vec<u8>,
     pub(super) fill: Option<Box<Fill>>,
-    /// The peer sends nothing after `undelivered`.
+    /// The peer has ended its stream: no input follows the bytes in `undelivered`.
     pub(super) is_at_end: bool,
     pub(super) is_end_reported: bool,
     /// The peer has closed the TCP connection without the `close_notify` that TLS requires.
@@ -95,7 +95,7 @@ impl Session {
         )
     }
 
-    /// Drops all undelivered input. Called when the machine closes the connection.
+    /// Drops all undelivered input. Called when the engine closes the connection.
     pub(super) fn drop_input(&mut self) {
         self.undelivered = Vec::new();
         self.fill = None;

@@ -22,13 +22,13 @@ const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The reply to a client that does not use TLS.
 const NOT_TLS_REPLY: &[u8] = b"-ERR This port accepts only encrypted connections (TLS)\r\n";
 
-/// The consequence of an event of the poller below.
+/// What the TLS layer gives the engine after it has handled an event of the wrapped poller.
 pub(super) enum Step {
-    /// This event.
+    /// Deliver this event to the engine.
     Event(Event<'static>),
     /// The connection has received the bytes in the buffer `plain`.
     Bytes(ConnId),
-    /// Nothing for the machine.
+    /// Nothing to deliver: handle the next event.
     Again,
     /// This turn has no more events.
     End,
@@ -37,40 +37,40 @@ pub(super) enum Step {
 /// An event that the next call of `next` delivers.
 pub(super) enum Pending {
     Event(Event<'static>),
-    /// The connection may have undelivered bytes, or its end to report.
+    /// Check the connection for buffered input, or for an end of input that is not reported yet.
     Resume(ConnId),
 }
 
 /// All encrypted connections. They move to the next poller together with the sockets.
 pub struct TlsState {
     pub(super) host: Arc<dyn TlsHost>,
-    /// The latest credentials from the host. They are kept for a client that has connected just before TLS was
-    /// turned off.
+    /// The latest certificates and rules. They stay after TLS is turned off, for a client that connected just
+    /// before.
     pub(super) credentials: Option<Arc<Credentials>>,
     pub(super) sessions: Sessions,
     pub(super) pending: VecDeque<Pending>,
     /// Connections with something to send or to close before the next wait.
     pub(super) to_flush: Vec<ConnId>,
-    /// Connections that have given their last output to the poller below since the last wait. The next field has
-    /// those from before that wait.
+    /// Connections that have passed their last output to the wrapped poller since the last wait. At the next wait
+    /// they move to `tried`.
     pub(super) transmitted: Vec<ConnId>,
     tried: Vec<ConnId>,
-    /// Accepted connections that this server cannot encrypt. The machine never learns of them.
+    /// Accepted connections that this server cannot encrypt. The engine never learns of them.
     pub(super) refused: Vec<ConnId>,
     /// The deadline of each handshake, the earliest first.
     deadlines: VecDeque<(Micros, ConnId)>,
-    /// Clients whose handshake has not begun, because others began in the same turn.
+    /// Clients whose handshake is put off to a later turn, because only a few may begin in each turn.
     pub(super) waiting: VecDeque<ConnId>,
     begun_in_turn: u32,
     pub(super) handshakes_per_turn: u32,
-    /// How many connections should be open at most.
+    /// The connection limit. Beyond it, clients that are still in their handshake are disconnected.
     pub(super) connections_max: usize,
     /// When the last wait began. Input that arrived before that was processed.
     last_wait: Micros,
-    /// Whether other threads make the handshakes with new clients. Those clients wait in `for_others`.
+    /// Whether I/O threads do the handshakes of new clients. Those clients wait in `for_others`.
     pub(super) gives_clients_away: bool,
     pub(super) for_others: Vec<ConnId>,
-    /// Whether the end of every connection is reported, even of one that the machine never knew. Set in an I/O
+    /// Whether the end of every connection is reported, even of one that the engine never knew. Set in an I/O
     /// thread, because the event loop must know.
     pub(super) tells_all_ends: bool,
 }
@@ -159,12 +159,12 @@ impl TlsState {
             Endpoint::Ip(address) => ServerName::from(address.ip()),
             Endpoint::Unix(_) => ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         };
-        // A name that DNS does not allow cannot be in a certificate either.
+        // Fall back to the IP address: a host name that is not valid in DNS cannot be in a certificate.
         let name = ServerName::try_from(host.to_owned()).unwrap_or(address);
         Codec::client(config, name).map_err(|error| reason(&error))
     }
 
-    /// Adds the session of an outgoing connection that the machine has asked for.
+    /// Adds the session of an outgoing connection that the engine has asked for.
     pub(super) fn add_requested(&mut self, id: ConnId, codec: Codec, peer: &Endpoint) {
         let peer = Peer::Server(peer.clone());
         let session = Session::new(id, codec, Origin::Requested, peer);
@@ -222,7 +222,7 @@ impl TlsState {
         };
         session.phase = Phase::Handshake;
         self.expect_handshake(conn);
-        // Without any input, this writes the first message of the client.
+        // Decrypting empty input starts the handshake: it writes the `ClientHello`.
         self.decrypt(conn, &mut [], plain)
     }
 
@@ -418,7 +418,7 @@ impl TlsState {
                 })
             }
             None => {
-                // If one side has ended the connection already, errors of the system are expected.
+                // Ignore socket errors if either side has ended the connection already: they are normal then.
                 let is_over = session.is_at_end || session.phase != Phase::Open;
                 let result = if is_over { Ok(()) } else { result };
                 Step::Event(Event::Closed {
@@ -429,7 +429,7 @@ impl TlsState {
         }
     }
 
-    /// Ends a connection because of an error. The peer gets what `outgoing` has, such as an alert.
+    /// Ends a connection because of an error. Pending TLS messages, such as an alert, are still sent to the peer.
     pub(super) fn fail(&mut self, conn: ConnId, error: SystemError) {
         let Some(session) = self.sessions.get_mut(conn) else {
             return;
@@ -442,7 +442,8 @@ impl TlsState {
         self.host.on_failed(&session.peer, error);
     }
 
-    /// Connections whose output the kernel has taken or refused by now. Called once before each wait.
+    /// Returns the connections whose last output the wrapped poller has tried to send by now. Called before each
+    /// wait.
     pub(super) fn take_tried(&mut self) -> Vec<ConnId> {
         let transmitted = std::mem::take(&mut self.transmitted);
         std::mem::replace(&mut self.tried, transmitted)
@@ -465,8 +466,8 @@ impl TlsState {
         {
             self.begin_waiting(conn, plain);
         }
-        // Compare with the time of the last wait, because all input before it was processed. So a peer does not time
-        // out because this server was busy.
+        // Compare the deadline with the start of the last wait, not with the current time: all input up to then has
+        // been processed. So a peer does not time out because this server was busy.
         while let Some((deadline, conn)) = self.deadlines.front().copied()
             && deadline < self.last_wait
         {
@@ -497,10 +498,10 @@ impl TlsState {
         let _nothing_for_the_machine = self.decrypt(conn, &mut first, plain);
     }
 
-    /// The time for a handshake is over.
+    /// Handles an expired handshake deadline: fails the connection if its handshake is still incomplete.
     fn check_handshake(&mut self, conn: ConnId) {
         match self.sessions.get(conn) {
-            // The client waits for this server.
+            // This server has not begun the handshake, so the delay is not the client's fault: set a new deadline.
             Some(session) if matches!(session.phase, Phase::Waiting(_)) => {
                 self.expect_handshake(conn);
             }

@@ -34,7 +34,7 @@ pub enum Outcome {
     Filled(Box<Filled>),
 }
 
-/// A send that has ended. The caller gets the reply back. A try-send that sent everything is not reported.
+/// A completed send, which returns the reply to the caller. A try-send that has sent everything produces none.
 #[derive(Debug)]
 pub struct FinishedSend {
     /// The token of the request.
@@ -45,7 +45,7 @@ pub struct FinishedSend {
     pub sent: usize,
     /// The error number, if the send failed.
     pub errno: Option<i32>,
-    /// Whether this was a try-send.
+    /// Whether this was a try-send: a non-blocking send that completes only if it could not send everything.
     pub was_try_send: bool,
 }
 
@@ -72,7 +72,7 @@ impl Header {
         &raw const self.message
     }
 
-    /// Describes `reply` from byte `sent` on, as far as one send can take it. Returns the number of bytes.
+    /// Builds the header that sends `reply` from byte `sent` on. Also returns how many bytes the header covers.
     pub(super) fn new(reply: &ReplyBuf, sent: usize) -> (Box<Self>, usize) {
         let mut slices = [IoSlice::new(&[]); PIECES];
         let used = reply.slices(sent, &mut slices);
@@ -93,11 +93,11 @@ impl Header {
     }
 }
 
-/// A try-send of the current batch.
+/// A non-blocking send in the current submission batch, with the memory that the kernel reads for it.
 pub(super) struct TrySend {
     token: u64,
     pub(super) reply: ReplyBuf,
-    /// Kept for the kernel; never read here.
+    /// The message header of a vectored send. It is stored only to keep it alive while the kernel reads it.
     _header: Option<Box<Header>>,
 }
 
@@ -139,7 +139,7 @@ impl InFlight {
         }
     }
 
-    /// Keeps a reply until its batch has ended; returns its index.
+    /// Keeps the reply of a non-blocking send alive until its submission batch has ended. Returns its index.
     pub(super) fn keep_try_send(
         &mut self,
         token: u64,
@@ -206,7 +206,8 @@ impl InFlight {
                 Outcome::Accepted(socket::adopt_accepted(result))
             }
             Some(buffer) if result > 0 || (result == 0 && !self.is_incremental) => {
-                // The end of a stream (result 0) uses up a plain buffer, but not an incremental one.
+                // At the end of a stream (result 0), the kernel consumes the buffer in plain mode, but not in
+                // incremental mode.
                 let is_used_up = !self.is_incremental || !cqueue::buffer_more(entry.flags());
                 let lease = self.pool.lease(buffer, result.cast_unsigned(), is_used_up);
                 if result == 0 {

@@ -103,18 +103,18 @@ impl Features {
 /// How many times a request completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shots {
-    /// Once, with at most 16 KiB.
+    /// The request completes once. A receive brings at most 16 KiB.
     Single,
-    /// Until it is cancelled, where the kernel can do that.
+    /// The request completes repeatedly until it is cancelled, if the kernel supports multishot.
     Multi,
 }
 
-/// When a wait ends.
+/// The conditions on which a wait for completions ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     /// The wait ends at this number of completions; 0 does not wait.
     pub min_completions: u32,
-    /// After this time, one completion is enough.
+    /// After this time, the wait ends as soon as there is one completion, even below `min_completions`.
     pub max_delay: Micros,
     /// After this time, the wait ends without completions.
     pub timeout: Option<Micros>,
@@ -191,7 +191,7 @@ fn set_up(is_deferred: bool) -> Result<(IoUring, bool), SystemError> {
 }
 
 impl Ring {
-    /// Opens a ring with at most `wanted` features.
+    /// Opens a ring that uses no features beyond `wanted`.
     ///
     /// # Errors
     /// When the kernel has no io_uring, forbids it, or does not support provided buffer rings.
@@ -423,11 +423,11 @@ impl Ring {
         }
     }
 
-    /// Takes `reply` and sends it with the next submission, without blocking. Completes as a
-    /// [`FinishedSend`] only if the kernel could not send everything. Allowed once per socket and batch: a
-    /// second reply could be sent although the first was not sent completely.
+    /// Queues a non-blocking send of `reply`. It completes, as a [`FinishedSend`], only if the kernel could not send
+    /// everything. Call it at most once per socket and batch: otherwise a second reply could be sent after only a
+    /// part of the first.
     ///
-    /// Returns whether the reply was taken. It is not if it is too long or has too many parts.
+    /// Returns false, and does not take the reply, if the reply is too long or has too many parts.
     ///
     /// # Errors
     /// See [`Self::accept`]; the reply is lost then.
@@ -502,7 +502,7 @@ impl Ring {
         self.start_request(&entry.user_data(HELD | u64::from(at)))
     }
 
-    /// Cancels the sends and fills with this token.
+    /// Cancels the requests with this token that `send` and `fill` have started.
     ///
     /// # Errors
     /// See [`Self::accept`].
@@ -582,8 +582,8 @@ impl Ring {
         }
     }
 
-    /// Moves all completions to `done`, in order, and those of sends to `sent`. Try-sends of the batch
-    /// without a completion have sent everything, so their buffers are reused.
+    /// Moves the completions of sends to `sent`, and all others to `done`, in order. A non-blocking send of this
+    /// batch that has no completion has sent everything, so its buffer is reused.
     ///
     /// # Errors
     /// When the ring is broken.
@@ -614,7 +614,7 @@ impl Ring {
         Ok(())
     }
 
-    /// The bytes of a lease.
+    /// The received bytes in the buffer pool that `lease` refers to.
     pub fn bytes(&mut self, lease: &Lease) -> &mut [u8] {
         self.in_flight.pool.bytes(lease)
     }

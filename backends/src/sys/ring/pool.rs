@@ -46,13 +46,13 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// How many bytes.
+    /// The number of received bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether there are none.
+    /// Whether the range has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -138,7 +138,7 @@ impl Pool {
         Lease { buffer, at, len }
     }
 
-    /// The bytes of a lease.
+    /// The received bytes that `lease` refers to.
     pub(super) fn bytes(&mut self, lease: &Lease) -> &mut [u8] {
         let at = self.offset(lease.buffer) + lease.at as usize;
         // SAFETY: `lease` checked that the range lies within its buffer, hence in the mapping.

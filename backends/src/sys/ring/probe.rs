@@ -78,7 +78,7 @@ fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
     Ok(has_more)
 }
 
-/// Whether a try-send completes only if it could not send everything, and then during its submission.
+/// Probes whether non-blocking sends work as needed: no completion if all was sent, and an immediate one if not.
 fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
     let mut reply = ReplyBuf::new();
     reply.tail().extend_from_slice(b"whole");

@@ -28,7 +28,7 @@ pub(super) struct CacheLoad<'a> {
     pub(super) rate: f64,
 }
 
-/// How the server has answered.
+/// The results of sending a load to a server.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answered {
     /// GETs that hit.

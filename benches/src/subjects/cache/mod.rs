@@ -1,7 +1,7 @@
-//! Eviction policies over sockets: servers are used as a cache, all with the same `maxmemory` and
-//! at the same request rate.
+//! Measures eviction policies over sockets: servers are used as a cache, all with the same `maxmemory` and at the
+//! same request rate.
 //!
-//! A server is started for each measurement; one that the user runs is emptied instead.
+//! A new server is started for each measurement. A server that the user has started is emptied instead.
 
 mod load;
 
@@ -88,7 +88,7 @@ fn round(round: &mut Round) -> Result<()> {
     let mut traces = eviction::load_traces(round)?;
     for trace in &mut traces {
         trace.keys.truncate(round.loads()[0].size_of("gets"));
-        // Over sockets all values have the same length.
+        // In this benchmark all values have the same length, so drop the object sizes of the trace.
         trace.sizes = vec![1; trace.keys.iter().max().map_or(0, |&most| most as usize + 1)];
     }
     round.found.traces = traces.iter().map(Facts::of).collect();
@@ -155,7 +155,7 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// Converts the values of the word `policy` to values of `maxmemory-policy`.
+/// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
 fn policies(given: &[String]) -> Vec<String> {
     let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
     if names.is_empty() {
@@ -183,7 +183,7 @@ fn policies(given: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// The system for `ADDR` or `NAME=ADDR`.
+/// Describes a server that the user has started, given as `ADDR` or `NAME=ADDR`.
 fn running_server(text: &str) -> System {
     let (name, addr) = text.split_once('=').unwrap_or((text, text));
     let mut system = System::new(name, Kind::Peer, []);
@@ -239,7 +239,7 @@ fn with_cache(
     result.and(restored)
 }
 
-/// Writes all keys of a trace without a limit.
+/// Writes all keys of a trace with `maxmemory 0`, and records how much `used_memory` grows.
 fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> Result<()> {
     client.configure("maxmemory", "0")?;
     let empty = client.info("memory")?.integer("used_memory")?;
@@ -259,8 +259,8 @@ fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> 
     Ok(())
 }
 
-/// The `maxmemory` for all servers, unless the user gives one: the memory of the most compact peer when it is empty,
-/// plus a share of what all keys take in that peer. Without peers, Dovetail is the reference.
+/// The default `maxmemory` for all servers: the memory of the empty reference server, plus a share of what all keys
+/// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
 fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     if trial.load.given("maxmemory").is_some() {
         return Ok(trial.load.number_of("maxmemory"));
@@ -280,7 +280,7 @@ fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
 
 fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
     if let Reply::Error(error) = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])? {
-        // Some servers append a list of all valid names.
+        // Cut off the list of all valid names that some servers append to the error.
         bail!("{}", error.split(" - ").next().unwrap_or_default());
     }
     client.configure("maxmemory", &maxmemory.to_string())

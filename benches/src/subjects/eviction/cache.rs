@@ -15,10 +15,10 @@ const NOT_CACHED: u32 = u32::MAX;
 const MASK: u64 = (1 << Locator::BITS) - 1;
 const HALF_BITS: u32 = Locator::BITS / 2;
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Seconds between two updates of all clocks, so that none overflows.
+/// Seconds between two updates of the access clocks of all keys, which keep these clocks from overflowing.
 const AGING_SECS: u64 = 3600;
 
-/// The access clock and the mark of a key.
+/// A key's access clock, and its mark: sixteen bits for the eviction policy.
 #[derive(Clone, Debug, Default)]
 struct KeyAccess {
     clock: Cell<u16>,
@@ -73,7 +73,7 @@ impl LocatorMap {
         Locator::from_bits(bits)
     }
 
-    /// The key of a locator. The result is arbitrary if no key has this locator.
+    /// The number of the key with this locator. The result is arbitrary if there is no such key.
     fn key_of(self, locator: Locator) -> usize {
         let mut bits = locator.bits();
         for _ in 0..2 {
@@ -87,7 +87,7 @@ impl LocatorMap {
 /// The settings that decide how an access changes a key's clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TrackerSettings {
-    /// What the policy requires.
+    /// How the policy wants a hit to update a key.
     pub(super) touch: Touch,
     /// `lfu-log-factor`.
     pub(super) log_factor: u32,
@@ -108,13 +108,12 @@ pub(super) struct Cache<'a> {
     used: u64,
     access: AccessTracker,
     locators: LocatorMap,
-    /// The hour of the last update of all clocks.
+    /// The hour in which the access clocks of all keys were last updated.
     aged: u64,
 }
 
 impl<'a> Cache<'a> {
-    /// An empty cache. All memory is allocated at once, so that later allocations belong to the
-    /// policy.
+    /// An empty cache. It allocates all its memory now, so that later allocations can be counted as the policy's.
     pub(super) fn new(trace: &'a Trace, tracker_settings: &TrackerSettings) -> Self {
         let access = AccessTracker::new(tracker_settings.seed.wrapping_mul(FACTOR));
         access.set_touch(
@@ -164,7 +163,7 @@ impl<'a> Cache<'a> {
         is_there
     }
 
-    /// Adds a key that is not cached, and returns what policies see of it.
+    /// Adds a key that is not cached, and returns it in the form that policies get.
     pub(super) fn insert(&mut self, key: u32) -> Resident {
         let initial_bits = self.access.initial_bits();
         let fields = &self.key_access[key as usize];

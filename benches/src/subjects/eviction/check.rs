@@ -28,7 +28,8 @@ const EXACT: [&str; 5] = ["fifo", "exact-lru", "sieve", "exact-lfu", "belady"];
 /// Percentage points by which S3-FIFO may differ: for traces without sizes, and with sizes.
 const S3FIFO_TOLERANCE: (f64, f64) = (0.5, 1.5);
 
-/// A trace, its requests, the size of a cache, the hits of the [`EXACT`] policies, and the hit rate of S3-FIFO in percent.
+/// Known results: the name of a trace, its number of requests, the cache size, the hits of the [`EXACT`] policies,
+/// and the hit rate of S3-FIFO in percent.
 type Known = (&'static str, usize, u64, [u32; 5], f64);
 
 #[rustfmt::skip]
@@ -75,7 +76,8 @@ fn compare(trace: &Trace, policy: &str, row: &mut Row) -> Result<()> {
         );
         let per_point = requests as f64 / 100.0;
         let (expected, within) = match EXACT.iter().position(|known| *known == policy) {
-            // With object sizes, Belady's result depends on the order of keys that are not requested again.
+            // With object sizes, accept any result of Belady: it depends on the order of keys that are not requested
+            // again.
             Some(at) if policy == "belady" && trace.has_sizes() => {
                 (exact[at].into(), f64::INFINITY)
             }

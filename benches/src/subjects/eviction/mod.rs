@@ -24,7 +24,7 @@ use crate::trace::synthetic::Synthetic;
 use crate::trace::{Trace, TraceSelection};
 use crate::words::{Role, Word, values_of};
 
-/// The words that choose traces.
+/// The parameters that choose traces.
 pub(super) const TRACE: Word = Word::text(
     "trace",
     "web12",
@@ -100,7 +100,7 @@ pub(crate) const MOST_STEPS: &str = "steps";
 /// The hit rate.
 pub(super) const HITS: &str = "requests that find their key, %";
 
-/// All policies, except those that need deadlines, because no trace has any.
+/// The names of all policies, except those that need keys with a TTL: traces have none.
 fn policy_names() -> Vec<&'static str> {
     let served = own::policies()
         .filter(|row| !row.volatile_only)
@@ -122,7 +122,7 @@ fn system_of(policy: &str) -> System {
     System::new(policy, kind(policy.to_owned()), [])
 }
 
-/// Loads the traces that the words of a round choose, and makes their names the values of the word `trace`.
+/// Loads the traces that the round's parameters choose, and sets the parameter `trace` to their names.
 pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
     let (load, usual) = (round.loads().remove(0), Synthetic::default());
     let selection = TraceSelection {
@@ -227,12 +227,12 @@ fn round(round: &mut Round) -> Result<()> {
     round.derive_detail(GAP, |row, all| {
         Some(100.0 * row.value_of(ABOVE_FIFO)? / of(row, all, "belady", ABOVE_FIFO)?)
     });
-    // `random` has no metadata.
+    // The extra CPU time of each policy. The baseline is `random`, which keeps no metadata.
     round.derive_detail("+ns", |row, all| {
         Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
     });
     for row in &mut round.found.rows {
-        // FIFO always has misses, because the first request is a miss.
+        // The ratio to FIFO's misses never divides by zero: the first request is always a miss.
         let both = row.value_of(HITS).zip(row.value_of(ABOVE_FIFO));
         row.less(
             AGAINST_FIFO,

@@ -14,11 +14,10 @@ const NOT_REQUESTED_AGAIN: u32 = u32::MAX;
 pub(crate) enum ReferencePolicy {
     /// Evicts the oldest key.
     Fifo,
-    /// Evicts the key with the fewest uses since it was added. A tie goes against the least recently used key.
+    /// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
     ExactLfu,
-    /// Evicts the key whose next request is the latest, which may be the new key itself. If all
-    /// objects have the same size, no policy can have more hits. Otherwise the result is only a
-    /// good bound, not the optimum.
+    /// Evicts the key whose next request is furthest in the future, which may be the new key itself. If all objects
+    /// have the same size, no policy can have more hits. Otherwise the result is only a good bound, not the optimum.
     Belady,
 }
 
@@ -128,7 +127,7 @@ impl EvictionOrder for Fifo {
     }
 }
 
-/// The number of uses, and the position of the last one.
+/// How often a key was requested, and the position of its last request in the trace.
 type Uses = (u32, usize);
 
 #[derive(Debug)]
@@ -169,8 +168,8 @@ struct Belady<'a> {
     next_uses: &'a NextUses,
     /// The position of the next request for each cached key; `None` for others.
     next: Vec<Option<u32>>,
-    /// The cached keys, latest next request first. An item is outdated unless `next` has the same
-    /// position.
+    /// The cached keys; the one whose next request is furthest away comes first. An item is stale if `next`
+    /// disagrees.
     heap: BinaryHeap<(u32, u32)>,
 }
 

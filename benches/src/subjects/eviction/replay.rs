@@ -12,14 +12,14 @@ use crate::trace::Trace;
 
 /// The number of steps that a policy gets in one call.
 const STEPS_PER_CALL: u32 = 64;
-/// The number of steps for cleaning up after each new key, as in the engine.
+/// The number of steps that a policy gets for `tidy` after each new key, as in the engine.
 const TIDY_STEPS: u32 = 8;
 /// A policy fails if it finds no victim after this many steps per key.
 const MAX_STEPS_PER_KEY: u64 = 100;
 /// How often the policy's memory is read during a trace.
 const MEMORY_READINGS: usize = 64;
 
-/// Settings of the policies, and the speed of time.
+/// The settings of the policies, and the request rate that drives the simulated clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     /// Requests per second.
@@ -33,7 +33,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The defaults of the server, and a rate at which its clocks distinguish all requests.
+    /// The defaults of the server, and a request rate low enough that each request gets its own value of the access
+    /// clock.
     pub(crate) const USUAL: Self = Self {
         rate: 10_000,
         samples: 5,
@@ -66,9 +67,9 @@ pub(crate) struct Cost {
     pub(crate) bytes: u64,
     /// The largest memory of the policy at any reading, in bytes.
     pub(crate) bytes_peak: u64,
-    /// The 99.9th percentile of the steps for one victim.
+    /// The 99.9th percentile of the steps that the policy needed to choose one key to evict.
     pub(crate) steps_p999: u64,
-    /// The most steps for one victim.
+    /// The most steps that the policy needed to choose one key to evict.
     pub(crate) steps_max: u64,
 }
 
@@ -111,8 +112,8 @@ pub(super) fn replay(
         evictions: 0,
     };
     let outcome = run.go(trace, settings);
-    // Drop the policy while its allocation account is active, so that its memory is credited there;
-    // the cache is dropped later.
+    // Drop the policy while its allocation account is active, so that the freed memory is subtracted from that
+    // account. The cache is dropped later.
     let Run { policy, .. } = run;
     drop(policy);
     drop(entered);

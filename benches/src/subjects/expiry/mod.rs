@@ -59,10 +59,10 @@ const FILL_FACTOR: f64 = 2.5;
 /// Memory counts as free when at most this share of the keys' memory is still in use.
 const MEMORY_LEFT: f64 = 0.1;
 
-/// The same keys without deadlines.
+/// Measurements of the same keys without deadlines, for comparison.
 #[derive(Clone, Copy, Debug)]
 struct Baseline {
-    /// The time to write them.
+    /// How long it took to write the keys.
     fill: Duration,
     /// `used_memory` and the resident set per key, in bytes.
     used: Option<f64>,

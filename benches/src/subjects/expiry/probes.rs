@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use crate::measure::latency::{Latencies, Percentiles};
 
-/// A probe has no CPU value if the generator waited for its own core for at least this long
-/// meanwhile.
+/// A GET gets no CPU value if the load generator waited for a core at least this long during it.
 const DISTURBED_WAIT_NS: u64 = 50_000;
 
-/// The most parts of a timeline.
+/// The most intervals in a timeline.
 const MAX_PARTS: usize = 800;
 
 /// The measured values of one GET.
@@ -30,16 +29,16 @@ pub(super) struct Probe {
     pub(super) generator_wait_ns: u64,
 }
 
-/// Statistics of many probes.
+/// Collects statistics of many measured GETs.
 #[derive(Debug)]
 pub(super) struct Probes {
     wall: Latencies,
     cpu: Latencies,
     count: u64,
     disturbed: u64,
-    /// The CPU time of the server at its last change.
+    /// The last reading of the server's CPU time that differed from the reading before.
     last_cpu_ns: u64,
-    /// Durations of the probes since the server's CPU time last changed, without the time in which the server had no
+    /// Durations of the GETs since the server's CPU time last changed, without the time in which the server had no
     /// core.
     pending: Vec<Duration>,
 }
@@ -58,7 +57,7 @@ pub(crate) struct ProbeStats {
 }
 
 impl Probes {
-    /// Starts without probes. `cpu_ns` is the CPU time of the server so far.
+    /// Empty statistics. `cpu_ns` is the CPU time of the server so far.
     pub(super) fn new(cpu_ns: u64) -> Self {
         Self {
             wall: Latencies::new(),
@@ -70,7 +69,7 @@ impl Probes {
         }
     }
 
-    /// Attributes the server's remaining CPU time to the last probes, and returns the statistics.
+    /// Attributes the server's remaining CPU time to the last GETs, and returns the statistics.
     pub(super) fn finished_at(mut self, cpu_ns: u64) -> ProbeStats {
         self.attribute_cpu(cpu_ns);
         self.stats()
@@ -90,7 +89,8 @@ impl Probes {
         }
     }
 
-    /// Attributes the CPU time since the last change to the probes since then.
+    /// Attributes the CPU time that the server has used since the last change of its reading to the GETs sent
+    /// meanwhile.
     pub(super) fn attribute_cpu(&mut self, cpu_ns: u64) {
         let entered = Duration::from_nanos(cpu_ns.saturating_sub(self.last_cpu_ns));
         self.last_cpu_ns = cpu_ns;
@@ -109,19 +109,19 @@ impl Probes {
     }
 }
 
-/// The largest value in each part of a period. When there are too many parts, neighbouring ones are
-/// merged and the parts become twice as long.
+/// The largest value in each interval of time. When there are too many intervals, neighbouring ones are merged,
+/// which doubles their length.
 #[derive(Clone, Debug)]
 pub(crate) struct Timeline {
     /// The start, in seconds.
     start_s: f64,
-    /// The length of a part, in seconds.
+    /// The length of an interval, in seconds.
     part_s: f64,
     largest: Vec<f64>,
 }
 
 impl Timeline {
-    /// An empty timeline with parts of `part_s` seconds.
+    /// An empty timeline with intervals of `part_s` seconds.
     pub(crate) fn new(start_s: f64, part_s: f64) -> Self {
         Self {
             start_s,
@@ -156,7 +156,7 @@ impl Timeline {
         self.largest[part] = self.largest[part].max(value);
     }
 
-    /// The largest value of each part that has one, with the time at the middle of the part.
+    /// The largest value of each interval that is not empty, with the time at the middle of the interval.
     pub(crate) fn points(&self) -> Vec<(f64, f64)> {
         let points = self.largest.iter().enumerate();
         points

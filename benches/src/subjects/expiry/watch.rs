@@ -45,18 +45,17 @@ const MEMORY_TIMEOUT_S: f64 = 5.0;
 /// "Most keys are gone" means that at most this share is left.
 const KEYS_LEFT: f64 = 0.01;
 
-/// The initial length of a part in the timeline of latencies, in seconds.
+/// The initial length of an interval in the timeline of latencies, in seconds.
 const TIMELINE_PART_S: f64 = 0.01;
 
 /// The goal for the longest GET, in microseconds.
 const STALL_GOAL_US: f64 = 1e3;
-/// A row has a warning if more than this share of its GETs was disturbed.
+/// A row gets a warning if the load generator had to wait for a core during more than this share of the GETs.
 const DISTURBED: f64 = 0.02;
-/// Stands for zero keys on a logarithmic scale.
+/// Replaces a count of zero keys in a chart, because a logarithmic scale cannot show zero.
 const NO_KEY: f64 = 1e-9;
 
-/// The linear chart ends at the time when most keys are gone, multiplied by the first constant, plus the second one
-/// in seconds.
+/// The linear chart ends at `SHOWN * t + SHOWN_S` seconds, where `t` is the time at which most keys are gone.
 const SHOWN: f64 = 1.2;
 const SHOWN_S: f64 = 0.5;
 
@@ -71,19 +70,19 @@ pub(super) struct Watch {
     monitor: Client,
     clock: Clock,
     schedule: Schedule,
-    /// The number of keys or fields that expire, and how many of them a key has.
+    /// The number of keys or hash fields that expire, and the number of such items per key.
     items: f64,
     items_per_key: f64,
     /// When DBSIZE was sent last.
     asked: f64,
-    /// The number of items over time.
+    /// The number of remaining keys or hash fields over time.
     left: Timeline,
     /// The longest GETs over time, in microseconds.
     longest: Timeline,
 }
 
 impl Watch {
-    /// A watch that has sent nothing yet.
+    /// Prepares the measurement, without sending any GET yet.
     pub(super) fn new(
         load: &Load,
         process: Process,
@@ -208,8 +207,8 @@ impl Watch {
         Ok(self.last[0].run_ns)
     }
 
-    /// Sends GETs until the memory is free, but at least for [`AFTER_S`]; only GETs in that time
-    /// are added to `probes`. Returns when the memory was free.
+    /// Sends GETs until the memory is free, and at least for [`AFTER_S`]; later GETs are not added to `probes`.
+    /// Returns the time at which the memory was free.
     fn watch_memory(&mut self, probes: &mut Probes, when_free: Option<f64>) -> Result<Option<f64>> {
         let begin = self.clock.at(Instant::now());
         let (mut asked, mut back) = (f64::NEG_INFINITY, None);
@@ -236,8 +235,8 @@ impl Watch {
         }
     }
 
-    /// Sends one GET, together with a DBSIZE if it is time for one. Returns the time of the DBSIZE reply and the most
-    /// items that can be left.
+    /// Sends one GET, and a DBSIZE if one is due. In that case, returns the time of its reply and an upper bound of
+    /// the remaining keys or fields.
     fn send_get(&mut self, probes: &mut Probes) -> Result<Option<(f64, f64)>> {
         let sent = Instant::now();
         let asks = self.clock.at(sent) - self.asked >= KEYS_EVERY_S;

@@ -72,13 +72,13 @@ pub(crate) static LOSS: Subject = Subject {
 const LATENCY: &str = "half of the writes are acknowledged within, us";
 /// Replicas of each primary.
 const REPLICAS: usize = 2;
-/// Error messages for a directive that the server does not have.
+/// Parts of the error messages with which servers reject an unknown directive.
 const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
 
 /// How long replicas may take to notice that their primary is gone.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The server options for a value of the word `ack`. Values that need no options work on every server.
+/// The server options for a value of the parameter `ack`. Values that need no options work on every server.
 fn options(ack: &str) -> Vec<&str> {
     let mode: &[&str] = match ack {
         "async" | "wait" => return Vec::new(),
@@ -121,7 +121,7 @@ fn connect_writers(trial: Trial<'_>, group: &Group) -> Result<Writers> {
 fn latency_round(round: &mut Round) -> Result<()> {
     round.split_systems_by("ack");
     round.measure_each(latency)?;
-    // Peers can wait for replicas only with WAIT.
+    // Other servers can wait for replicas only with WAIT, so compare all waiting modes with their `wait` rows.
     round.derive_detail("x p50", |row, all| {
         let comparable = if row.system.ends_with(" async") {
             " async"
@@ -186,7 +186,7 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     );
     let mut promoted = most_advanced(&group)?;
     if !options(&trial.system.variant).is_empty() {
-        // With two of three servers left, `all` would never acknowledge a write.
+        // Only two of the three servers are left, so `replication-mode all` would never acknowledge a write.
         promoted.configure("replication-mode", "async")?;
     }
     promoted.call(&["REPLICAOF", "NO", "ONE"])?;

@@ -72,7 +72,7 @@ const SAMPLING: Duration = Duration::from_millis(25);
 
 const LOOKING: Duration = Duration::from_micros(100);
 
-/// How long writes run before a cut.
+/// How long writes run before the connection to the replica is cut.
 const BEFORE_CUT: Duration = Duration::from_millis(200);
 
 fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
@@ -185,8 +185,8 @@ fn await_all(group: &Group) -> Result<()> {
     Ok(())
 }
 
-/// Measures the lag of the first replica repeatedly: the KB that it has not applied, and the milliseconds until it has. A
-/// primary without replicas gets the same number of INFO commands as the others.
+/// Samples the lag of the first replica: the KB that it has yet to apply, and the milliseconds until it has applied
+/// them. A primary without replicas gets just as many INFO commands, so that the costs are comparable.
 fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
     let mut primary = group.primary.client()?;
     let mut replica = group

@@ -1,8 +1,7 @@
-//! A primary is killed and three sentinels promote a replica: how long no write is possible.
+//! Kills a primary, lets three sentinels promote a replica, and measures how long no write is possible.
 //!
-//! A sentinel is the server's own program with `--sentinel` and default settings. A client asks the
-//! sentinels for the primary's address, sends a write there, and repeats this until the write is
-//! accepted.
+//! A sentinel is the server's own program with `--sentinel` and default settings. A client asks the sentinels for
+//! the primary's address, sends a write there, and repeats this until the write is accepted.
 
 use std::fs;
 use std::net::SocketAddr;

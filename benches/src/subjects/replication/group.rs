@@ -31,7 +31,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Starts a primary, and writes as many keys as the word `keys` says.
+    /// Starts a primary, and writes as many keys as the parameter `keys` says.
     pub(super) fn of_primary(trial: Trial<'_>, options: &[&str]) -> Result<Self> {
         let options = [&NO_SYNC_DELAY, options].concat();
         let primary = trial.start_server(&options)?;

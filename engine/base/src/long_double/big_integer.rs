@@ -28,12 +28,12 @@ impl BigInteger {
         self.check();
     }
 
-    /// Asserts that the number has no unnecessary limbs: the number of bits and comparisons depend on it.
+    /// Asserts that the highest limb is not zero. `bit_count` and comparisons rely on that.
     fn check(&self) {
         debug_assert_ne!(self.0.last(), Some(&0), "the last limb is not zero");
     }
 
-    /// The integer times two to the `by`.
+    /// The integer shifted left by `by` bits.
     pub(super) fn shifted_left(&self, by: u32) -> Self {
         if self.0.is_empty() {
             return self.clone();

@@ -28,14 +28,14 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, Refused> {
     Err(Refused(why.into()))
 }
 
-/// How a replica takes over on request.
+/// The mode of CLUSTER FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverMode {
-    /// With all writes of its primary.
+    /// The default: the replica first waits until it has all writes of its primary.
     Complete,
-    /// The replica takes over with the data that it has, because the primary does not work.
+    /// FORCE: the replica starts an election with the data that it has, without waiting for its primary.
     Force,
-    /// Without asking the other primaries.
+    /// TAKEOVER: the replica becomes the primary without an election.
     Takeover,
 }
 
@@ -74,8 +74,8 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// CLUSTER RESET: leaves the cluster. A hard reset also takes a new name, and forgets all epochs. Returns whether the
-    /// node was a replica: the view may still show another role.
+    /// CLUSTER RESET: leaves the cluster. A hard reset also takes a new node ID, and resets all epochs. Returns
+    /// whether the node was a replica; the view may be outdated on this point.
     ///
     /// # Errors
     /// When this is a primary with keys.
@@ -160,7 +160,7 @@ impl ClusterBus {
     /// CLUSTER FAILOVER: this replica replaces its primary.
     ///
     /// # Errors
-    /// When this is no replica, or its primary does not answer and `mode` needs it.
+    /// When this node is not a replica, or when `mode` needs the primary and the primary does not answer.
     pub fn failover(&mut self, mode: FailoverMode) -> Result<(), Refused> {
         if self.world.table.me().is_primary() {
             return refuse("You should send CLUSTER FAILOVER to a replica");
@@ -175,7 +175,8 @@ impl ClusterBus {
                 return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
             }
             FailoverMode::Complete if self.world.replication.last_contact.is_none() => {
-                // The primary would hold back writes in vain.
+                // Refuse at once: otherwise the primary would pause writes for a replica that has not synchronized
+                // yet.
                 return refuse(
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
@@ -215,10 +216,10 @@ impl ClusterBus {
         self.world.take_highest_epoch()
     }
 
-    /// CLUSTER ADDSLOTS: takes slots without an owner.
+    /// CLUSTER ADDSLOTS: assigns unowned slots to this node.
     ///
     /// # Errors
-    /// When one of them has an owner. Nothing has changed then.
+    /// When one of the slots has an owner. Nothing has changed then.
     pub fn add_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
         if let Some(busy) = slots
             .iter()
@@ -275,8 +276,8 @@ impl ClusterBus {
     ) -> Result<(), Refused> {
         if self.world.table.me().is_replica() {
             return match change {
-                // Cluster tools send this to each node that was a primary when they began, and stop at an error.
-                // This node may have become a replica since. It learns the change from the new owner.
+                // Accept SETSLOT NODE on a replica, without effect. Cluster tools send it to each node that was a
+                // primary when they began, and stop at an error. This replica learns the change from the new owner.
                 SlotChange::Owner(id) if self.known_primary(id).is_ok() => Ok(()),
                 _ => refuse("Please use SETSLOT only with masters."),
             };
@@ -321,17 +322,17 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// Whether a change makes this primary the owner of a slot whose keys have arrived one by one.
+    /// Whether this CLUSTER SETSLOT ends a key-by-key import, by making this primary the owner of `slot`.
     #[must_use]
     pub fn completes_import(&self, slot: u16, change: SlotChange) -> bool {
         let me = self.world.table.me();
         me.is_primary() && change == SlotChange::Owner(me.id) && self.ownership.is_importing(slot)
     }
 
-    /// Makes this primary the owner of a slot whose keys have arrived one by one.
+    /// Ends a key-by-key import: makes this primary the owner of `slot`.
     ///
     /// # Errors
-    /// When the slot is no longer being imported: another client has closed it, or this node is a replica now.
+    /// When the slot is no longer importing: another client has ended the import, or this node is a replica now.
     pub fn complete_import(&mut self, slot: u16) -> Result<(), Refused> {
         if self.world.table.owner(slot) != Some(ME) && !self.ownership.is_importing(slot) {
             return refuse(format!(
@@ -341,9 +342,8 @@ impl ClusterBus {
         self.set_slot(slot, SlotChange::Owner(self.world.table.me().id), true)
     }
 
-    /// Notes a CLUSTER SETSLOT of this replica's primary, so that the move can go on after a failover. The change is
-    /// not checked against the known owners: the owner of the slot announces itself, and that message may arrive
-    /// later.
+    /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the move can go on after a
+    /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
         self.ownership
             .copy_slot_change(&mut self.world, slot, change);
@@ -354,12 +354,12 @@ impl ClusterBus {
         self.ownership.copy_open_slots(&mut self.world, open);
     }
 
-    /// CLUSTER SAVECONFIG: writes the file now, and waits for it: the reply tells whether that has succeeded.
+    /// CLUSTER SAVECONFIG: writes `nodes.conf` now and waits for the result, so that the reply can report it.
     ///
     /// # Errors
     /// When the file cannot be written.
     pub fn save_now(&mut self) -> Result<(), Refused> {
-        // The operator may have removed the file.
+        // Write even if nothing has changed: the operator may have removed the file.
         match self
             .saves
             .save_again(&mut self.world, &mut self.failover, &self.ownership)

@@ -1,8 +1,8 @@
-//! A node of a cluster: the `Machine` that joins the parts, and gives each its turn.
+//! A node of a cluster: the `Machine` that owns the parts of the bus and calls them.
 //!
-//! Shape: events update the state. A timer keeps the connections and sends what is due. `end_turn` judges what has
-//! changed. Then [`saves`](crate::saves) writes `nodes.conf`; only when that is done do messages leave, and does the server
-//! get the new view.
+//! Shape: events update the state. A timer maintains the connections and sends the messages that are due. `end_turn`
+//! evaluates the changes. Then [`saves`](crate::saves) writes `nodes.conf`. Only after that are messages sent, and
+//! the server gets the new view.
 
 mod admin;
 mod receive;
@@ -52,20 +52,20 @@ pub struct Parts {
     pub settings: Settings,
     /// The ports of this node. Its IP address may be unknown.
     pub address: NodeAddress,
-    /// Seed of all random numbers. Two new nodes with one seed would have one name.
+    /// The seed of all random numbers. Two new nodes with the same seed would get the same node ID.
     pub seed: u64,
     /// Whether the connections between nodes use TLS.
     pub tls: bool,
 }
 
-/// A text that another node has published, for the subscribers of this server.
+/// A Pub/Sub message from another node, for the subscribers of this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishedText {
     /// The channel.
     pub channel: Vec<u8>,
-    /// The text.
+    /// The payload.
     pub message: Vec<u8>,
-    /// Whether the text was published with SPUBLISH.
+    /// Whether the message was published with SPUBLISH.
     pub is_sharded: bool,
 }
 
@@ -82,12 +82,13 @@ pub struct ClusterBus {
     saves: Saves,
     received: Traffic,
     received_texts: Vec<PublishedText>,
-    /// When the log may have the next line about a malformed message.
+    /// The earliest time at which another malformed message may be logged.
     next_bad_line_at: Micros,
 }
 
 impl ClusterBus {
-    /// Creates a node from its file, and writes the file, so that a new node has a name before others learn it.
+    /// Creates a node from `nodes.conf`, and writes that file at once, so that a new node's ID is on disk before
+    /// others learn it.
     #[must_use]
     pub fn new(parts: Parts, now: Now) -> Self {
         let mut rng = Rng::new(parts.seed);
@@ -122,7 +123,7 @@ impl ClusterBus {
         bus
     }
 
-    /// Takes over changed directives.
+    /// Applies changed directives.
     pub fn set_settings(&mut self, settings: Settings) {
         if self.world.settings.announced_ip.is_some() && settings.announced_ip.is_none() {
             // This node learns its IP address again from the next node that connects.
@@ -132,7 +133,7 @@ impl ClusterBus {
         self.apply_own_settings();
     }
 
-    /// Follows the directives of `config` after a change: its own, and those that set the ports and TLS.
+    /// Applies `config` after a change: the cluster directives, and those that set the ports and TLS.
     pub fn configure(&mut self, config: &Config) {
         let address = NodeAddress::from_config(config);
         let me = self.world.table.me_mut();
@@ -157,7 +158,8 @@ impl ClusterBus {
         self.world.note_change();
     }
 
-    /// Stores the state of the server's data. Call it in each turn in which that state changes.
+    /// Tells the bus the server's replication state, such as its offset. Call it in each turn in which that state
+    /// changes.
     pub fn set_replication(&mut self, status: ReplicationStatus) {
         if self.world.replication == status {
             return;
@@ -173,21 +175,21 @@ impl ClusterBus {
         }
     }
 
-    /// The view with which the server answers commands. It changes at the end of a turn only, when `nodes.conf` has everything that
-    /// this node has promised in it.
+    /// The view with which the server answers commands. It changes only at the end of a turn, and only when the
+    /// state that it depends on is saved in `nodes.conf`.
     #[must_use]
     pub fn view(&self) -> Rc<ClusterView> {
         Rc::clone(self.saves.shown_view())
     }
 
-    /// Like [`Self::view`], without sharing the view.
+    /// Like [`Self::view`], but borrows the view instead of cloning the `Rc`.
     #[must_use]
     #[inline]
     pub fn present_view(&self) -> &ClusterView {
         self.saves.shown_view()
     }
 
-    /// Whether a ticket is for a connection of the bus.
+    /// Whether `ticket` belongs to a connection attempt of the bus, and not of the engine.
     #[must_use]
     pub fn has_issued(ticket: ConnectTicket) -> bool {
         ticket >= FIRST_TICKET
@@ -199,7 +201,7 @@ impl ClusterBus {
         self.world.links.find(conn).is_some()
     }
 
-    /// When the next turn is due if there is no event before.
+    /// The time at which the bus needs its next turn, if no event arrives earlier.
     #[must_use]
     pub fn next_turn(&self) -> Micros {
         // The server may have changed something since the last turn of the bus.
@@ -212,7 +214,7 @@ impl ClusterBus {
         }
     }
 
-    /// Why the node must end: its file cannot be written. `None` while it may run.
+    /// The reason why the process must exit: `nodes.conf` cannot be written. `None` while it may run.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let HostError(why) = self.saves.fatal_error()?;
@@ -222,30 +224,30 @@ impl ClusterBus {
         ))
     }
 
-    /// The texts that other nodes have published since the last call.
+    /// Takes the Pub/Sub messages that have arrived from other nodes since the last call.
     pub fn take_texts(&mut self) -> Vec<PublishedText> {
         std::mem::take(&mut self.received_texts)
     }
 
-    /// Publishes a text on all nodes, or in the shard of this node.
+    /// Sends a Pub/Sub message to all nodes, or for SPUBLISH to the nodes of this shard.
     pub fn publish(&mut self, published: &message::Published<'_>) {
         self.world.send_published(published);
     }
 
-    /// Whether this node has slots, and replicas as far as it knows.
+    /// Whether this node owns slots and knows of at least one replica of its own.
     #[must_use]
     pub fn has_replicas(&self) -> bool {
         let me = self.world.table.me();
         !me.slots.is_empty() && self.world.table.replicas_of(me.id).next().is_some()
     }
 
-    /// Asks the replica with the most data to take over, because this primary ends soon or has lost data. Returns
-    /// whether a replica can do so.
+    /// Asks the replica with the most data to take over, because this primary is shutting down or has lost data.
+    /// Returns whether a replica can do so.
     pub fn offer_takeover(&mut self) -> bool {
         self.is_handing_over() || self.failover.ask_best_replica(&mut self.world)
     }
 
-    /// Whether a replica may still take over from this primary.
+    /// Whether a handover from this primary to a replica is still in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         match self.world.table.me().is_primary() {
@@ -267,7 +269,7 @@ impl ClusterBus {
         self.saves.upcoming_version()
     }
 
-    /// The latest version that is on disk. `u64::MAX` if nothing waits for the file.
+    /// The latest version of `nodes.conf` that is on disk. `u64::MAX` if there are no unsaved changes.
     #[must_use]
     pub const fn saved_version(&self) -> u64 {
         self.saves.version_on_disk(&self.world)
@@ -302,8 +304,8 @@ impl ClusterBus {
         }
         self.failover.ping_manual_candidate(&mut self.world);
         if !self.world.is_ok {
-            // The time for which a primary refuses clients may be over. A serving node needs no periodic check: only
-            // a change makes it refuse clients, and each change is checked.
+            // Check whether this node can serve clients again: its pause may be over. A serving node needs no
+            // periodic check, because every change triggers a check.
             self.availability.judge(&mut self.world);
         }
         self.maintain_failover();
@@ -346,7 +348,8 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
                 let flags = NodeFlags(record.flags.0 & KEPT.0);
                 let mut node = Node::new(record.id, record.address, flags, now);
                 node.set_role(record.primary);
-                // The former replicas of a primary may be gone, so other replicas may move to this primary.
+                // Allow replica migration to every primary: its former replicas may have gone while this node was
+                // down.
                 node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
                 node.config_epoch = record.config_epoch;
                 node.shard = record.shard;
@@ -441,7 +444,7 @@ impl Machine for ClusterBus {
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        // A node that ends because it cannot write its file must not send messages that depend on the file.
+        // A node that exits because it cannot write `nodes.conf` must not send messages that depend on that file.
         if !self.saves.must_end() {
             self.world.links.send_output(send);
         }

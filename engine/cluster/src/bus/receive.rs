@@ -12,13 +12,13 @@ use crate::message::{
 use crate::node::{Announced, ME, Node, NodeKey};
 use dovetail_base::Micros;
 
-/// The longest message of a member: the largest text that a client can publish, with its channel.
+/// The size limit for a message from a known node. It fits the largest payload of PUBLISH, with its channel.
 const MEMBER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The longest name that an extension may give to a node.
+/// The size limit for a host name or another name in a heartbeat extension.
 const NAME_BYTES_MAX: usize = 255;
 
-/// The shortest time between two lines of the log about malformed messages.
+/// The shortest time between two lines in the server's log about malformed messages.
 const BAD_LINE_PAUSE: Micros = Micros::from_secs(1);
 
 impl ClusterBus {
@@ -71,7 +71,7 @@ impl ClusterBus {
             },
             Err(why) => {
                 if self.world.time() >= self.next_bad_line_at {
-                    // Without this, strangers who reach the port could fill the log.
+                    // Limit the rate, or anyone who reaches the bus port could flood the server's log.
                     self.next_bad_line_at = self.world.time().plus(BAD_LINE_PAUSE);
                     let why = why.0;
                     let line = format!("A message on the cluster bus was ignored, because {why}");
@@ -113,8 +113,8 @@ impl ClusterBus {
             };
             self.on_header(link, sender, header);
             if let Some(node) = self.world.table.get_mut(sender) {
-                // The node may have restarted as a server without extensions, so the flag can be cleared. Valkey
-                // sets it in heartbeats only.
+                // Set or clear the flag: the node may have restarted as a server without extensions. Do this only
+                // for heartbeats, because Valkey sets the flag in no other message.
                 node.takes_extensions = header.message_flags.intersects(MessageFlags::EXTENSIONS);
                 node.set(NodeFlags::EXTENSIONS, node.takes_extensions);
             }
@@ -210,11 +210,11 @@ impl ClusterBus {
         }
         self.failover
             .on_paused_primary(&mut self.world, sender, header);
-        // These flags matter to a replica that wants to replace its primary.
+        // A replica in an election must check its next step again when the sender's flags have changed.
         self.world.is_changed |= has_new_flags && self.failover.is_electing();
     }
 
-    /// Remembers which member has opened a connection, and closes its former one.
+    /// Records that `sender` has opened the connection `link`, and closes the sender's previous connection.
     fn identify(&mut self, link: LinkId, sender: NodeKey) {
         let LinkId::Inbound(conn) = link else {
             return;
@@ -257,7 +257,7 @@ impl ClusterBus {
                 Extension::HumanName(name) => announced.human_name = text(name),
                 Extension::Forgotten(id, secs) => removed = Some((id, secs)),
                 Extension::Shard(id) => shard = Some(id),
-                // The secret of Redis 8, which no other server needs.
+                // From Redis 8, extension type 4 is its internal secret, which Dovetail does not need.
                 Extension::Four(_) if is_redis => {}
                 Extension::Four(ip) => announced.client_ipv4 = text(ip),
                 Extension::ClientIpv6(ip) => announced.client_ipv6 = text(ip),
@@ -294,7 +294,7 @@ impl ClusterBus {
         }
     }
 
-    /// Answers a PING or MEET, and finds out who is at the other end.
+    /// Answers a PING or MEET with a PONG, and identifies the node that sent it.
     fn greet(&mut self, link: LinkId, header: &Header<'_>, kind: Heartbeat) {
         let sender = self.world.table.find_member(header.sender);
         if kind == Heartbeat::Meet {

@@ -15,7 +15,7 @@ use crate::view::{ClusterView, NodeView};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The figures of CLUSTER INFO.
+/// The numbers that CLUSTER INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterFigures {
     /// Whether clients can be served.
@@ -24,17 +24,18 @@ pub struct ClusterFigures {
     pub own_slots: usize,
     /// Slots with an owner.
     pub slots_assigned: usize,
-    /// Slots whose owner does not answer this node.
+    /// Slots whose owner is suspected (PFAIL).
     pub slots_suspected: usize,
     /// Slots whose owner has failed.
     pub slots_failed: usize,
-    /// The nodes whose names are known. Tools wait for this number before they use the name of a new node.
+    /// The number of nodes that have finished the handshake. Cluster tools wait for this number before they use the
+    /// ID of a new node.
     pub nodes: usize,
-    /// Nodes that do not answer this one.
+    /// Nodes that are suspected (PFAIL).
     pub nodes_suspected: usize,
     /// Nodes that have failed.
     pub nodes_failed: usize,
-    /// Primaries with slots: they vote.
+    /// Primaries with slots; only these vote in elections.
     pub voters: usize,
     /// Primaries with slots that do not answer this node.
     pub voters_suspected: usize,
@@ -42,12 +43,12 @@ pub struct ClusterFigures {
     pub voters_failed: usize,
     /// The newest epoch that this node knows.
     pub current_epoch: u64,
-    /// The epoch of the slots of this node, or of its primary.
+    /// The config epoch of this node, or of its primary.
     pub own_epoch: u64,
 }
 
 impl ClusterFigures {
-    /// Slots whose owner works.
+    /// The number of slots whose owner is neither suspected nor failed.
     #[must_use]
     pub const fn slots_served(&self) -> usize {
         self.slots_assigned - self.slots_suspected - self.slots_failed
@@ -57,7 +58,7 @@ impl ClusterFigures {
 /// A primary with its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// The name of the shard, if its nodes have told it.
+    /// The shard ID, if the nodes of the shard have announced it.
     pub id: Option<NodeId>,
     /// The slots as ranges, each with its first and its last slot.
     pub slots: Vec<(u16, u16)>,
@@ -87,7 +88,8 @@ pub struct LinkFigures {
     pub unsent: usize,
 }
 
-/// The groups of message types for which CLUSTER INFO shows the number of bytes. An empty list means all types.
+/// The byte counters of CLUSTER INFO: each has a part of its field name, and the message types that it sums. An
+/// empty list means all types.
 const BYTES_OF: [(&str, &[&str]); 3] = [
     ("", &[]),
     ("pubsub_", &["publish", "publishshard"]),
@@ -127,10 +129,11 @@ impl ClusterBus {
         Ok(lines.collect())
     }
 
-    /// Appends the line of a node, with the address that this client shall use.
+    /// Appends the CLUSTER NODES line of a node, with the address that this client should use.
     fn describe(&self, key: NodeKey, node: &Node, client: ClientSide, out: &mut String) {
         let mut record = describe::record_of(&self.world, &self.ownership, key, node);
-        // Cluster tools count primaries, and a node that has not answered yet may not be a primary.
+        // Do not flag a node in a handshake as a primary: its role is still unknown, and cluster tools count
+        // primaries.
         record.flags = record
             .flags
             .with(NodeFlags::PRIMARY, node.is_primary() && node.is_member());
@@ -140,7 +143,7 @@ impl ClusterBus {
         record.write(out, false);
     }
 
-    /// The figures of CLUSTER INFO.
+    /// The numbers that CLUSTER INFO shows.
     #[must_use]
     pub fn figures(&self) -> ClusterFigures {
         let own = self.world.table.my_shard_primary();
@@ -261,7 +264,7 @@ impl ClusterBus {
         links
     }
 
-    /// The number of connections with other nodes, also with those that have not told their names.
+    /// The number of connections with other nodes, including nodes that have not identified themselves yet.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.world.links.len()
@@ -309,7 +312,7 @@ impl ClusterBus {
         Some(self.world.table.member(id)?.offset)
     }
 
-    /// Whether a node has data, as far as this one has heard. A new replica has none until it is synchronized.
+    /// Whether a node has data, as far as this node knows. A new replica has none until it is synchronized.
     #[must_use]
     pub fn has_data(&self, id: NodeId) -> bool {
         self.offset_of(id).is_some_and(|offset| offset > 0)

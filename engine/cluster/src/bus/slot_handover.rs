@@ -1,5 +1,5 @@
-//! Slots that move from one primary to another as a whole, with all their keys. The servers move the keys; the bus makes
-//! the new owner known.
+//! Changes the owner of slots that move as a whole, not key by key with MIGRATE. The servers transfer the keys; the
+//! bus announces the new owner.
 
 use super::{ClusterBus, Refused};
 use crate::message::Heartbeat;
@@ -27,35 +27,36 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// Notes the slots of other nodes whose keys are only copies here: the slots arrive as a whole, or this node has given
-    /// them away. After a restart the server still knows that it may delete these keys.
+    /// Records the slots of other nodes for which this server holds only copies of the keys: slots that are being
+    /// moved here, or were moved away. They are saved, so that the server may delete these keys even after a
+    /// restart.
     pub fn set_copied_slots(&mut self, slots: SlotSet) {
         self.ownership.set_copied(&mut self.world, slots);
     }
 
-    /// The slots from [`Self::set_copied_slots`]. Some may belong to this node by now.
+    /// The slots that [`Self::set_copied_slots`] has recorded. This node may have become the owner of some since.
     #[must_use]
     pub fn copied_slots(&self) -> &SlotSet {
         self.ownership.slots_with_copies()
     }
 
-    /// Confirms that this node keeps its slots, by taking a new epoch. The target of a move may have taken some over
-    /// before it became unreachable: its claim must not win later.
+    /// Takes a new config epoch, so that this node keeps its slots. The target of a move may have claimed some of
+    /// them before it became unreachable, and that claim must not win later.
     pub fn confirm_slots(&mut self) {
-        // The target of the move has at most the next epoch, so this node skips that epoch.
+        // Skip one epoch: the target of the move may have taken the next one for its claim.
         self.world.current_epoch += 1;
         self.world.take_new_epoch();
         self.world.is_changed = true;
         self.world.announce();
     }
 
-    /// Whether a slot belongs to this node, also if the view does not show it yet.
+    /// Whether this node owns `slot`, even if the view does not show it yet.
     #[must_use]
     pub fn owns(&self, slot: u16) -> bool {
         self.world.table.owner(slot) == Some(ME)
     }
 
-    /// Whether a slot belongs to another node, also if the view does not show it yet.
+    /// Whether another node owns `slot`, even if the view does not show it yet.
     #[must_use]
     pub fn has_other_owner(&self, slot: u16) -> bool {
         self.world.table.owner(slot).is_some_and(|key| key != ME)
@@ -68,14 +69,14 @@ impl ClusterBus {
         }
     }
 
-    /// Whether a node has answered a PING that was sent at this time or later.
+    /// Whether the node `id` has answered a PING that was sent at `since` or later.
     #[must_use]
     pub fn has_answered_since(&self, id: NodeId, since: Micros) -> bool {
         let node = self.world.table.member(id);
         node.is_some_and(|node| node.answered_ping.is_some_and(|sent| sent >= since))
     }
 
-    /// The subset of `slots` that another node has claimed in the answer to a PING that was sent at this time or later.
+    /// The subset of `slots` that another node has claimed in its answer to a PING sent at `since` or later.
     #[must_use]
     pub fn claimed_since(&self, slots: &SlotSet, since: Micros) -> SlotSet {
         let others = self.world.table.others().map(|(_, node)| node);
@@ -87,7 +88,7 @@ impl ClusterBus {
         claimed.without(self.ownership.unclaimed_slots())
     }
 
-    /// Whether a node does not answer this one, or the cluster agrees that it has failed.
+    /// Whether the node `id` is suspected (PFAIL) or has failed (FAIL).
     #[must_use]
     pub fn is_unreachable(&self, id: NodeId) -> bool {
         let node = self.world.table.member(id);

@@ -1,7 +1,7 @@
-//! Further facts about the sender of a heartbeat, which older servers do not know.
+//! Heartbeat extensions: optional facts about the sender, which older servers do not know.
 //!
-//! Redis 8 and Valkey 9 use type 4 for different things: a secret, and an address for clients. The flags in the
-//! header show which server has sent it, so the caller interprets the value.
+//! Extension type 4 is a secret in Redis 8, but an address for clients in Valkey 9. The flags in the header show
+//! which server has sent it, so the caller interprets the value.
 
 use super::{Malformed, number_u16};
 use crate::node_id::NodeId;
@@ -9,18 +9,18 @@ use crate::node_id::NodeId;
 /// The bytes before each value: length, type, and two unused bytes.
 const HEAD_BYTES: usize = 8;
 
-/// One fact.
+/// One extension of a heartbeat: an optional fact, such as the sender's host name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extension<'a> {
     /// The host name that the sender announces.
     Hostname(&'a [u8]),
-    /// The sender's name for people to read.
+    /// The sender's human-readable node name.
     HumanName(&'a [u8]),
     /// An operator has removed the named node from the cluster. That node is banned for this many seconds.
     Forgotten(NodeId, u64),
-    /// The name of the sender's shard, which a primary shares with its replicas.
+    /// The ID of the sender's shard, which a primary shares with its replicas.
     Shard(NodeId),
-    /// From Valkey: the sender's IPv4 address for clients. From Redis 8: a secret.
+    /// Extension type 4. From Valkey: the sender's IPv4 address for clients. From Redis 8: a secret.
     Four(&'a [u8]),
     /// The sender's IPv6 address for clients.
     ClientIpv6(&'a [u8]),
@@ -39,7 +39,7 @@ pub struct Extensions<'a> {
     bytes: &'a [u8],
 }
 
-/// Splits off the first extension: its type and its value.
+/// Splits off the first extension. Returns its type, its value, and the remaining bytes.
 fn split(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let (length, _) = super::number_u32(bytes)?;
     let (whole, rest) = bytes.split_at_checked(length)?;
@@ -48,7 +48,7 @@ fn split(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 }
 
 impl<'a> Extensions<'a> {
-    /// The extensions that [`Extension::write`] has made.
+    /// Wraps `count` extensions that [`Extension::write`] has encoded into `bytes`.
     #[must_use]
     pub fn new(count: u16, bytes: &'a [u8]) -> Self {
         debug_assert!(Self::check(count, bytes).is_ok(), "whole extensions");

@@ -26,7 +26,7 @@ pub struct GossipEntry {
     pub ip: Option<IpAddr>,
     /// The node's port for clients.
     pub port: u16,
-    /// The node's other port for clients.
+    /// The node's second port for clients, if it has ports both with and without TLS.
     pub secondary_port: u16,
     /// The node's port of the cluster bus.
     pub bus_port: u16,
@@ -35,14 +35,14 @@ pub struct GossipEntry {
 }
 
 impl<'a> Gossip<'a> {
-    /// The entries that [`GossipEntry::write`] has made.
+    /// Wraps gossip entries that [`GossipEntry::write`] has encoded.
     #[must_use]
     pub fn new(entries: &'a [u8]) -> Self {
         debug_assert!(entries.len().is_multiple_of(ENTRY_BYTES), "whole entries");
         Self(entries)
     }
 
-    /// Splits `count` entries off.
+    /// Splits `body` into `count` gossip entries and the remaining bytes.
     pub(super) fn split(count: u16, body: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (entries, rest) = body.split_at_checked(usize::from(count) * ENTRY_BYTES)?;
         Some((Self(entries), rest))

@@ -1,8 +1,8 @@
 //! The messages of the cluster bus, as Redis 7, Redis 8 and Valkey 9 send them.
 //!
-//! Shape: [`FrameReader`] cuts the bytes of a connection into frames, [`decode`] reads a frame without copying
-//! it, and [`write()`] makes one. All numbers are big-endian.
-//! Invariant: input is never trusted. A length in a message decides nothing until the bytes are there.
+//! Shape: [`FrameReader`] cuts the bytes of a connection into frames, [`decode`] reads a frame without copying it,
+//! and [`write()`] makes one. All numbers are big-endian.
+//! Invariant: input is never trusted. A length in a message is not relied on until that many bytes have arrived.
 
 mod extension;
 mod gossip;
@@ -28,15 +28,15 @@ pub(crate) const SIGNATURE: &[u8; 4] = b"RCmb";
 pub(crate) const VERSION: u16 = 1;
 /// The length of the header of a full message.
 pub const HEADER_BYTES: usize = 2256;
-/// The length of the header of a light message.
+/// The length of the header of a light message, Valkey's short form without the sender's state.
 pub(crate) const LIGHT_HEADER_BYTES: usize = 16;
-/// The bit in the type of a light message.
+/// The bit in the type field that marks a light message, which has only a short header.
 const LIGHT: u16 = 0x8000;
-/// The room for an IP address as text.
+/// The size of the field for an IP address as text.
 pub(crate) const IP_BYTES: usize = 46;
 
-/// The largest accepted epoch, which no cluster reaches. A larger one from a damaged message would leave no epochs
-/// for elections.
+/// The largest accepted epoch; no real cluster reaches it. Accepting a larger one from a damaged message could leave
+/// no epochs for later elections.
 const EPOCH_MAX: u64 = 1 << 62;
 
 /// The position of each field of the header.
@@ -61,18 +61,18 @@ pub(crate) mod at {
     pub(crate) const MESSAGE_FLAGS: usize = 2253;
 }
 
-/// The facts about the sender with which each full message begins.
+/// The header of a full bus message: the state of the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
     /// The port for clients: with TLS if the cluster uses TLS.
     pub port: u16,
-    /// The other port for clients, if there are two.
+    /// The second port for clients, if the sender has ports both with and without TLS.
     pub secondary_port: u16,
     /// The port of the cluster bus.
     pub bus_port: u16,
     /// The newest epoch that the sender knows.
     pub current_epoch: u64,
-    /// The epoch of the slots of the sender, or of its primary.
+    /// The config epoch of the sender, or of its primary.
     pub config_epoch: u64,
     /// How much of the replication stream a primary has produced, or a replica has executed.
     pub offset: u64,
@@ -82,7 +82,7 @@ pub struct Header<'a> {
     pub slots: &'a SlotBits,
     /// The primary, if the sender is a replica.
     pub primary: Option<NodeId>,
-    /// The address that the sender announces. `None`: the address that its connection comes from.
+    /// The IP address that the sender announces. `None` means: use the source address of its connection.
     pub ip: Option<IpAddr>,
     /// The role and the abilities of the sender.
     pub flags: NodeFlags,
@@ -97,20 +97,20 @@ pub struct Header<'a> {
 pub enum Heartbeat {
     /// Asks for a PONG.
     Ping,
-    /// Answers, or spreads news without being asked.
+    /// Answers a PING or MEET, or is sent unasked to announce a change.
     Pong,
-    /// A PING to a node that does not know the sender: take me into your cluster.
+    /// A PING that also asks the receiver to add the unknown sender to its cluster.
     Meet,
 }
 
-/// A text for the subscribers of a channel.
+/// A Pub/Sub message: a channel and a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Published<'a> {
     /// The channel.
     pub channel: &'a [u8],
-    /// The text.
+    /// The payload.
     pub message: &'a [u8],
-    /// Whether the text was published with SPUBLISH.
+    /// Whether the message was published with SPUBLISH.
     pub is_sharded: bool,
 }
 
@@ -121,7 +121,7 @@ pub enum Body<'a> {
     Heartbeat(Heartbeat, Gossip<'a>, Extensions<'a>),
     /// A majority of the primaries cannot reach the named node.
     Fail(NodeId),
-    /// A published text.
+    /// A Pub/Sub message.
     Publish(Published<'a>),
     /// A replica asks for a vote.
     VoteRequest,
@@ -129,7 +129,7 @@ pub enum Body<'a> {
     Vote,
     /// The receiver has an outdated view: these slots belong to another node.
     Update {
-        /// The epoch of the slots.
+        /// The config epoch of the owner.
         config_epoch: u64,
         /// The owner of the slots.
         owner: NodeId,
@@ -138,16 +138,17 @@ pub enum Body<'a> {
     },
     /// A replica asks its primary to hold back writes for a manual failover.
     StartManualFailover,
-    /// A message between modules. Dovetail has none, and ignores it.
+    /// A message between Redis modules. Dovetail has no modules, and ignores it.
     Module(&'a [u8]),
 }
 
-/// A message with the header, or a light one without it. The sender of a light one is known from its connection.
+/// A bus message, with a full header or a light one. A light message does not name its sender: the connection
+/// identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
-    /// With a header.
+    /// A message with the full header, which has the sender's state.
     Full(Header<'a>, Body<'a>),
-    /// Without it.
+    /// A light message, without the sender's state.
     Light(Body<'a>),
 }
 
@@ -155,7 +156,7 @@ pub enum Message<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(pub &'static str);
 
-/// The type of a message, from the field of its header.
+/// The type of a message: the type field of its header, without the bit for light messages.
 pub(crate) const fn kind_of(field: u16) -> u16 {
     field & !LIGHT
 }
@@ -175,7 +176,7 @@ fn number_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_be_bytes(*number), rest))
 }
 
-/// Reads an address that is padded with NUL. Anything else than an address counts as none.
+/// Parses an IP address from a NUL-padded field. Returns `None` for anything that is not an address.
 pub(crate) fn read_ip(field: &[u8]) -> Option<IpAddr> {
     let text = field.split(|byte| *byte == 0).next()?;
     std::str::from_utf8(text).ok()?.parse().ok()

@@ -5,9 +5,9 @@ use super::{LIGHT_HEADER_BYTES, SIGNATURE, at};
 /// Why a connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadFrame {
-    /// The bytes are no message of the cluster bus.
+    /// The bytes are not a message of the cluster bus.
     NotTheBus,
-    /// The length of the next message, which is larger than the limit.
+    /// The next message has this length, which exceeds the limit.
     TooLong(u32),
 }
 
@@ -15,16 +15,17 @@ pub enum BadFrame {
 #[derive(Debug, Default)]
 pub struct FrameReader {
     partial: Vec<u8>,
-    /// The message is complete, and was returned.
+    /// Whether the buffered message is complete and was returned, so that the next call can discard it.
     is_used: bool,
 }
 
 impl FrameReader {
-    /// Takes the next whole frame from `input`. If there is none, keeps the bytes until the rest arrives. Call it until it
-    /// returns `None`.
+    /// Takes the next whole frame from `input`. If there is none, buffers the bytes until the rest arrives. Call it
+    /// until it returns `None`.
     ///
     /// # Errors
-    /// When the connection must be closed: other bytes follow, or a message with more than `bytes_max` bytes.
+    /// When the connection must be closed: the bytes are not a bus message, or the message is longer than
+    /// `bytes_max`.
     pub fn next_frame<'a, 'b: 'a>(
         &'a mut self,
         input: &mut &'b [u8],
@@ -50,7 +51,7 @@ impl FrameReader {
         Ok(self.is_used.then_some(&self.partial))
     }
 
-    /// Takes bytes from `input` until the message has `length` of them.
+    /// Moves bytes from `input` into the buffer until the buffer has `length` bytes.
     fn fill(&mut self, input: &mut &[u8], length: usize) {
         let missing = length.saturating_sub(self.partial.len());
         let (part, rest) = input.split_at(missing.min(input.len()));
@@ -63,7 +64,7 @@ impl FrameReader {
         self.partial.capacity()
     }
 
-    /// The bytes that wait for the rest of their message.
+    /// The number of buffered bytes of an incomplete message.
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
         match self.is_used {
@@ -73,7 +74,7 @@ impl FrameReader {
     }
 }
 
-/// The length of the message that begins with these bytes; `None` if more of them are needed.
+/// The length of the message that begins with `bytes`; `None` if too few bytes have arrived to tell.
 fn length_of(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, BadFrame> {
     let known = bytes.len().min(SIGNATURE.len());
     if bytes[..known] != SIGNATURE[..known] {

@@ -1,6 +1,7 @@
-//! Which primary owns a slot: the one that claims it with the highest config epoch.
+//! Decides which primary owns a slot: the one that claims it with the highest config epoch.
 //!
-//! A node that loses its last slot, or wins an election, changes its role here. `moves` has the slots that operators move.
+//! This module also changes the role of a node that loses its last slot or wins an election. `moves` handles the
+//! slots that operators move.
 
 mod moves;
 
@@ -17,21 +18,21 @@ use crate::slots::{SlotBits, SlotSet, slots_in};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of slots apart from their owners, which are in the table.
+/// The state of slots, such as migrating or importing. Their owners are in `NodeTable`.
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
-    /// Slots that leave this node, and where they go.
+    /// The migrating slots, each with its target node.
     migrating: BTreeMap<u16, NodeId>,
-    /// Slots that come to this node, and from where.
+    /// The importing slots, each with its source node.
     importing: BTreeMap<u16, NodeId>,
     /// Slots that their owner does not claim any more. The next claim gets them, whatever its epoch.
     unclaimed: SlotSet,
-    /// Slots of other nodes whose keys are only copies here.
+    /// Slots of other nodes for which this server holds only copies of the keys, because of a move.
     copied_slots: SlotSet,
 }
 
 impl Ownership {
-    /// The state that `nodes.conf` has.
+    /// Restores the state of slots from the contents of `nodes.conf`.
     pub(crate) fn from_record(record: &ClusterRecord) -> Self {
         let mut ownership = Self {
             copied_slots: record.copied_slots.clone(),
@@ -62,7 +63,7 @@ impl Ownership {
         let Some(node) = world.table.get_mut(sender) else {
             return;
         };
-        // Also ignore a node that names itself as its primary: it would have no shard.
+        // Do nothing if the role is unchanged, or if the sender names itself as its primary, which is invalid.
         if node.primary == header.primary || header.primary == Some(header.sender) {
             return;
         }
@@ -86,8 +87,8 @@ impl Ownership {
             let me = world.table.me();
             let mine = [Some(me.id), me.primary];
             for open in [&mut self.migrating, &mut self.importing] {
-                // A move to or from the former primary continues with its successor. If the successor is in this
-                // shard, the move ends.
+                // If the sender was the other end of a slot move, its new primary takes its place. If that primary
+                // is in this node's shard, the move ends.
                 open.retain(|_, other| {
                     if Some(*other) == former {
                         *other = primary;
@@ -130,7 +131,7 @@ impl Ownership {
         let is_known =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
-            // The owner may have dropped these slots, and claimed them again.
+            // The slots in this header are claimed again, even if their owner had dropped them before.
             self.unclaimed.remove_all(header.slots);
         }
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
@@ -147,8 +148,8 @@ impl Ownership {
         }
     }
 
-    /// Notes the slots that `owner` no longer claims. It keeps them until another node claims them: this node may
-    /// hear of the new owner later than other nodes do.
+    /// Notes the slots that `owner` no longer claims. They stay assigned to it until another node claims them,
+    /// because the new owner's claim may reach this node late.
     fn note_unclaimed(&mut self, world: &World, owner: NodeKey, claimed: &SlotBits) {
         let Some(node) = world.table.get(owner) else {
             return;
@@ -230,7 +231,8 @@ impl Ownership {
             }
             world.table.set_owner(slot, Some(claimant));
             match Some(claimant) == mine {
-                // Leave `migrating` as it is: this replica may know already that its primary passes the slot on.
+                // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
+                // another node.
                 true => self.importing.remove(&slot),
                 false => {
                     if !owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant)) {
@@ -269,9 +271,10 @@ impl Ownership {
         let Some(new) = world.table.get(to) else {
             return;
         };
-        // After a failover the new primary has the slots of this shard only.
+        // Assume a failover if the new owner has exactly the slots that this shard has lost.
         let is_failover = new.slots.len() == lost;
-        // But the last slot may have moved to another shard meanwhile, so prefer a primary of this shard.
+        // Prefer a primary of this shard as the node to follow: the last slot may have gone to another shard after a
+        // failover.
         let (new, shard) = (new.id, world.table.my_shard());
         let is_successor = |node: &Node| {
             node.is_primary() && !node.slots.is_empty() && shard.is_some() && node.shard == shard
@@ -295,13 +298,13 @@ impl Ownership {
         world.table.me_mut().set_role(Some(primary));
         world.note_change();
         if let Some(key) = world.table.find_member(primary) {
-            // This node is a replica that can replace the primary.
+            // The primary has a replica now, namely this node, so it becomes a target for replica migration.
             if let Some(node) = world.table.get_mut(key) {
                 node.set(NodeFlags::TAKES_REPLICAS, true);
             }
             world.log_node(BusEvent::Role, key, "is the primary of this node now");
         }
-        // The primary can hand over to this node as soon as it knows about it.
+        // Announce the new role at once: the primary can hand over to this replica only when it knows of it.
         world.announce();
     }
 
@@ -316,19 +319,20 @@ impl Ownership {
             let next = world.table.member(*next);
             next.is_some_and(Node::is_primary)
         };
-        // Two nodes can be replicas of each other, until both have been heard.
+        // Follow only a known primary: in outdated information, two nodes can appear as replicas of each other.
         if let Some(next) = next.filter(is_primary) {
             self.follow(world, failover, next);
         }
     }
 
-    /// Makes this node the primary of its shard, with an epoch that it has won or was told to take.
+    /// Promotes this replica to the primary of its shard. Its config epoch comes from an election, or from CLUSTER
+    /// FAILOVER TAKEOVER.
     pub(crate) fn take_over(&mut self, world: &mut World, failover: &mut Failover) {
         let former = world.table.primary_of(ME);
         let slots = former.map(|former| world.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
-        // The former primary may have told only its replicas that it owns the imported slots. Claim them, unless its
-        // last contact was long ago: then the slots may have gone back meanwhile.
+        // Also claim the slots whose import the former primary had finished; it may have told only its replicas.
+        // Skip them if the last contact was long ago, because they may have moved back since.
         let longest = world.settings.node_timeouts(3);
         let is_recent = |at| world.time().minus(at) <= longest;
         if world.replication.last_contact.is_some_and(is_recent) {
@@ -360,23 +364,23 @@ impl Ownership {
     }
 }
 
-/// Lowers this primary's config epoch if its replica has become a primary with the same epoch. The replica was
-/// elected in that epoch, while this node took it without a vote. So the replica must get the slots: it has the
-/// latest writes.
+/// Lowers this primary's config epoch if its replica has become a primary with the same epoch. The replica won that
+/// epoch in an election, while this node took it without a vote. The replica has the latest writes, so its claim
+/// must win.
 fn yield_epoch(world: &mut World, replica: NodeKey, header: &Header<'_>) {
     let (me, node) = (world.table.me(), world.table.get(replica));
     let is_replaced = header.primary.is_none()
         && node.is_some_and(|node| node.primary == Some(me.id))
         && slots_in(header.slots).next().is_some();
-    // The former primary of an elected node becomes its replica. An older message from that former primary may still
-    // arrive.
+    // An elected node does not yield: the message is then a delayed one from its former primary, which is its
+    // replica now.
     let was_elected = me.config_epoch == world.last_vote_epoch;
     if is_replaced && !was_elected && me.config_epoch == header.config_epoch {
         world.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
     }
 }
 
-/// Tells a node which of the slots that it claims belong to others.
+/// Sends UPDATE messages to `sender` if it claims slots that belong to nodes with a newer config epoch.
 fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
     let mut owners = BTreeSet::new();
     for slot in slots_in(header.slots) {
@@ -411,7 +415,7 @@ fn resolve_collision(world: &mut World, sender: NodeKey, epoch: u64) {
     }
 }
 
-/// Whether a node, or one that has replaced it, owns a slot.
+/// Whether the owner of `slot` is `node`, or is in the same shard as `node`.
 fn has_shard_of(world: &World, node: NodeId, slot: u16) -> bool {
     let node = world.table.find_member(node);
     let both = node.zip(world.table.owner(slot));

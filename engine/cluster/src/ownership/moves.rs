@@ -13,13 +13,13 @@ use crate::world::World;
 /// A change that CLUSTER SETSLOT makes to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotChange {
-    /// The keys of the slot begin to move to the named node.
+    /// MIGRATING: the keys of the slot begin to move to the named node.
     Migrating(NodeId),
-    /// The keys of the slot begin to arrive from the named node.
+    /// IMPORTING: the keys of the slot begin to arrive from the named node.
     Importing(NodeId),
-    /// The keys of the slot do not move any more.
+    /// STABLE: the slot is no longer migrating or importing.
     Stable,
-    /// The slot belongs to the named node now.
+    /// NODE: the slot belongs to the named node now.
     Owner(NodeId),
 }
 
@@ -37,7 +37,7 @@ impl Ownership {
         open.collect()
     }
 
-    /// Copies the open slots into a view.
+    /// Copies the migrating and importing slots into `view`.
     pub(crate) fn show_open(&self, view: &mut ClusterView) {
         view.migrating.clone_from(&self.migrating);
         view.importing.clone_from(&self.importing);
@@ -55,7 +55,7 @@ impl Ownership {
     /// Marks `slot` as importing from the node `from`.
     pub(crate) fn begin_importing(&mut self, slot: u16, from: NodeId) {
         self.importing.insert(slot, from);
-        // The keys that arrive from now on are not copies: they exist nowhere else.
+        // Stop treating the slot's keys as copies: keys that MIGRATE brings here exist nowhere else.
         self.copied_slots.remove(slot);
     }
 
@@ -76,7 +76,8 @@ impl Ownership {
         }
     }
 
-    /// Ends the move of a slot with its new owner. A primary that has given away its last slot may follow that owner.
+    /// CLUSTER SETSLOT NODE: gives a slot to its new owner. A primary that has given away its last slot may become a
+    /// replica of that owner.
     pub(crate) fn assign_slot(
         &mut self,
         world: &mut World,
@@ -105,7 +106,7 @@ impl Ownership {
         }
     }
 
-    /// Notes a change that the primary of this replica has made to a slot.
+    /// Applies a CLUSTER SETSLOT that this replica got from its primary.
     pub(crate) fn copy_slot_change(&mut self, world: &mut World, slot: u16, change: SlotChange) {
         let primary = world.table.me().primary;
         if primary.is_none() || slot >= SLOTS {
@@ -120,8 +121,9 @@ impl Ownership {
                 self.begin_importing(slot, from);
                 self.migrating.remove(&slot);
             }
-            // The keys are here, but the other nodes do not know it yet. If this node replaces its primary now, it
-            // owns the slot. A replica that was disconnected may hear this late, when another node owns the slot.
+            // The primary has finished the import, but other nodes may not know yet. Record this, so that this
+            // replica claims the slot after a failover. Drop the import instead if the slot has left the source's
+            // shard: then the news is outdated.
             SlotChange::Owner(owner) if Some(owner) == primary => {
                 let source = self.importing.get(&slot).copied();
                 if source.is_some_and(|id| id == owner || has_shard_of(world, id, slot)) {
@@ -135,7 +137,7 @@ impl Ownership {
         world.note_change();
     }
 
-    /// Replaces the open slots of this replica by those of its primary.
+    /// Replaces the migrating and importing slots of this replica by those of its primary.
     pub(crate) fn copy_open_slots(&mut self, world: &mut World, open: &[OpenSlot]) {
         if world.table.me().is_primary() || self.list_open() == open {
             return;
@@ -152,13 +154,13 @@ impl Ownership {
         world.note_change();
     }
 
-    /// Whether the primary of this replica has said that it is about to own a slot.
+    /// Whether this replica's primary has reported that it has finished importing `slot`.
     pub(super) fn has_arrived(&self, world: &World, slot: u16) -> bool {
         let primary = world.table.me().primary;
         primary.is_some() && self.importing.get(&slot).copied() == primary
     }
 
-    /// Forgets that this replica's primary was about to own `slot`, because another shard has taken the slot.
+    /// Forgets that this replica's primary has finished importing `slot`, because another shard has taken the slot.
     pub(super) fn forget_arrived(&mut self, world: &World, slot: u16) {
         if self.has_arrived(world, slot) {
             self.importing.remove(&slot);
@@ -176,9 +178,9 @@ impl Ownership {
         }
     }
 
-    /// Asserts that a primary owns the slots that leave it.
+    /// Asserts that a primary owns all its migrating slots.
     pub(crate) fn check(&self, world: &World) {
-        // A replica has noted the moves of its primary.
+        // Skip replicas: their `migrating` has the slots of their primary.
         let is_primary = world.table.me().is_primary();
         for slot in self.migrating.keys().filter(|_| is_primary) {
             assert_eq!(

@@ -8,8 +8,8 @@ use crate::message::{GOSSIP_ENTRY_BYTES, Heartbeat};
 use crate::traffic::Traffic;
 use dovetail_base::ConnId;
 
-/// The base limit for a message from a node that has not told its name yet; gossip about known nodes is allowed on
-/// top. It is large enough for a heartbeat from a cluster with thousands of nodes that this node has not joined.
+/// The size limit for a message from an unidentified node, before room for gossip about known nodes is added. It
+/// fits a heartbeat from a cluster with thousands of nodes that this node has not joined yet.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
 
 impl World {
@@ -68,8 +68,8 @@ impl World {
         self.close_link(link);
     }
 
-    /// The buffer limit, in each direction, for a connection whose node has not told its name yet. After a
-    /// partition, heartbeats are long: they name all nodes that could not be reached.
+    /// The buffer limit, in each direction, for a connection whose node has not identified itself. It grows with the
+    /// cluster, because after a partition a heartbeat lists all unreachable nodes.
     pub(crate) fn stranger_bytes_max(&self) -> usize {
         STRANGER_BYTES_MAX + self.table.len() * GOSSIP_ENTRY_BYTES
     }
@@ -90,14 +90,14 @@ impl World {
         }
     }
 
-    /// Sends the held messages that no longer wait for the file.
+    /// Sends the held messages that no longer need to wait for `nodes.conf`.
     pub(crate) fn send_saved(&mut self, file: FileProgress) {
         for (link, bytes) in self.held.release(file) {
             self.send_bytes(link, &bytes);
         }
     }
 
-    /// Sends bytes on a connection at the end of this turn, and closes it if too many wait.
+    /// Queues bytes to be sent at the end of this turn. Closes the connection if too many bytes are queued.
     fn send_bytes(&mut self, link: LinkId, bytes: &[u8]) {
         let Some(waiting) = self.links.send(link, bytes) else {
             return;

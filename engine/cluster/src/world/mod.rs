@@ -16,19 +16,19 @@ use crate::traffic::Traffic;
 use dovetail_base::rng::Rng;
 use dovetail_base::{Micros, Now};
 
-/// The state of the server's data. The bus tells other nodes about it, and uses it in elections.
+/// The server's replication state. The bus reports it to other nodes, and uses it in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationStatus {
     /// How much of the replication stream this server has produced, or executed as a replica.
     pub offset: u64,
-    /// When a replica has last heard of its primary. `None` if it has no data of a primary.
+    /// When this replica last heard from its primary. `None` if it has not synchronized with a primary.
     pub last_contact: Option<Micros>,
-    /// Whether a replica has keys, of whatever age.
+    /// Whether this replica has any keys, however outdated.
     pub has_keys: bool,
     /// Whether this primary has restarted, and may lack data that its replicas have. Then it serves no clients.
     pub may_lack_data: bool,
-    /// Whether no client can write now, because [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes)
-    /// asks for it.
+    /// Whether the server has paused writes, as
+    /// [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes) demands.
     pub has_paused_writes: bool,
 }
 
@@ -49,9 +49,9 @@ pub(crate) struct World {
     pub(crate) is_ok: bool,
     /// Whether clients must not write, because a replica is taking over. Only `Failover` sets it.
     pub(crate) must_pause_writes: bool,
-    /// The state has changed since the file was written.
+    /// Whether the state has changed since `nodes.conf` was written.
     pub(crate) is_unsaved: bool,
-    /// Something has changed that the view shows, or that may begin or end a failover.
+    /// Whether a change in this turn may affect the view, or may begin or end a failover.
     pub(crate) is_changed: bool,
     /// While this is set, heartbeats announce that the named node is banned for this duration.
     news_of_removal: Option<(NodeId, Micros)>,
@@ -94,7 +94,7 @@ impl World {
         self.now.monotonic
     }
 
-    /// The wall clock at an earlier point of the monotonic time, in milliseconds.
+    /// Converts the earlier monotonic time `at` to unix milliseconds.
     pub(crate) fn unix_ms(&self, at: Micros) -> u64 {
         self.now
             .unix_ms()
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// Another node knows this epoch.
+    /// Raises the current epoch to `epoch`, which another node has reported, if that is higher.
     pub(crate) fn learn_epoch(&mut self, epoch: u64) {
         if epoch > self.current_epoch {
             self.current_epoch = epoch;
@@ -136,7 +136,8 @@ impl World {
         let own = self.table.me().config_epoch;
         let others = self.table.others().map(|(_, node)| node.config_epoch);
         let highest = others.max().unwrap_or(0);
-        // An election in a newer epoch may be under way.
+        // Keep the epoch only if it is also the current epoch: otherwise an election in a newer epoch may be under
+        // way.
         match own > highest && own == self.current_epoch && own != 0 {
             true => (own, false),
             false => (self.take_new_epoch(), true),

@@ -9,10 +9,10 @@ use crate::node::{Announced, ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use dovetail_base::Micros;
 
-/// The least number of nodes that a heartbeat tells about.
+/// The minimum number of gossip entries in a heartbeat.
 const GOSSIP_MIN: usize = 3;
-/// In a large cluster, a heartbeat has one gossip entry for this many nodes. Redis has one for ten. Fewer are
-/// enough: all nodes that do not answer are named anyway, and the other entries only save a PING.
+/// In a large cluster, a heartbeat has one gossip entry for every this many nodes; Redis uses 10. Fewer entries are
+/// enough: suspected nodes are always included, and the other entries only save PINGs.
 const NODES_PER_GOSSIP: usize = 30;
 
 impl World {
@@ -26,7 +26,7 @@ impl World {
         let primary = self.table.my_shard_primary();
         let has_failed = me.is_replica() && primary.is_some_and(Node::has_failed);
         let primary = primary.unwrap_or(me);
-        // A replica that takes over can rely on the offset of this primary.
+        // Report the pause only when writes have really stopped: the replica then takes this offset as final.
         let has_paused = self.must_pause_writes && self.replication.has_paused_writes;
         Header {
             port: me.address.port,
@@ -92,7 +92,7 @@ impl World {
         self.news_of_removal = None;
     }
 
-    /// Sends a published text to all members, or to those of the shard of this node.
+    /// Sends a Pub/Sub message to all members, or for SPUBLISH to the members of this shard.
     pub(crate) fn send_published(&mut self, published: &message::Published<'_>) {
         let shard = self.table.shard_primary(ME);
         let mut light = Vec::new();
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// Sends a PING, PONG or MEET with news about other nodes.
+    /// Sends a PING, PONG or MEET with gossip about other nodes.
     pub(crate) fn send_heartbeat(&mut self, link: LinkId, kind: Heartbeat) {
         let (now, receiver) = (self.time(), self.links.node_of(link));
         let (mut entries, mut facts) = (Vec::new(), Vec::new());
@@ -143,7 +143,8 @@ impl World {
     fn write_gossip(&mut self, receiver: Option<NodeKey>, out: &mut Vec<u8>) {
         let wanted = GOSSIP_MIN.max(self.table.len() / NODES_PER_GOSSIP);
         let is_wanted = |(key, node): &(NodeKey, &Node)| {
-            // After a start, this node knows nothing of the others until they have answered.
+            // Skip nodes that have not answered since this node started, unless they have failed: there is nothing
+            // to report.
             let has_news = node.pong_received_at.is_some() || node.has_failed();
             let is_known = node.is_member() && node.address.ip.is_some();
             has_news && is_known && !node.has(NodeFlags::SUSPECTED) && Some(*key) != receiver
@@ -158,7 +159,7 @@ impl World {
         }
     }
 
-    /// A random key. There may be no node with it.
+    /// A random `NodeKey`. It may belong to no node.
     pub(crate) fn random_key(&mut self) -> NodeKey {
         let key = self.rng.below(u64::from(self.table.last_key()).max(1)) + 1;
         NodeKey(u32::try_from(key).unwrap_or(u32::MAX))
@@ -206,7 +207,8 @@ impl World {
         if let Some(shard) = self.table.my_shard() {
             put(Extension::Shard(shard));
         }
-        // Redis 8 has another meaning for the first of these, and does not know the others.
+        // Send these only to Valkey and Dovetail nodes: Redis 8 uses type 4 for something else, and does not know
+        // the other types.
         if node.has(NodeFlags::LIGHT_PUBLISH) {
             for extension in valkey_extensions(announced) {
                 put(extension);

@@ -3,7 +3,7 @@
 use dovetail_memory::bits::count_ones;
 use std::ops::Range;
 
-/// How many of `bits` are set in `bytes`.
+/// Counts the set bits of `bytes` within the bit range `bits`.
 ///
 /// # Panics
 /// When `bits` ends after the last byte.
@@ -29,7 +29,7 @@ pub(super) fn find(bytes: &[u8], is_set: bool, bits: Range<usize>) -> Option<usi
     if bits.is_empty() {
         return None;
     }
-    // A byte without the wanted bit.
+    // The value of a byte in which no bit has the wanted value. Such bytes are skipped.
     let without = if is_set { 0_u8 } else { 0xff };
     let first = bits.start / 8;
     let wanted = (bytes[first] ^ without) & (0xff_u8 >> (bits.start % 8));
@@ -46,7 +46,7 @@ pub(super) fn find(bytes: &[u8], is_set: bool, bits: Range<usize>) -> Option<usi
 
 /// How many bytes at the beginning of `bytes` are `value`.
 fn count_equal(bytes: &[u8], value: u8) -> usize {
-    // The compiler uses vector instructions for a whole chunk, because nothing ends this loop early.
+    // This loop has no early exit, so the compiler can compare the whole chunk with vector instructions.
     let is_equal = |chunk: &[u8; 64]| chunk.iter().fold(0, |sum, byte| sum | (byte ^ value)) == 0;
     let (chunks, _) = bytes.as_chunks::<64>();
     let equal = chunks.iter().take_while(|chunk| is_equal(chunk)).count() * 64;

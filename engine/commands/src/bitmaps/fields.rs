@@ -146,14 +146,15 @@ fn run(
     Ok(is_written)
 }
 
-/// The operations in the words of a request. They are read twice: first to check all of them, then to run them.
+/// The GET, SET and INCRBY operations of a BITFIELD request. They are parsed twice: to validate them, then to run
+/// them.
 #[derive(Clone, Copy, Debug)]
 struct Operations<'a> {
     options: Options<'a>,
     limit: LengthLimit,
 }
 
-/// The sizes of the reply and of the string that [`Operations`] need.
+/// The length of the reply and the length of the string that the [`Operations`] of a BITFIELD need.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
     /// The number of operations, and of elements in the reply.
@@ -170,7 +171,7 @@ impl<'a> Operations<'a> {
         }
     }
 
-    /// Reads all operations and checks their words.
+    /// Validates all operations, and returns their number and the string length that they need.
     fn extent(self) -> Result<Extent, CmdError> {
         let (mut count, mut written_bytes) = (0, 0);
         self.visit(|operation| {
@@ -227,7 +228,7 @@ enum Action {
     Increase(i64),
 }
 
-/// The treatment of a value that does not fit into its field.
+/// The OVERFLOW mode of BITFIELD: what happens to a value that does not fit into its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     /// The lowest bits of the value are stored.
@@ -257,7 +258,7 @@ struct Operation {
 }
 
 impl Operation {
-    /// Whether this sets a signed field to a number so low that its distance to `greatest` exceeds 64 bits.
+    /// Whether this is a SET of a signed field with a value so negative that `greatest - value` overflows an `i64`.
     const fn is_beyond(&self, greatest: i64) -> bool {
         match self.action {
             Action::Set(value) => self.field.is_signed && greatest.checked_sub(value).is_none(),
@@ -279,8 +280,8 @@ impl Operation {
         match self.overflow {
             _ if nearest == wanted => i64::try_from(wanted).ok(),
             Overflow::Wrap => Some(self.field.wrapped(wanted)),
-            // Redis stores the greatest value if its distance to the number exceeds 64 bits. A replica of Redis must
-            // do the same.
+            // Redis saturates to the maximum, not the minimum, if `greatest - value` overflows. A replica of Redis
+            // must do the same.
             Overflow::Saturate if self.is_beyond(greatest) => Some(greatest),
             Overflow::Saturate => i64::try_from(nearest).ok(),
             Overflow::Fail => None,
@@ -288,7 +289,7 @@ impl Operation {
     }
 }
 
-/// An integer inside a string. Its highest bit comes first.
+/// A field of BITFIELD: an integer inside a string, with its most significant bit first.
 #[derive(Clone, Copy, Debug)]
 struct Field {
     /// The position of the first bit of the field.
@@ -302,7 +303,7 @@ struct Field {
 const FIELD_BYTES_MAX: usize = 9;
 
 impl Field {
-    /// Reads an encoding such as `u8`, and an offset. An offset `#3` counts fields of this width.
+    /// Parses an encoding such as `u8`, and an offset. An offset such as `#3` is multiplied by the field's width.
     fn read(options: &mut Options<'_>, limit: LengthLimit) -> Result<Self, CmdError> {
         let (is_signed, width) = match options.value()? {
             [b'i', width @ ..] => (true, parse_i64(width)),
@@ -340,9 +341,9 @@ impl Field {
         }
     }
 
-    /// The value that the lowest bits of `wanted` have in this field.
+    /// Wraps `wanted` around to the range of this field, by keeping only its lowest bits.
     fn wrapped(&self, wanted: i128) -> i64 {
-        // Move the highest bit of the field to the highest bit of the number, and back: that copies the sign.
+        // Shift left and back right to drop the bits above the field; for a signed field this extends the sign.
         let above = 128 - self.bits;
         let value = match self.is_signed {
             true => wanted << above >> above,
@@ -361,7 +362,7 @@ impl Field {
         self.wrapped(window >> (128 - self.bits))
     }
 
-    /// Writes `value`, which fits.
+    /// Writes `value` into the field in `bytes`. The value must fit the field.
     ///
     /// # Panics
     /// When `bytes` ends inside the field.

@@ -105,7 +105,8 @@ fn bit_offset(limit: LengthLimit, word: &[u8], unit: u32) -> Result<usize, CmdEr
     ))
 }
 
-/// Checks whether a string may grow to `len` bytes. For clients, [`bit_offset`] has checked that.
+/// Checks whether a string may grow to `len` bytes. A limit in bytes needs no check here: [`bit_offset`] has
+/// enforced it.
 fn check_growth(limit: LengthLimit, len: usize) -> Result<(), CmdError> {
     match limit {
         LengthLimit::Bytes(_) => Ok(()),

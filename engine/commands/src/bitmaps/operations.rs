@@ -1,8 +1,8 @@
 //! BITOP: combines the bits of several strings.
 //!
-//! Shape: the result is computed in blocks that stay in the fastest cache. Each block needs one pass over the same
-//! part of every source. So the sources are read once and never copied, however many and long they are. If they are
-//! long, `Ctx::compute` does that in steps.
+//! Shape: the result is computed in blocks that fit into the CPU's first-level cache. Each block is computed from
+//! the same byte range of every source, so the sources are read once and never copied. For long sources,
+//! `Ctx::compute` spreads the work over several steps.
 
 use crate::rows::{GROW, OVERWRITE, READ};
 use bytes::Bytes;
@@ -19,7 +19,8 @@ use dovetail_dataset::value::string::{
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
 
-/// The length of a block: two of them, and a part of a source, fit into the first-level cache.
+/// BITOP computes its result in blocks of this size. Two blocks and a part of a source fit into the first-level
+/// cache.
 const BLOCK_BYTES: usize = 4096;
 
 /// The minimum number of bytes that a step reads from each source, however many sources there are.
@@ -44,24 +45,24 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("bitop", -4, bitop)
     )
     .history(&[("8.2.0", "`DIFF`, `DIFF1`, `ANDOR` and `ONE`.")])];
 
-/// Which bits of the result are set.
+/// The operator of BITOP: it decides which bits of the result are set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operator {
     /// The bits that are set in all sources.
     And,
-    /// In any source.
+    /// The bits that are set in any source.
     Or,
-    /// In an odd number of sources.
+    /// The bits that are set in an odd number of sources.
     Xor,
-    /// Not in the only source.
+    /// The bits that are not set in the single source.
     Not,
-    /// In the first source and in no other.
+    /// The bits that are set in the first source and in no other.
     Diff,
-    /// In any other source, but not in the first.
+    /// The bits that are not set in the first source, but in at least one other.
     Diff1,
-    /// In the first source and in any other.
+    /// The bits that are set in the first source and in at least one other.
     AndOr,
-    /// In exactly one source.
+    /// The bits that are set in exactly one source.
     One,
 }
 
@@ -106,12 +107,12 @@ impl Operator {
 /// The result of BITOP.
 #[derive(Debug)]
 enum Combined {
-    /// The length of a result that is at the beginning of the caller's buffer.
+    /// A short result of this length, stored at the beginning of the caller's buffer.
     Short(usize),
     Long(Vec<u8>),
 }
 
-/// Replies: the length of the result, which is that of the longest source. Shorter sources continue with zeros.
+/// Replies: the length of the result, which is that of the longest source. Shorter sources are padded with zeros.
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
@@ -136,7 +137,8 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    // If this server keeps expired keys, send the result: the replicas would still use those keys as sources.
+    // If expired keys are not being deleted, propagate the result: the replicas would still use those keys as
+    // sources.
     let sends_result = long.is_empty() || ctx.keyspace.keeps_expired;
     if operator.is_new() && (sends_result || !propagate_with_old_operators(ctx, operator, args)) {
         let result = if long.is_empty() { result } else { &long };
@@ -153,8 +155,8 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Propagates a new operator as commands that older servers know, so that the log and the replicas need not get a long
-/// result. Returns false if that is impossible.
+/// Propagates a BITOP whose operator is new in Redis 8.2 as commands that older servers know. That avoids sending a
+/// long result to the log and the replicas. Returns false if it is impossible.
 fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Args<'_>) -> bool {
     let (target, first) = (args.get(2), args.get(3));
     if operator == Operator::One {
@@ -167,7 +169,7 @@ fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Ar
     // With A as the first source and B as the union of the others: A without B is A XOR (A AND B), and B without A is
     // A XOR (A OR B).
     if target == first {
-        // The union would overwrite the first source.
+        // The destination is the first source: storing the union there would overwrite a value that is still needed.
         return false;
     }
     propagate_bitop(ctx, b"OR", target, args.iter_from(4));
@@ -192,8 +194,8 @@ fn propagate_bitop<'a>(
     ctx.propagate_as(&words.collect::<Vec<_>>());
 }
 
-/// Combines the strings at the words from 3 on. Returns `None` if that needs several steps: the command runs again
-/// when the result is ready.
+/// Computes the result of BITOP from its source keys. Returns `None` if that needs several steps: the command runs
+/// again when the result is ready.
 ///
 /// # Errors
 /// When one of the keys holds another type.
@@ -220,7 +222,7 @@ fn combine_all(
     Ok(done.map(|done| Combined::Long(done.result)))
 }
 
-/// Combines long strings.
+/// The state of a BITOP on long strings, which is computed in several steps.
 #[derive(Debug)]
 struct Combination {
     operator: Operator,
@@ -246,7 +248,7 @@ impl Steps for Combination {
     }
 }
 
-/// Adds a notification `keymiss` for each source that does not exist, up to the first of another type.
+/// Adds a `keymiss` notification for each missing source key. Stops at the first key of a wrong type.
 fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     if !ctx.keyspace.notifies().contains(EventClasses::KEY_MISS) {
         return;
@@ -262,7 +264,7 @@ fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     }
 }
 
-/// The strings at the words from 3 on; a missing key is an empty string.
+/// The values of the source keys of BITOP; a missing key is an empty string.
 ///
 /// # Errors
 /// When one of the keys holds another type.
@@ -357,7 +359,8 @@ fn and(out: &mut [u8], part: &[u8]) {
     out[part.len()..].fill(0);
 }
 
-/// Changes each byte of `out` that has a counterpart in `part`. The compiler uses vector instructions.
+/// Calls `change` with each byte of `out` and the byte of `part` at the same index. The compiler vectorizes the
+/// loop.
 #[inline(always)]
 fn each(out: &mut [u8], part: &[u8], change: impl Fn(&mut u8, u8)) {
     for (to, from) in out.iter_mut().zip(part) {

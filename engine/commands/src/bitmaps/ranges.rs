@@ -70,12 +70,12 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Counts the bits that are set in a long string.
+/// The state of a BITCOUNT on a long string, which is counted in several steps.
 #[derive(Debug)]
 struct Count {
     /// The bits that are not counted yet.
     bits: Range<usize>,
-    /// How many of the others are set.
+    /// The number of set bits counted so far.
     ones: usize,
 }
 
@@ -113,7 +113,7 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         };
         let has_zeros_behind = !is_set && args.len() < 5 && !bits.is_empty();
         let behind = has_zeros_behind.then_some(len * 8);
-        // Most searches end soon, also in long strings.
+        // Search the first part at once: most searches find their bit there, even in a long string.
         let first = take_part(&mut bits, AT_ONCE_BYTES);
         let found = bits::find(text.as_bytes(), is_set, first);
         if found.is_some() || bits.is_empty() {
@@ -145,7 +145,7 @@ fn reply_position(reply: &mut Reply<'_>, position: Option<usize>) {
     }
 }
 
-/// Searches a long string for the first bit that is set, or not set.
+/// The state of a BITPOS on a long string, which is searched in several steps.
 #[derive(Debug)]
 struct Search {
     is_set: bool,
@@ -177,7 +177,7 @@ enum Unit {
 }
 
 impl Unit {
-    /// The unit at word `at`; bytes if there is no such word.
+    /// Parses BYTE or BIT at word `at`. The default is BYTE.
     fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
         match args.try_get(at) {
             None => Ok(Self::Byte),
@@ -187,7 +187,7 @@ impl Unit {
         }
     }
 
-    /// The bits from `start` to `end`, both included, of a string of `len` bytes.
+    /// Converts the inclusive `start` and `end`, given in this unit, to a range of bits in a string of `len` bytes.
     fn range(self, start: i64, end: i64, len: usize) -> Range<usize> {
         match self {
             Self::Bit => clip(start, end, len * 8),

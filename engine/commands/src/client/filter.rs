@@ -114,7 +114,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// The letters that FLAGS knows: those of all flags that a client can have in Redis or Valkey.
+/// The letters that the filter FLAGS accepts: all client flags of Redis and Valkey.
 const FLAG_LETTERS: &[u8] = b"bcdeirtuxABEIMNOPRSTU";
 
 /// Parses a condition with one value.
@@ -124,7 +124,7 @@ fn parse_condition<'a>(
     value: &'a [u8],
 ) -> Result<Test<'a>, CmdError> {
     Ok(match name {
-        // The ages have no opposite filter.
+        // There are no filters NOT-IDLE and NOT-MAXAGE.
         _ if negated && (is(name, "idle") || is(name, "maxage")) => return Err(CmdError::Syntax),
         name if is(name, "type") => Test::Kind(kind(value)?),
         name if is(name, "user") => match ctx.acl.find(value) {
@@ -244,7 +244,7 @@ impl Test<'_> {
             Self::LibName(name) => session.lib_name == *name,
             Self::LibVer(version) => session.lib_ver == *version,
             Self::Db(db) => session.db.0 == *db,
-            // `r` is the only capability.
+            // `r` (redirect) is the only capability that a client can have.
             Self::Capa(capa) => {
                 capa.is_empty() || session.flags.intersects(SessionFlags::CAPA_REDIRECT)
             }

@@ -13,7 +13,7 @@ const OTHER_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before dis
 const OTHER_CHOICE: &str = "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and \
     then re-enabling it with a different mode.";
 
-/// The prefix of every key.
+/// A list with only the empty prefix, which matches every key.
 const ANY_KEY: &[&[u8]] = &[b""];
 
 /// The options of a CLIENT TRACKING.

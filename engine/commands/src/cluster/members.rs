@@ -118,7 +118,7 @@ pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Makes a replica an empty primary: its keys belong to the primary that it has left.
+/// Turns this replica into an empty primary. Its keys are discarded, because they belong to its former primary.
 fn discard_copy(ctx: &mut Ctx<'_>) {
     // Become a primary at once, so that no further change from the former primary arrives.
     roles::become_primary(ctx);

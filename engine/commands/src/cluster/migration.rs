@@ -17,14 +17,14 @@ const OVERLAP: CmdError = CmdError::fixed("ERR Slot ranges in migrations overlap
 const BUSY: CmdError =
     CmdError::fixed("ERR Slot is already being imported on the target by a different migration");
 
-/// The error for slots that an unfinished SETSLOT migration has left open: their keys may be split between two
+/// The error for slots that CLUSTER SETSLOT has left migrating or importing: their keys may be split between two
 /// nodes.
 const HALF_MOVED: CmdError = CmdError::fixed(
     "ERR A move of these slots by SETSLOT was not finished. redis-cli --cluster fix finishes it",
 );
 
-/// This node's current view of the cluster. The reply is delayed until `nodes.conf` has the changes that the moves
-/// made.
+/// Returns this node's current view of the cluster. Delays the client's reply until the changes made by slot moves
+/// are saved in `nodes.conf`.
 pub(super) fn view(ctx: &mut Ctx<'_>) -> Result<Rc<ClusterView>, CmdError> {
     Ok(bus(ctx)?.view())
 }
@@ -66,7 +66,8 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
     }
 }
 
-/// Whether a word is `wanted`. Version 9.1 of valkey-cli sends the byte 0 after `SLOTSRANGE`.
+/// Whether word `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
+/// `SLOTSRANGE`.
 pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
     let word = args.try_get(at);
     word.is_some_and(|word| is(word.strip_suffix(b"\0").unwrap_or(word), wanted))
@@ -207,7 +208,7 @@ fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
     names.len()
 }
 
-/// Handles SYNCSLOTS ESTABLISH. The executor reads the later steps from the same connection.
+/// Handles CLUSTER SYNCSLOTS ESTABLISH, which begins a slot move. The executor handles the later SYNCSLOTS messages.
 pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.conn == PRIMARY {
         return replicas::hear(ctx, args);
@@ -289,7 +290,7 @@ fn outside_of_job(step: &[u8]) -> CmdError {
     }
 }
 
-/// Reads the source, the name of the job and the slots.
+/// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the move, and the slots.
 pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet), CmdError> {
     let (mut source, mut name, mut slots) = (None, None, None);
     let mut at = 3;
@@ -324,7 +325,7 @@ pub(super) fn migration(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         5 if is_option(args, 3, "id") => Some(args.get(4)),
         _ => return Err(CmdError::Syntax),
     };
-    // An unknown id finds nothing.
+    // Replace a malformed id by a random one, which matches no move.
     let id = id.map(|id| NodeId::parse(id).unwrap_or_else(|| NodeId::random(ctx.rng)));
     if is_option(args, 2, "cancel") {
         let cancelled = cancel(ctx, id);

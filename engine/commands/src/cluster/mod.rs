@@ -28,14 +28,14 @@ const READERS: Flags = Flags::ADMIN.union(Flags::STALE);
 const N_SLOTS: &str = "O(N) where N is the number of slots";
 const N_NODES: &str = "O(N) where N is the number of nodes";
 
-/// A subcommand for operators.
+/// Builds the table row of an administrative CLUSTER subcommand.
 const fn admin(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Cluster, since, "O(1)")
         .flags(OPERATORS)
 }
 
-/// A subcommand that any client may use, and that changes nothing.
+/// Builds the table row of a read-only CLUSTER subcommand that any client may use.
 const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Cluster, since, "O(1)")
@@ -253,7 +253,8 @@ fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 const DISABLED: CmdError = CmdError::fixed("ERR This instance has cluster support disabled");
 
-/// The cluster bus of this node. The reply is delayed until `nodes.conf` has the current state of the bus.
+/// Returns the cluster bus of this node. Delays the client's reply until the state of the bus is saved in
+/// `nodes.conf`.
 ///
 /// # Errors
 /// When this server is not in a cluster.
@@ -261,7 +262,7 @@ fn bus<'b>(ctx: &'b mut Ctx<'_>) -> Result<&'b mut ClusterBus, CmdError> {
     ctx.cluster_state().ok_or(DISABLED)
 }
 
-/// Checks that this server is a node, for commands that do not need the cluster bus.
+/// Checks that cluster mode is enabled, for commands that do not need the cluster bus.
 ///
 /// # Errors
 /// When this server is not in a cluster.
@@ -274,20 +275,20 @@ fn refusal(refused: Refused) -> CmdError {
     CmdError::text(format!("ERR {refused}"))
 }
 
-/// Replies OK, or why the bus has refused.
+/// Replies OK, or returns the error for a request that the cluster bus has refused.
 fn finish(ctx: &mut Ctx<'_>, result: Result<(), Refused>) -> Outcome {
     result.map_err(refusal)?;
     ctx.reply.ok();
     Ok(())
 }
 
-/// `word` as the name of a node.
+/// Parses `word` as a node id.
 fn node_id(word: &[u8]) -> Result<NodeId, CmdError> {
     let id = NodeId::parse(word);
     id.ok_or_else(|| CmdError::quoting("ERR Unknown node ", word, ""))
 }
 
-/// `word` as the number of a slot.
+/// Parses `word` as a hash slot number.
 fn slot(word: &[u8]) -> Result<u16, CmdError> {
     let number = parse_i64(word).and_then(|number| u16::try_from(number).ok());
     let slot = number.filter(|slot| *slot < SLOTS);
@@ -299,7 +300,7 @@ fn has_keys(ctx: &Ctx<'_>) -> bool {
     ctx.keyspace.iter().any(|db| !db.is_empty())
 }
 
-/// Adds a slot to a set that must not have it yet.
+/// Adds `slot` to `slots`. Returns an error if it is already there.
 fn add_once(slots: &mut SlotSet, slot: u16) -> Result<(), CmdError> {
     match slots.insert(slot) {
         true => Ok(()),

@@ -1,4 +1,5 @@
-//! The messages of a primary to its replicas about moving slots. A replica that is promoted needs them to continue the moves.
+//! Handles the messages in which a primary tells its replicas about slot moves. A replica needs them to continue the
+//! moves after a failover.
 
 use super::bus;
 use super::migration::{establishment, is_option, view};
@@ -27,7 +28,7 @@ pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (source, name, slots) = establishment(args)?;
     if ctx.migrations.find_running(name).is_some() {
-        // The primary has repeated the message for another replica.
+        // This move is already known: the primary has repeated the message for another replica.
         return Ok(());
     }
     let target = view(ctx)?.me().id;
@@ -71,7 +72,7 @@ fn end_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replaces this node's state of earlier moves by the state that the primary sends to a new replica.
+/// Replaces this replica's record of earlier slot moves by the state that the primary sends to each new replica.
 fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
     let slot = |at| {
@@ -96,7 +97,8 @@ fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let view = view(ctx)?;
     bus(ctx)?.follow_open_slots(&open);
-    // This node may not know yet that its primary has lost some of these slots. It then follows the claim of the new owner.
+    // Skip the slots that this shard seems to own. If the primary has lost some of them, this node learns that later
+    // from their new owner.
     let own = view.slots_of_shard();
     let slots = &mut ctx.migrations.slots;
     slots.forget_foreign();

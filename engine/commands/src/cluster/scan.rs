@@ -13,10 +13,10 @@ use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::kind_of;
 use dovetail_resp::Args;
 
-/// The number of characters of this process's name that a cursor contains.
+/// How many characters of this process's name go into the `node` part of a CLUSTERSCAN cursor.
 const NAME_LETTERS: usize = 8;
 
-/// Where a walk goes on.
+/// A parsed CLUSTERSCAN cursor: the node, the slot, and the position in the slot at which the scan continues.
 struct Place<'a> {
     node: &'a str,
     slot: u16,
@@ -89,7 +89,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 && options
                     .kind
                     .is_none_or(|kind| is(kind, kind_of(entry).name()));
-            // `peek` skips expired keys, which the slot still lists.
+            // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());
                 shown += 1;

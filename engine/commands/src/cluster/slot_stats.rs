@@ -8,7 +8,8 @@ use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::Args;
 use std::cmp::Reverse;
 
-/// The names of the figures. Only the first one is always known; the others need `cluster-slot-stats-enabled`.
+/// The metrics of CLUSTER SLOT-STATS. The key count is always available; the others need
+/// `cluster-slot-stats-enabled`.
 const METRICS: [&str; 4] = [
     "key-count",
     "cpu-usec",
@@ -16,7 +17,7 @@ const METRICS: [&str; 4] = [
     "network-bytes-out",
 ];
 
-/// A slot with its figures, in the order of [`METRICS`].
+/// A slot number with the values of its metrics, in the order of [`METRICS`].
 type Row = (u16, [u64; METRICS.len()]);
 
 fn row(ctx: &Ctx<'_>, slot: u16) -> Row {
@@ -28,7 +29,7 @@ fn row(ctx: &Ctx<'_>, slot: u16) -> Row {
     (slot, figures)
 }
 
-/// Replies: the slots of this node, or of its primary, each with its figures.
+/// Replies: the slots that this node or its primary owns, each with its metrics.
 pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();
     let mine = view.me().primary.unwrap_or(view.me().id);
@@ -74,7 +75,7 @@ pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The arguments after ORDERBY.
 struct Order {
-    /// The index of the figure.
+    /// The metric to sort by, as an index into `METRICS`.
     metric: usize,
     limit: usize,
     is_ascending: bool,

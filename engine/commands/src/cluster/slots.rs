@@ -74,7 +74,7 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FLUSHSLOT removes up to this many keys at once. The executor removes larger slots in slices.
+/// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several turns.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
@@ -82,7 +82,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     match (args.try_get(3), args.len()) {
         (_, 5..) => return Err(ctx.usage_error(args)),
-        // Both words are accepted. Large values are freed in the background anyway.
+        // ASYNC and SYNC are both accepted, and make no difference: large values are always freed in the background.
         (Some(word), _) if !is(word, "async") && !is(word, "sync") => return Err(CmdError::Syntax),
         _ => {}
     }
@@ -97,7 +97,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
     }
-    // The log and the replicas get the removal of each key instead, because not all servers know FLUSHSLOT.
+    // Do not propagate FLUSHSLOT, which not all servers know. The log and the replicas get the removal of each key.
     ctx.propagation.leave_out();
     ctx.reply.ok();
     Ok(())

@@ -1,5 +1,4 @@
-//! CLUSTER subcommands that show the cluster: to clients, which find the right node for a key with them, and to
-//! operators.
+//! CLUSTER subcommands that describe the cluster, for operators and for clients that look for the node of a key.
 
 use super::{bus, node_id, refusal};
 use dovetail_cluster::{ClientSide, ClusterBus, NodeId, NodeView, ShardNode};
@@ -29,7 +28,7 @@ pub(super) fn links(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         text_field(reply, "node", link.node);
         reply.field("create-time").unsigned(link.since_ms);
         text_field(reply, "events", if link.unsent > 0 { "rw" } else { "r" });
-        // The poller holds only the unsent bytes, without spare capacity, so both fields are equal.
+        // The send buffer has no spare capacity, so `send-buffer-allocated` equals `send-buffer-used`.
         reply.field("send-buffer-allocated").count(link.unsent);
         reply.field("send-buffer-used").count(link.unsent);
     }

@@ -1,4 +1,4 @@
-//! Places: sorted sets whose scores are positions on the globe. Here: adding places, and reading single ones.
+//! GEO commands, which use sorted sets whose scores encode positions. Here: GEOADD, and reading single members.
 //!
 //! Not here: searching (`search`) with its arguments (`request`), and the geometry.
 
@@ -179,7 +179,7 @@ impl Unit {
     }
 }
 
-/// A longitude and a latitude.
+/// Parses a longitude and a latitude.
 fn point_at(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError> {
     let (longitude, latitude) = (double(longitude)?, double(latitude)?);
     let point = Point {

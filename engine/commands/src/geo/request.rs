@@ -1,4 +1,4 @@
-//! The arguments of the commands that search for places.
+//! The arguments of GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS commands.
 
 use super::geometry::{Point, Shape};
 use super::{Unit, point_at};
@@ -72,7 +72,7 @@ pub(super) struct Details {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target<'a> {
     pub(super) key: &'a [u8],
-    /// The scores are distances, and not positions.
+    /// STOREDIST: the stored scores are distances, not positions.
     pub(super) has_distances: bool,
 }
 
@@ -125,7 +125,7 @@ impl<'a> AreaQuery<'a> {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Origin {
     Place(Point),
-    /// `None` if the key does not exist.
+    /// The position of the member that is the center; `None` if the key does not exist.
     Member(Option<Point>),
 }
 
@@ -286,7 +286,8 @@ impl<'a, 'z> Reader<'a, 'z> {
         Ok(())
     }
 
-    /// Skips the words of the circle around a member that does not exist. Redis does not look at them.
+    /// Skips the radius and the unit when the center member's key does not exist. Redis does not validate them in
+    /// that case.
     fn skip_circle(&mut self) -> Result<(), CmdError> {
         self.options.value()?;
         self.options.value()?;

@@ -1,4 +1,4 @@
-//! Places: searching an area. GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS commands.
+//! GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS commands: they find the members in an area.
 
 use super::geometry::{Area, Point, Shape, bits_of};
 use super::request::{AreaQuery, Details, Form, Limit, Order, Target};
@@ -20,7 +20,7 @@ const COST: &str = "O(N+log(M)) where N is the number of places in and around th
                     the size of the sorted set";
 /// In a sorted set with at most this many members, checking all of them is faster than searching by score.
 const FEW_MEMBERS: usize = 64;
-/// Members in one propagated ZADD.
+/// The maximum number of members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -173,7 +173,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     Ok(())
 }
 
-/// A place in the area.
+/// A member that the search has found in the area.
 #[derive(Clone, Copy, Debug)]
 struct Hit<'z> {
     member: Item<'z>,
@@ -185,7 +185,7 @@ struct Hit<'z> {
 }
 
 impl Hit<'_> {
-    /// The score with which the member is stored.
+    /// The score for the member in the destination key: its position, or with STOREDIST its distance.
     fn score_in(&self, target: Target<'_>, unit: Unit) -> f64 {
         match target.has_distances {
             true => unit.of_meters(self.meters),

@@ -44,7 +44,7 @@ fn field_of<'c>(
     Ok(hash.and_then(|hash| hash.get(field)))
 }
 
-/// Stores a number in `field`, which keeps its deadline.
+/// Stores a number in `field`, without changing the field's expire time.
 fn store_number(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

@@ -1,4 +1,4 @@
-//! Hashes: fields with deadlines.
+//! Hashes: fields with expire times.
 
 use super::hash_of;
 use crate::rows::{CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES};

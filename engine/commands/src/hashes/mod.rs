@@ -22,7 +22,7 @@ fn hash_of(entry: Entry<'_>) -> Result<HashRef<'_>, CmdError> {
     Ok(hash)
 }
 
-/// The configured limits of the compact form, and the hasher for larger hashes.
+/// The configured size limits of the listpack encoding, and the hasher for hashes that exceed them.
 #[inline]
 fn limits(ctx: &Ctx<'_>) -> Limits {
     let encodings = &ctx.config.encodings;

@@ -64,7 +64,7 @@ pub(crate) const SPECS: &[Spec] = &[
     },
 ];
 
-/// Debug builds verify only payloads up to this length, to keep the tests fast.
+/// Debug builds check that a DUMP payload can be restored, but only up to this length, to keep the tests fast.
 const CHECKED_BYTES: usize = 1024;
 
 /// Replies: the payload, or null when the key does not exist.
@@ -215,7 +215,8 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Records RESTORE with an absolute time, or the value itself if older servers cannot read the payload.
+/// Propagates RESTORE with an absolute expire time. If older servers cannot read the payload, propagates the value
+/// instead.
 fn record(ctx: &mut Ctx<'_>, key: &Key<'_>, payload: &[u8], deadline: Deadline, replaces: bool) {
     if !ctx.propagation.is_recording() {
         return;

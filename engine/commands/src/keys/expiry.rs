@@ -119,7 +119,7 @@ fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The conditions under which an expire time is set. All given ones must hold.
+/// The options NX, XX, GT and LT of EXPIRE. The expire time is set only if all given conditions hold.
 #[derive(Clone, Copy, Debug, Default)]
 struct Conditions {
     /// NX: the key has no expire time.

@@ -57,7 +57,7 @@ struct MigrateOptions {
     source_keys: SourceKeys,
     on_conflict: OnConflict,
     auth_args: Vec<Bytes>,
-    /// KEYS: the word of the first key.
+    /// The index of the first key after the option KEYS, if it is given.
     keys: Option<usize>,
 }
 

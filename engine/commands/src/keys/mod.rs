@@ -15,7 +15,7 @@ use dovetail_context::command::Ctx;
 use dovetail_context::command::collections::notify_key_miss;
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
 
-/// Whether there is a record for `key`. Assertions use this after a change, because it does not count as an access.
+/// Whether `key` is stored in `db`. This does not count as an access to the key, so assertions can use it.
 fn is_stored(keyspace: &Keyspace, db: DbIndex, key: &Key<'_>) -> bool {
     let store = keyspace.peek_db(db).store();
     store.find(key.hash, key.bytes).is_some()

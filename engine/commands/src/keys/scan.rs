@@ -46,9 +46,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("6.0.0", "`TYPE`.")]),
 ];
 
-/// How many slots a call of SCAN visits at least, so that a small database is returned in one call.
+/// The minimum number of hash table positions that one SCAN visits, so that a small database is returned in one
+/// call.
 const STEPS_MIN: u64 = 128;
-/// How many expired keys RANDOMKEY may draw before it scans the database instead.
+/// How many random picks of RANDOMKEY may hit expired keys before it scans the database instead.
 const DRAWS: usize = 100;
 
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

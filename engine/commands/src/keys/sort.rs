@@ -146,12 +146,12 @@ impl<'a> SortOptions<'a> {
         patterns.any(|pattern| pattern.windows(2).any(|two| two == b"->"))
     }
 
-    /// Whether the elements are not sorted: the pattern of BY has no `*`.
+    /// Whether SORT skips sorting, because the pattern of BY has no `*`.
     fn keeps_order(&self) -> bool {
         self.by.is_some_and(|by| !by.contains(&b'*'))
     }
 
-    /// The range of LIMIT among `len` elements.
+    /// The range of indexes that LIMIT selects from `len` elements.
     fn range(&self, len: usize) -> Range<usize> {
         let Some((offset, count)) = self.limit else {
             return 0..len;
@@ -368,10 +368,10 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) {
     }
 }
 
-/// The elements to store: those that are wanted, or the values of the GET patterns.
+/// The list that STORE writes: the elements in `wanted`, or the values of their GET patterns.
 ///
 /// # Errors
-/// When repeated patterns ask for more than the client could get as a reply.
+/// When several GET patterns produce more bytes than a reply to the client may have.
 fn found_for(
     ctx: &Ctx<'_>,
     wanted: &[Element],

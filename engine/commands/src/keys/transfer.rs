@@ -95,7 +95,8 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// `word` as the number of a database. `refusal` is the error in a cluster without further databases.
+/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
+/// database 0.
 fn other_db(ctx: &mut Ctx<'_>, word: &[u8], refusal: &'static str) -> Result<DbIndex, CmdError> {
     let db = db_index(ctx, word).map_err(|error| match error {
         CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),

@@ -54,14 +54,14 @@ fn blmovem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// How many elements move, from where and to where.
+/// The arguments of LMOVEM and BLMOVEM: how many elements move, and from which end to which end.
 #[derive(Clone, Copy, Debug)]
 struct BatchMove {
     from: End,
     to: End,
     /// How many elements move at most.
     count: usize,
-    /// EXACTLY: nothing moves if the source has fewer elements.
+    /// Nothing moves if the source has fewer elements than this. The option EXACTLY sets it to `count`.
     at_least: usize,
     /// OBO instead of BULK: the elements move one by one. That reverses their order if both ends are LEFT, or both
     /// RIGHT.
@@ -175,8 +175,8 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
             "the source has not lost exactly the {count} elements that have arrived"
         );
     } else if moves_within(request, count, len) {
-        // To reverse elements, the first one stays where it is, and the others are pushed in front of it. So the list
-        // is never empty in between, and its key keeps its expire time.
+        // When elements move to the end they came from, leave the first one in the list and push the others past it.
+        // So the list is never empty in between, and its key keeps its expire time.
         let kept = usize::from(request.from == request.to);
         let range = match request.from {
             End::Head => range.start + kept..range.end,
@@ -210,7 +210,7 @@ fn pushed(batch: &Batch, request: BatchMove) -> impl ExactSizeIterator<Item = &[
     batch.elements(request.reverses() != (request.to == End::Head))
 }
 
-/// Removes the elements with these indexes, and pushes `elements`.
+/// Removes the elements in `range` from the source list, and pushes `elements` to the destination list.
 fn transfer<'w>(
     ctx: &mut Ctx<'_>,
     (from, to): (&Key<'_>, &Key<'_>),

@@ -337,8 +337,8 @@ fn move_element_or(
         false
     });
     if from.bytes == to.bytes && len == 1 {
-        // The only element of a list moves within that list. Only send the notifications, because a pop would remove
-        // the key.
+        // Source and destination are the same one-element list. Only notify, and do not pop: that would remove the
+        // key.
         ctx.keyspace.db(ctx.db).changed(from.bytes);
         ctx.notify(EventClasses::LIST, push_event(to_end), to.bytes);
         ctx.notify(EventClasses::LIST, pop_event(from_end), from.bytes);

@@ -182,7 +182,7 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Ok(());
         }
         if is(option, "getack") {
-            // Only a primary sends GETACK, and commands of the primary do not arrive here.
+            // Ignore GETACK here: only a primary sends it, and the primary's commands do not reach this handler.
             return Ok(());
         }
         let row = ctx.replication.replicas.get_or_insert(conn, now);
@@ -208,7 +208,7 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(option, "rdb-filter-only") {
             row.parts = snapshot_parts(value)?;
         } else if is(option, "version") {
-            // Redis does not send its version.
+            // Replicas that report version 8 or later can follow slot changes. Redis replicas report no version.
             let major = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
             row.follows_slot_changes = major.is_some_and(|major| major >= 8);
         } else {
@@ -277,7 +277,7 @@ fn take_offer(ctx: &mut Ctx<'_>, position: &[u8]) -> Outcome {
 /// The longest address that a replica may announce.
 const ADDRESS_BYTES_MAX: usize = 255;
 
-/// REPLCONF ACK offset [FACK offset]
+/// Handles `REPLCONF ACK offset [FACK offset]`, with which a replica reports its replication offset.
 fn acknowledge(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
     let value = |name| {
         let pair = words.chunks(2).find(|pair| is(pair[0], name));
@@ -348,7 +348,7 @@ const PRIMARY_IS_DISCONNECTED: &str = "NOMASTERLINK Can't SYNC while not connect
 /// other. The other server logs it, where the operator can see it.
 const PRIMARY_IS_CALLER: &str = "NOMASTERLINK Can't SYNC because I am your replica: run REPLICAOF NO ONE on one of the two servers";
 
-/// The error for a replica that connects while this server is fenced.
+/// The error for a replica that connects while this server is fenced, that is, during a failover to another server.
 const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another server";
 
 fn sync(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -375,7 +375,7 @@ fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
     let peer = ctx.session().socket_info.peer.clone();
     if let Some(primary) = ctx.replication.primary.as_deref()
         && !primary.is_online()
-        // The primary itself may connect, to get back the data that it has lost.
+        // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
         && !(primary.needs_data() && primary.is_served_by(&peer, port))
     {
         let is_circle = primary.is_served_by(&peer, port);
@@ -391,8 +391,8 @@ fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
     let (conn, now) = (ctx.conn, ctx.now.monotonic);
     let row = ctx.replication.replicas.get_or_insert(conn, now);
     if row.parts != SnapshotParts::ALL && !row.supports_eof {
-        // Only a streamed snapshot can be filtered, because a file always has the whole dataset. Its length is not
-        // known in advance, so it needs the EOF marker.
+        // Only a diskless snapshot can be filtered, because an RDB file always has the whole dataset. The length of
+        // a diskless snapshot is not known in advance, so the replica must support the EOF marker.
         let text = "ERR Filtered replica requires EOF capability";
         return Err(CmdError::fixed(text));
     }

@@ -145,7 +145,7 @@ fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// FUNCTION FLUSH always frees the memory at once, because it drops one VM and not many values.
+/// FUNCTION FLUSH frees the memory at once even with ASYNC, because it only has to drop one Lua VM.
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match (args.len(), args.try_get(2)) {
         (2, _) => {}

@@ -292,7 +292,7 @@ fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     kill_running(ctx, Kind::Script)
 }
 
-/// The kind of code that a KILL command may end.
+/// Whether a kill targets a script (SCRIPT KILL) or a function (FUNCTION KILL).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Script,
@@ -308,7 +308,8 @@ fn kill_running(ctx: &mut Ctx<'_>, kind: Kind) -> Outcome {
     if busy.function.is_some() != (kind == Kind::Function) {
         return Err(CmdError::fixed(busy.error()));
     }
-    // A script in the debugger may be killed after a write, because its client could abort it halfway, too.
+    // A script in the debugger may be killed even after a write, because the debugger's `abort` can also end it
+    // halfway.
     if busy.has_written && !busy.is_debugged {
         return Err(CmdError::fixed(
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You \

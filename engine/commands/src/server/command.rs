@@ -159,7 +159,7 @@ fn filter<'w>(by: &[u8], what: &'w [u8]) -> Result<Filter<'w>, CmdError> {
     })
 }
 
-/// The request given as arguments, from word 2 on.
+/// Copies the command that COMMAND GETKEYS is asked about: the words from index 2 on.
 fn request(args: &Args<'_>) -> OwnedArgs {
     let words: Vec<&[u8]> = args.iter_from(2).collect();
     debug_assert!(!words.is_empty(), "the arity demands a command name");

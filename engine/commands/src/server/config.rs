@@ -72,7 +72,8 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: an array with a map of texts for each directive. Valkey has no `syntax`, `default` and `summary`.
+/// Replies: an array with a map for each directive. The fields `syntax`, `default` and `summary` are additions to
+/// Valkey's.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.iter_from(2).collect();
     let mut rows: Vec<&Directive> = Vec::new();
@@ -155,7 +156,8 @@ fn rewrite(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     rewrite_file(ctx, Config::rewrite)
 }
 
-/// A function that makes the new text of the configuration file from the old one and the users.
+/// A function that computes the new text of the configuration file from the settings, the old text and the ACL
+/// users.
 type Rewrite = fn(&Config, &[u8], Option<&[Vec<u8>]>) -> Vec<u8>;
 
 /// Rewrites the configuration file, and replies.
@@ -222,7 +224,8 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
             }
             if sets_tls {
-                // If the old certificates cannot be read any more, they stay in use anyway.
+                // Ignore errors: if the old certificate files cannot be read any more, the loaded certificates stay
+                // in use.
                 let _ignored = ctx.host.update_certificates(ctx.config);
             }
             let asked = find(pairs[0].0).map_or("", |(name, _)| name);
@@ -256,8 +259,8 @@ fn log_ignored(ctx: &mut Ctx<'_>, changes: &Changes) {
 /// Directives that say where the server listens.
 const OF_LISTENERS: [&str; 5] = ["port", "bind", "metrics-port", "metrics-bind", "tls-port"];
 
-/// Applies the changes to the process, which may fail. Returns the new poller, if that directive has
-/// changed.
+/// Applies the changed directives that affect the process, which may fail. Returns the new poller if its directive
+/// has changed.
 ///
 /// # Errors
 /// The directive that failed, and the reason.
@@ -309,7 +312,7 @@ fn apply_to_process(
     Ok(poller)
 }
 
-/// Whether the other nodes of a cluster, or the work of the cluster bus, depend on a directive.
+/// Whether a change of the directive `name` affects the cluster bus or the other nodes.
 fn concerns_cluster(name: &str) -> bool {
     name.starts_with("cluster-")
         || matches!(

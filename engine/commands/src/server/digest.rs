@@ -37,7 +37,7 @@ impl CommandSink for ValueDigest {
                 Word::Item(item) => with_text(*item, |text| feed(&mut sha, text)),
                 // Adding 0.0 turns -0 into 0: both are the same score.
                 Word::Score(score) => feed(&mut sha, &(score + 0.0).to_le_bytes()),
-                // Equal values have equal digests, whatever their keys are.
+                // Leave out the key name, so that equal values have equal digests under any key.
                 Word::Key => feed(&mut sha, b""),
             }
         }
@@ -61,7 +61,7 @@ impl CommandSink for ValueDigest {
     }
 }
 
-/// Adds `part` with its length, which separates it from the next part.
+/// Hashes `part` together with its length, so that the boundaries between parts affect the digest.
 fn feed(sha: &mut Sha1, part: &[u8]) {
     sha.update(&(part.len() as u64).to_le_bytes());
     sha.update(part);

@@ -135,15 +135,17 @@ fn flush_mode(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<FlushMode, CmdError> {
     }
 }
 
-/// Frees the removed values now if the mode is `Sync`, and replies. Replicas get the command even if there
-/// was nothing to remove here: operators use it to make all servers equal.
+/// Frees the removed values now if the mode is `Sync`, and replies. The flush is propagated even if it removed
+/// nothing here, because operators use it to empty the replicas too.
 fn finish(ctx: &mut Ctx<'_>, mode: FlushMode) {
     ctx.propagation.force();
-    // The imported keys are gone, so the imports of slots fail. Exports detect the flush themselves.
+    // Fail all running slot imports, because the flush has removed their keys. Slot exports detect the flush
+    // themselves.
     ctx.migrations
         .fail_imports("a client has removed all keys", ctx.now.unix_ms());
     if mode == FlushMode::Sync {
-        // These values were not freed lazily, so restore the counter.
+        // Freeing increments `lazily_freed`, but a SYNC flush is not lazy: save the counter, and restore it
+        // afterwards.
         let counted = ctx.keyspace.stats.lazily_freed;
         while ctx.keyspace.free_some(u32::MAX) {}
         debug_assert_eq!(

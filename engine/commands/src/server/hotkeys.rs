@@ -15,11 +15,11 @@ use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(K) where K is the number of keys";
 
-/// How many keys a session reports without COUNT.
+/// The default COUNT of HOTKEYS START: how many keys are reported.
 const COUNT: usize = 10;
-/// The maximum number of keys that a session can report.
+/// The largest COUNT that HOTKEYS START accepts.
 const COUNT_MAX: i64 = 64;
-/// The longest session, in seconds.
+/// The largest DURATION that HOTKEYS START accepts, in seconds.
 const DURATION_MAX: i64 = 1_000_000;
 /// The largest ratio of SAMPLE.
 const SAMPLE_MAX: i64 = i32::MAX as i64;
@@ -226,7 +226,7 @@ fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) 
     }
 }
 
-/// Writes a list in which each key is followed by its number.
+/// Writes the field `name` with a flat array: each key, followed by its measured value.
 fn write_keys(reply: &mut Reply<'_>, name: &str, keys: &[TopKey<'_>], shown: fn(u64) -> u64) {
     reply.field(name).array(2 * keys.len());
     for key in keys {

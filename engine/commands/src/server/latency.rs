@@ -177,8 +177,8 @@ fn age(secs: u64) -> String {
     }
 }
 
-/// Replies: a map from commands to their number of calls and cumulative counts by microseconds. A
-/// container includes its subcommands. Unknown commands and those never called are left out.
+/// Replies: for each command, its number of calls and a cumulative histogram in microseconds. A command such as
+/// CONFIG includes its subcommands. Unknown commands and those never called are left out.
 fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let commands = ctx.commands;
     let mut wanted: Vec<CommandId> = Vec::new();
@@ -236,7 +236,7 @@ fn history(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: for each event its name, time and duration of the last sample, and the longest duration.
+/// Replies: for each event, its name, the time and duration of its latest sample, and its longest duration.
 fn latest(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let events = ctx.observed.latency.events();
     ctx.reply.array(events.len());

@@ -17,12 +17,12 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)
 
 /// Columns of the drawing.
 const WIDTH: usize = 64;
-/// Rows of one joint.
+/// The height of one dovetail joint in the drawing, in rows.
 const HEIGHT: usize = 5;
 /// Joints drawn, one below the other.
 const JOINTS: usize = 3;
 
-/// Other arguments are for the drawings of Redis; they are ignored.
+/// The arguments that control the drawings of Redis are ignored.
 fn lolwut(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let (Some(word), Some(version)) = (args.try_get(1), args.try_get(2))
         && is(word, "version")

@@ -74,7 +74,7 @@ pub(super) struct Usage {
     /// The tracking table for client-side caching.
     pub(super) tracked_keys: u64,
     keys: u64,
-    /// Free room in the pages of the keyspace.
+    /// The unused space in the memory pages that the keyspace has allocated.
     idle: u64,
     /// Figures of the allocator: allocated, active, resident, muzzy.
     pub(super) allocator: [u64; 4],
@@ -136,7 +136,7 @@ impl Usage {
         self.used.saturating_sub(self.overhead())
     }
 
-    /// The used memory by purpose. The names are labels of metrics.
+    /// The used memory, split by purpose. The names serve as label values in `/metrics`.
     pub(super) fn purposes(&self) -> [(&'static str, u64); 10] {
         let replication = self.backlog + self.replicas;
         let clients = self.transient.saturating_sub(self.log + replication);
@@ -154,8 +154,8 @@ impl Usage {
         ]
     }
 
-    /// By how much one figure exceeds another, as a ratio and in bytes: active over allocated memory, resident over active
-    /// memory, `rss` over resident memory, and `rss` over used memory.
+    /// Four measures of fragmentation, each as a ratio and as a difference in bytes: active to allocated memory,
+    /// resident to active memory, `rss` to resident memory, and `rss` to used memory.
     pub(super) fn excesses(&self, rss: u64) -> [(f64, i64); 4] {
         let [allocated, active, resident, _] = self.allocator;
         let pairs = [
@@ -187,7 +187,7 @@ const SMALL_BYTES: u64 = 5 << 20;
 const PEAK_RATIO: f64 = 1.5;
 /// MEMORY DOCTOR reports resident memory that exceeds used memory by this factor.
 const RSS_RATIO: f64 = 1.4;
-/// MEMORY DOCTOR reports an allocator figure that exceeds the next smaller one by this factor.
+/// MEMORY DOCTOR reports a ratio above this of active to allocated memory, resident to active, or RSS to resident.
 const ALLOCATOR_RATIO: f64 = 1.1;
 /// MEMORY DOCTOR ignores differences below this size.
 const WASTE_BYTES: u64 = 10 << 20;
@@ -410,9 +410,8 @@ fn usage(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The largest share of the hash table, or of the index by expire time, that counts for one key.
-/// Without this limit, the first keys of a database would seem very large, because the table has
-/// room for many keys.
+/// MEMORY USAGE charges a key at most this many bytes of the hash table, and of the index by expire time. Otherwise
+/// the first keys of a database would seem very large, because the table has room for many more.
 const SHARE_BYTES_MAX: usize = 24;
 
 /// Bytes of a key: its record, its boxed value, and its shares of the hash table and of the index by

@@ -63,7 +63,7 @@ fn lastsave(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Errors: a snapshot is already being written; the disk reports an error.
 fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    // The snapshot contains its replication offset, so the backlog must have all changes up to here.
+    // Propagate pending changes first: the snapshot stores the replication offset, which must include them.
     ctx.flush_propagation();
     let (persist, mut context) = ctx.save_context();
     if persist.is_saving_snapshot() {

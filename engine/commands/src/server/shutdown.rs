@@ -18,8 +18,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
         "Ends the server; ABORT cancels a shutdown in progress.",
     )];
 
-/// Replies: nothing when the server ends. Errors: there is no shutdown to abort; the dataset cannot be saved, or SAFE
-/// forbids the end, in which cases only FORCE ends the server.
+/// Replies: nothing when the server exits. Errors: ABORT finds no shutdown in progress; the dataset cannot be saved;
+/// SAFE forbids the shutdown. FORCE overrides the last two.
 fn shutdown(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = ShutdownOptions::default();
     let mut abort = false;

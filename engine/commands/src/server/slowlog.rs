@@ -149,7 +149,7 @@ fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The number of entries at word 2, which may be missing.
+/// Parses the optional count at word 2: how many entries to return.
 fn optional_count(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<usize, CmdError> {
     match args.len() {
         2 => Ok(SHOWN),
@@ -169,7 +169,7 @@ fn count(word: &[u8]) -> Result<usize, CmdError> {
     }
 }
 
-/// The log for a type argument.
+/// Returns the log that `word`, the type argument of COMMANDLOG, selects.
 fn log<'o>(ctx: &'o mut Ctx<'_>, word: &[u8]) -> Result<&'o mut SlowLog, CmdError> {
     match word {
         word if is(word, "slow") => Ok(&mut ctx.observed.slowlog),

@@ -164,7 +164,7 @@ fn store_combined(
     Ok(())
 }
 
-/// Adds a notification `keymiss` for each key at these words that does not exist.
+/// Adds a `keymiss` notification for each missing key. `words` are the indexes of the keys in `args`.
 pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) {
     if !ctx.keyspace.notifies().contains(EventClasses::KEY_MISS) {
         return;
@@ -177,7 +177,7 @@ pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range
     }
 }
 
-/// The sets at these words; `None` for a missing key.
+/// Looks up the sets whose keys are in a range of the arguments; `None` for a missing key.
 ///
 /// # Errors
 /// When one of the keys holds another type.

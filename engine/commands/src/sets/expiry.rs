@@ -1,4 +1,4 @@
-//! Sets: members with deadlines.
+//! Sets: members with expire times.
 
 use crate::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
 use dovetail_context::command::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};

@@ -28,7 +28,7 @@ fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     SetRef::of(entry.as_ref()).is_some_and(|set| set.len() == len)
 }
 
-/// The configured limits of the compact forms, and the hasher for larger sets.
+/// The configured size limits of the intset and listpack encodings, and the hasher for sets that exceed them.
 #[inline]
 fn limits(ctx: &Ctx<'_>) -> Limits {
     let encodings = &ctx.config.encodings;

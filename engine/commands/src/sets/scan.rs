@@ -173,7 +173,7 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
     set.sample_distinct(count, &mut || rng.bits(), |member| {
         reply_item(reply, member);
         shown += 1;
-        // If all members go, removing the key is enough.
+        // Remove members one by one only if some remain; otherwise the whole key is removed.
         if count < len {
             taken.push(with_text(member, |text| text.into()));
         }

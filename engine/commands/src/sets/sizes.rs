@@ -14,7 +14,8 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 const COUNTED: &[Keys] = &[Keys::counted(1, READ)];
-/// Up to this number of sets, SUNIONCARD looks each member up in the other sets. The union of more sets is built.
+/// For up to this many sets, SUNIONCARD counts by looking up each member in the other sets. For more, it builds the
+/// union.
 const COMPARED_SETS_MAX: usize = 8;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -44,10 +45,10 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// The arguments of the commands in this file.
+/// The arguments of SINTERCARD, SUNIONCARD and SDIFFCARD.
 #[derive(Clone, Debug)]
 struct SizeQuery {
-    /// The words that are keys.
+    /// The indexes of the keys in the request.
     keys: Range<usize>,
     /// How many members to count at most; 0 for all.
     limit: u64,
@@ -97,7 +98,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Counts `more` members. Returns whether the limit is not reached yet.
+    /// Adds `more` to the count. Returns true while the count is below the limit.
     fn add(&mut self, more: usize) -> bool {
         self.count = self.count.saturating_add(more as u64);
         let is_full = self.limit > 0 && self.count >= self.limit;
@@ -149,7 +150,7 @@ fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             counter.add(unite(sets, &limits(ctx)).len());
             return;
         }
-        // The members of the largest set need no lookup.
+        // Put the largest set first: the members of the first set are counted without any lookup.
         present.sort_by_key(|set| Reverse(set.len()));
         for (index, set) in present.iter().enumerate() {
             let before = &present[..index];

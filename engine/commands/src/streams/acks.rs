@@ -1,4 +1,4 @@
-//! Streams: acknowledging entries that were read through a consumer group, or giving them back to it.
+//! Streams: XACK and XACKDEL, which acknowledge pending entries, and XNACK, which releases them for other consumers.
 
 use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
@@ -102,7 +102,8 @@ fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: how many entries were pending. They are released; those that were deleted are no longer pending.
+/// Replies: how many of the entries were pending. Effects: they are released for other consumers to claim; entries
+/// that were deleted from the stream stop being pending.
 fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::releasing(ctx, args);
     claimer.check(ctx)?;

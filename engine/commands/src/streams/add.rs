@@ -109,7 +109,7 @@ impl NewId {
         StreamId::parse(word, 0).map(Self::Given).ok_or(INVALID_ID)
     }
 
-    /// The id of the entry after `last`.
+    /// Computes the id of the new entry, which must be greater than `last`, the last id of the stream.
     fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, CmdError> {
         let next = last.next().ok_or(CmdError::fixed(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -159,7 +159,7 @@ fn record(
     }
 }
 
-/// Replies: the id; null if NOMKSTREAM keeps it from creating a stream.
+/// Replies: the id of the new entry; null if the stream does not exist and NOMKSTREAM is given.
 fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = TrimOptions::parse(args)?;
     let id_at = options.end;
@@ -275,8 +275,8 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses the arguments of XDELEX and XACKDEL from word `from` on. Returns the policy for the references of consumer
-/// groups, and which words are ids.
+/// Parses the arguments of XDELEX and XACKDEL from word `from` on. Returns the policy (KEEPREF, DELREF or ACKED),
+/// and the indexes of the ids in the request.
 pub(super) fn references_and_ids(
     args: &Args<'_>,
     from: usize,
@@ -299,7 +299,7 @@ pub(super) fn references_and_ids(
     Ok((references.unwrap_or_default(), words))
 }
 
-/// The errors for the number of ids.
+/// A command's error messages for an invalid count after IDS.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CountErrors {
     pub(super) not_positive: &'static str,
@@ -311,7 +311,7 @@ const ERRORS: CountErrors = CountErrors {
     too_high: "ERR The `numids` parameter must match the number of arguments",
 };
 
-/// Reads what follows the word IDS: a number, and as many ids. Returns which words are the ids.
+/// Parses the count after IDS, which that many ids must follow. Returns the indexes of the ids in the request.
 pub(super) fn counted_ids(
     options: &mut Options<'_>,
     errors: &CountErrors,

@@ -45,11 +45,11 @@ pub(crate) const SPECS: &[Spec] = &[
 pub(super) enum Deliveries {
     /// One delivery more than before.
     OneMore,
-    /// As often as before.
+    /// The delivery count stays unchanged.
     Same,
     /// One delivery less than before.
     OneLess,
-    /// This number of times.
+    /// The delivery count is set to this number.
     Exactly(u64),
 }
 
@@ -65,7 +65,7 @@ impl Deliveries {
     }
 }
 
-/// Takes over pending entries for a consumer, or releases them: see [`is_release`].
+/// Claims pending entries for a consumer (XCLAIM, XAUTOCLAIM), or releases them (XNACK): see [`is_release`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claimer<'a> {
     key: Key<'a>,
@@ -73,12 +73,12 @@ pub(super) struct Claimer<'a> {
     consumer: &'a [u8],
     min_idle_ms: u64,
     now_ms: u64,
-    /// When the entries count as delivered.
+    /// The delivery time that the claimed entries get, in unix milliseconds.
     time_ms: u64,
     pub(super) deliveries: Deliveries,
-    /// Take over entries that are not pending.
+    /// FORCE: also claim entries that are not pending.
     pub(super) is_forced: bool,
-    /// Reply with the ids only.
+    /// JUSTID: reply with the ids only.
     only_ids: bool,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Claimer<'a> {
         }
     }
 
-    /// Reads the shortest time that an entry must be idle.
+    /// Parses the argument `min-idle-time`: only entries that have been idle this long are claimed.
     fn set_min_idle(&mut self, word: &[u8], command: &str) -> Outcome {
         let min_idle = parse_i64(word).ok_or_else(|| {
             CmdError::text(format!("ERR Invalid min-idle-time argument for {command}"))
@@ -143,7 +143,7 @@ impl<'a> Claimer<'a> {
         }
     }
 
-    /// Takes over the entry `id`, and records it.
+    /// Claims the entry `id` for the consumer, and propagates the claim.
     pub(super) fn claim(&self, ctx: &mut Ctx<'_>, id: StreamId) -> Claim {
         let claim = edit(ctx, &self.key, |stream| self.take(stream, id));
         let claim = claim.unwrap_or(Claim::Skipped);
@@ -288,13 +288,14 @@ impl Claimer<'_> {
             } else if is(word, "time") && has_value {
                 let time_ms = number(&mut options, "TIME")?;
                 let time_ms = u64::try_from(time_ms).unwrap_or(self.now_ms);
-                // The clock of the server that has recorded the command may be ahead of this one.
+                // Keep a future time in a propagated XCLAIM: the clock of the server that wrote it may be ahead of
+                // this server's.
                 self.time_ms = match keeps_time {
                     true => time_ms,
                     false => time_ms.min(self.now_ms),
                 };
             } else if is(word, "retrycount") && has_value {
-                // A negative number counts as none.
+                // A negative RETRYCOUNT is ignored.
                 count = u64::try_from(number(&mut options, "RETRYCOUNT")?).ok();
             } else if is(word, "lastid") && has_value {
                 last = Some(id(options.value()?)?);
@@ -306,10 +307,12 @@ impl Claimer<'_> {
                 ));
             }
         }
-        // A propagated XCLAIM has all three options. Detect it by them, because a client may also replay a log file.
+        // Recognize a propagated XCLAIM by RETRYCOUNT, FORCE and JUSTID, not by its sender: a client may also replay
+        // a log file.
         let is_record = count.is_some() && self.is_forced && self.only_ids;
         if !is_record {
-            // Avoid the time 0: together with an empty consumer name it means a release.
+            // Never use the delivery time 0: together with an empty consumer name, it marks an entry that XNACK has
+            // released.
             self.time_ms = self.time_ms.max(1);
         }
         self.deliveries = match count {

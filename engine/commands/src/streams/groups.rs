@@ -122,8 +122,8 @@ impl GroupOptions {
     }
 }
 
-/// Refuses a request with more words than all options together need. Redis accepts a repeated option, and looks up
-/// the key and the group before it counts the words.
+/// Refuses a request that has too many words. This is a separate check because Redis accepts a repeated option, and
+/// reports a missing key or group before a wrong number of words.
 fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     match args.len() {
         ..=8 => Ok(()),
@@ -131,7 +131,7 @@ fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// The id of a group: `$` is the last one of the stream.
+/// Parses the last delivered id for a group. `$` means the last id of the stream.
 fn group_id(word: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
     match word {
         b"$" => Ok(stream.map_or(StreamId::MIN, Stream::last_id)),

@@ -37,11 +37,11 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// The words of IDMP or IDMPAUTO in a request.
+/// The indexes of the arguments of IDMP or IDMPAUTO in an XADD request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OriginWords {
     producer: usize,
-    /// `None` for IDMPAUTO.
+    /// The index of the idempotent id; `None` for IDMPAUTO, which derives the id from the fields.
     id: Option<usize>,
 }
 
@@ -73,7 +73,7 @@ impl OriginWords {
         Ok(Some(words))
     }
 
-    /// The first word after the option.
+    /// The index of the first word after the option and its arguments.
     pub(super) fn end(self) -> usize {
         self.id.unwrap_or(self.producer) + 1
     }
@@ -91,8 +91,8 @@ impl OriginWords {
     }
 }
 
-/// Whether XADD with an idempotent id may add an entry. `is_auto` means that the entry id is `*`, which clients must
-/// use. The log and the primary give explicit ids for added entries, so their `*` marks a duplicate.
+/// Whether an XADD with an idempotent id may add an entry. `is_auto`: the entry id is `*`. Clients must use `*`. In
+/// the log and from the primary, an added entry has an explicit id, and `*` marks a duplicate.
 pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError> {
     match (ctx.replays_records(), is_auto) {
         (true, _) => Ok(!is_auto),
@@ -103,7 +103,8 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
     }
 }
 
-/// An id that depends on the fields and their values, but not on their order.
+/// Computes the idempotent id for IDMPAUTO: a hash of the fields and their values that ignores the order of the
+/// fields.
 fn derived_id<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
     let (mut sum, mut words, mut pair) = (0_u128, words, Vec::new());
     while let (Some(name), Some(value)) = (words.next(), words.next()) {
@@ -134,7 +135,7 @@ pub(super) struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// Finds the entry in the stream, if the producer has sent it before, and counts the duplicate.
+    /// Returns the entry's id if the producer has sent the entry before, and then counts a duplicate.
     pub(super) fn find_duplicate(&self, stream: &mut Stream, now_ms: u64) -> Option<StreamId> {
         let found = stream.producers()?.find(self.producer, &self.id, now_ms)?;
         stream.producers_mut(self.retention).duplicates += 1;
@@ -213,7 +214,7 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let set = |stream: &mut Stream| stream.producers_mut(wanted).set_retention(wanted);
     let has_changed = super::edit(ctx, &key, set) == Some(true);
-    // The first XCFGSET of a stream without producers is a change even if it sets the current defaults.
+    // If the stream had no retention setting yet, XCFGSET is a change even if it sets the current defaults.
     if has_changed || known.is_none() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
         if ctx.propagation.is_recording() {
@@ -243,7 +244,8 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::fixed("ERR idempotent ID must be non-empty"));
     }
     let (now_ms, retention) = (ctx.now.unix_ms(), retention(ctx));
-    // The log may name an entry that was deleted, because a producer can still send that entry again.
+    // A command from the log or the primary may name a deleted entry: its idempotent id still matters, as the
+    // producer may retry.
     let needs_entry = !ctx.replays_records();
     let db = ctx.keyspace.db(ctx.db);
     let mut found = db.edit(&key).ok_or(CmdError::NoSuchKey)?;

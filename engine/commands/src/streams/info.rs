@@ -155,7 +155,8 @@ fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention)
     }
 }
 
-/// The maximum number of entries that XINFO STREAM FULL shows, and of pending entries of each group and consumer.
+/// The default COUNT of XINFO STREAM FULL. It limits the entries, and the pending entries of each group and
+/// consumer.
 const DEFAULT_COUNT: usize = 10;
 
 fn reply_full_group(

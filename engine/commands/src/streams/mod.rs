@@ -64,7 +64,7 @@ fn find_group<'c>(
     Ok(find(ctx, key)?.and_then(|stream| stream.groups().get(name)))
 }
 
-/// The stream at `key`, which an earlier step of the command has found.
+/// The stream at `key`, for a command that has already looked up the key.
 fn peek<'k>(keyspace: &'k Keyspace, db: DbIndex, key: &Key<'_>) -> Option<&'k Stream> {
     let entry = keyspace.peek_db(db).peek(key)?;
     stream_of(entry).ok()
@@ -87,7 +87,7 @@ fn edit_group<T>(
     edit(ctx, key, |stream| stream.group_mut(name).map(edit_group)).flatten()
 }
 
-/// Notes that a consumer has asked for entries. Creates it if it is new.
+/// Sets the `seen-time` of a consumer to now. Creates the consumer if it is new.
 fn note_seen(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
     let now_ms = ctx.now.unix_ms();
     let is_new = edit_group(ctx, (key, group), |group| {
@@ -100,14 +100,14 @@ fn note_seen(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
     }
 }
 
-/// Records that a command has created a consumer.
+/// Notifies `xgroup-createconsumer` and propagates XGROUP CREATECONSUMER for a consumer that a command has created.
 fn report_new_consumer(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
     ctx.keyspace.db(ctx.db).count_change(key.bytes);
     ctx.notify(EventClasses::STREAM, "xgroup-createconsumer", key.bytes);
     ctx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key.bytes, group, consumer]);
 }
 
-/// Records the last id that a group has delivered, and how many entries the group has read.
+/// Propagates a group's last delivered id and its count of read entries, as XGROUP SETID.
 fn record_progress(
     ctx: &mut Ctx<'_>,
     key: &[u8],
@@ -119,7 +119,8 @@ fn record_progress(
     ctx.propagate_as(&[b"XGROUP", b"SETID", key, group, last, b"ENTRIESREAD", read]);
 }
 
-/// The error for a key or a group that does not exist; `suffix` names the command in some of them.
+/// The NOGROUP error for a missing key or group. `suffix` is appended to the message, for commands that name
+/// themselves.
 fn no_group(key: &[u8], group: &[u8], suffix: &str) -> CmdError {
     let parts = [
         b"NOGROUP No such key '",
@@ -132,7 +133,7 @@ fn no_group(key: &[u8], group: &[u8], suffix: &str) -> CmdError {
     CmdError::Bytes(parts.concat().into())
 }
 
-/// The configured limits of a node.
+/// The limits `stream-node-max-bytes` and `stream-node-max-entries`.
 #[inline]
 fn node_limits(ctx: &Ctx<'_>) -> stream::Limits {
     let encodings = &ctx.config.encodings;
@@ -142,13 +143,13 @@ fn node_limits(ctx: &Ctx<'_>) -> stream::Limits {
     }
 }
 
-/// `word` as a complete id, or as a time with the sequence number 0.
+/// Parses a stream id. A missing sequence number counts as 0.
 #[inline]
 fn id(word: &[u8]) -> Result<StreamId, CmdError> {
     StreamId::parse(word, 0).ok_or(INVALID_ID)
 }
 
-/// The lowest id of a range: `-`, `+`, an id, or `(` and an id that is left out.
+/// Parses the start of a range: `-`, `+`, an id, or `(id` for an exclusive bound.
 fn range_start(word: &[u8]) -> Result<StreamId, CmdError> {
     const EMPTY: CmdError = CmdError::fixed("ERR invalid start ID for the interval");
     match word {
@@ -162,7 +163,7 @@ fn range_start(word: &[u8]) -> Result<StreamId, CmdError> {
     }
 }
 
-/// The highest id of a range. A time without a sequence number includes its whole millisecond.
+/// Parses the end of a range. An id without a sequence number includes all entries of its millisecond.
 fn range_end(word: &[u8]) -> Result<StreamId, CmdError> {
     const EMPTY: CmdError = CmdError::fixed("ERR invalid end ID for the interval");
     match word {

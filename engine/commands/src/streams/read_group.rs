@@ -31,11 +31,13 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
         ("8.10.0", "`MAXCOUNT` and `MAXSIZE`."),
     ])];
 
-/// How many times CLAIM searches for entries if it only finds deleted ones. The next call continues the search.
+/// How many times XREADGROUP with CLAIM searches the pending entries if it finds only deleted ones. The next call
+/// goes on.
 const SEARCHES_MAX: usize = 10;
-/// The minimum number of entries that each repeated search examines.
+/// When XREADGROUP with CLAIM repeats its search for idle entries, it examines at least this many pending entries.
 const SEARCHED: usize = 1000;
-/// While no entry is pending, a client that is blocked with CLAIM checks again after this time at the earliest.
+/// While no entry is pending, a client blocked in XREADGROUP with CLAIM waits at least this long before it checks
+/// again.
 const LOOK_AGAIN_MS: u64 = 10;
 
 /// The entries that a consumer asks for.
@@ -72,11 +74,11 @@ struct Reader<'a> {
     now_ms: u64,
     /// The maximum number of entries of each stream.
     count: usize,
-    /// New entries do not become pending.
+    /// NOACK: new entries do not become pending.
     without_ack: bool,
     /// CLAIM: entries that have been idle for this long are taken over first.
     min_idle_ms: Option<u64>,
-    /// When the next pending entry may be idle for long enough, in unix milliseconds.
+    /// The earliest time at which a pending entry may have been idle long enough for CLAIM, in unix milliseconds.
     retry_at_ms: u64,
 }
 
@@ -87,9 +89,9 @@ struct Reading {
     shown: usize,
     /// The entries that are pending for the consumer now, and how often each was delivered.
     delivered: Vec<(StreamId, u64)>,
-    /// Pending entries that are no longer in the stream, and no longer pending.
+    /// Entries that were pending, but were deleted from the stream. This read removes them from the pending entries.
     deleted: Vec<StreamId>,
-    /// The last id that the group has delivered, and how many entries it has read, if there were new ones.
+    /// If new entries were read: the group's new last delivered id, and its count of read entries.
     progress: Option<(StreamId, Option<u64>)>,
 }
 
@@ -147,7 +149,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads what `word` asks for from the stream at `key`. Returns whether the reply has the stream.
+    /// Reads from the stream at `key`; `word` is the id argument, such as `>`. Returns whether the stream is in the
+    /// reply.
     fn read(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -174,8 +177,8 @@ impl Reader<'_> {
                     self.read_pending(stream, (consumer, behind), reply, room, &mut reading);
                 }
             }
-            // An empty array tells the client that nothing is pending, so leave the stream out if the reply is just
-            // full.
+            // An empty array means "nothing is pending". So if the reply is full (MAXCOUNT, MAXSIZE), omit the
+            // stream instead.
             let has_no_history = wanted != Wanted::New && !room.is_full(reply);
             (reading.shown > 0 || has_no_history).then_some(reading.shown)
         });
@@ -195,7 +198,8 @@ impl Reader<'_> {
         Ok(is_shown)
     }
 
-    /// Takes over entries that are pending for long enough, from any consumer.
+    /// For the option CLAIM: claims entries of any consumer that have been idle long enough, and adds them to the
+    /// reply.
     fn read_idle(
         &self,
         stream: &mut Stream,
@@ -273,7 +277,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads again the entries after an id that are pending for the consumer with this number.
+    /// Delivers again the consumer's own pending entries that follow a given id.
     fn read_pending(
         &self,
         stream: &Stream,
@@ -303,7 +307,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Makes the entries in `reading` pending for the consumer with this number.
+    /// Adds the entries in `reading` to the pending entries of `consumer`.
     fn deliver(&self, group: &mut stream::Group, consumer: u32, reading: &Reading) {
         if let Some(progress) = reading.progress {
             (group.last_delivered, group.entries_read) = progress;
@@ -331,15 +335,15 @@ impl Reader<'_> {
         self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);
     }
 
-    /// When the command must run again although no stream has changed.
+    /// The time at which the blocked command must run again, even without new entries, to claim entries that have
+    /// become idle.
     fn retry_at(&self, ctx: &Ctx<'_>) -> Option<Micros> {
         self.min_idle_ms?;
         let wait_ms = self.retry_at_ms.saturating_sub(self.now_ms);
         Some(ctx.now.monotonic.plus(Micros::from_millis(wait_ms)))
     }
 
-    /// Records what the consumer has read, as replicas and the log need it. `last`: the last id that the group has
-    /// delivered.
+    /// Propagates the effects of a read to the log and the replicas. `last` is the group's last delivered id.
     fn record(&self, ctx: &mut Ctx<'_>, key: &Key<'_>, reading: &Reading, last: StreamId) {
         if reading.delivered.is_empty() && reading.deleted.is_empty() && reading.progress.is_none()
         {
@@ -381,7 +385,7 @@ fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u6
     reply.unsigned(count);
 }
 
-/// A delivery for replicas and the log, as an XCLAIM that always succeeds.
+/// A delivered entry, which is propagated to the log and the replicas as an XCLAIM that always succeeds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claimed<'a> {
     pub(super) key: &'a [u8],

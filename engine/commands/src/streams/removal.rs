@@ -1,5 +1,5 @@
-//! Removes entries, and the references that groups have to them. Both are propagated as commands that every server
-//! knows.
+//! Removes stream entries, and their references in the pending lists of groups. Both are propagated as commands that
+//! older servers know.
 
 use super::trim::References;
 use dovetail_context::command::Ctx;
@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 /// The maximum number of ids in one propagated command.
 const RECORD_IDS: usize = 10_000;
 
-/// The replies of XDELEX and XACKDEL for an entry.
+/// The status codes that XDELEX and XACKDEL reply for each id.
 pub(super) const MISSING: i64 = -1;
 pub(super) const DELETED: i64 = 1;
 pub(super) const NEEDED: i64 = 2;
 
-/// The entries and references that a command has removed from a stream, except for the entries before a threshold.
+/// The entries and pending references that a command has removed by id, and not by a trim threshold.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removed {
     entries: Vec<StreamId>,
-    /// The references of each group.
+    /// For each group, the ids that were removed from its pending entries.
     references: BTreeMap<Box<[u8]>, Vec<StreamId>>,
 }
 
@@ -55,8 +55,8 @@ impl Removed {
         }
     }
 
-    /// Deletes an entry, if `policy` allows it. References may be removed although the entry is long gone. Returns what
-    /// XDELEX replies.
+    /// Deletes an entry if `policy` allows it, and returns the status code for XDELEX. The pending references to the
+    /// entry may be removed even if it was deleted earlier.
     pub(super) fn delete_with(
         &mut self,
         stream: &mut Stream,
@@ -75,7 +75,7 @@ impl Removed {
         }
     }
 
-    /// Records these removals instead of the running command.
+    /// Propagates these removals instead of the running command.
     pub(super) fn record(&self, ctx: &mut Ctx<'_>, key: &[u8]) {
         if !ctx.propagation.is_recording() {
             return;

@@ -36,7 +36,7 @@ pub(super) struct ReadRequest<'a> {
     max_size: usize,
     /// Whether to wait for entries, and until when.
     pub(super) block: Option<Option<Micros>>,
-    /// The words that are keys. The same number of ids follows.
+    /// The indexes of the keys in the request. The same number of ids follows the keys.
     pub(super) keys: Range<usize>,
     /// The group and the consumer.
     pub(super) group: Option<(&'a [u8], &'a [u8])>,
@@ -135,7 +135,7 @@ impl<'a> ReadRequest<'a> {
         keys.map(move |at| (args.get(at), args.get(at + distance)))
     }
 
-    /// The room for entries in the reply that begins at position `start` of the output.
+    /// The budget that MAXCOUNT and MAXSIZE allow for a reply that begins at offset `start` of the output buffer.
     pub(super) const fn room(&self, start: usize) -> Room {
         Room {
             entries: self.max_count,
@@ -174,19 +174,19 @@ fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
     u64::try_from(millis).map_err(|_| negative)
 }
 
-/// The room that MAXCOUNT and MAXSIZE still leave in a reply, over all its streams.
+/// The remaining budget of entries (MAXCOUNT) and bytes (MAXSIZE) of a reply, for all its streams together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
-    /// How many entries may follow.
+    /// How many more entries the reply may have.
     entries: usize,
-    /// The position in the output after which no further entry begins.
+    /// The offset in the output buffer at which MAXSIZE is reached: no entry may begin after it.
     end: usize,
     /// No entry was added yet. The first entry may exceed MAXSIZE, or else the client would never get it.
     is_unused: bool,
 }
 
 impl Room {
-    /// Whether no entry may follow.
+    /// Whether the reply has reached MAXCOUNT or MAXSIZE.
     pub(super) fn is_full(&self, reply: &mut Reply<'_>) -> bool {
         self.entries == 0 || !self.is_unused && reply.position() >= self.end
     }

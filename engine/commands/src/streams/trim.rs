@@ -9,15 +9,15 @@ use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 
-/// The treatment of the references that consumer groups have to a removed entry.
+/// What happens to a removed entry in the pending lists of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
-    /// The references stay.
+    /// KEEPREF: the entry stays in the pending lists.
     #[default]
     Keep,
-    /// The references are removed, too.
+    /// DELREF: the entry is also removed from the pending lists.
     Delete,
-    /// An entry that a group still needs is not removed.
+    /// ACKED: an entry is removed only if all groups have read and acknowledged it.
     Acknowledged,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Trim {
     references: References,
 }
 
-/// The options of XADD before the id, or of XTRIM.
+/// The options of XTRIM, or those of XADD that precede the entry id.
 #[derive(Debug, Default)]
 pub(super) struct TrimOptions {
     threshold: Option<Threshold>,
@@ -52,7 +52,7 @@ pub(super) struct TrimOptions {
     pub(super) origin: Option<OriginWords>,
     /// NOMKSTREAM was given.
     pub(super) needs_stream: bool,
-    /// The first word that is no option.
+    /// The index of the first word after the options.
     pub(super) end: usize,
 }
 
@@ -174,7 +174,7 @@ pub(super) struct Trimmed {
     /// The exact threshold that removes the same entries on another server. An approximate one would not, because
     /// node boundaries differ between servers.
     threshold: Option<Threshold>,
-    /// The removed entries and references that the threshold does not cover. The record names each of them.
+    /// The entries and pending references that were removed beyond the threshold. They are propagated by id.
     pub(super) removed: Removed,
 }
 
@@ -215,7 +215,7 @@ impl Trim {
         }
     }
 
-    /// How many entries are too many.
+    /// How many entries exceed the MAXLEN or MINID threshold.
     fn surplus(&self, stream: &Stream) -> usize {
         let surplus = match self.threshold {
             Threshold::MaxLen(most) => stream.len().saturating_sub(most),
@@ -234,7 +234,8 @@ impl Trim {
         count
     }
 
-    /// Removes only entries that no group needs. For each entry that must stay, it deletes a newer entry instead.
+    /// Trims with ACKED: removes only entries that no group needs. In place of an entry that must stay, it may
+    /// remove a newer one.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
         let most = match self.accuracy {
             Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),

@@ -1,4 +1,4 @@
-//! Conditions on the old string: IFEQ, IFNE, IFDEQ and IFDNE. DIGEST, DELEX and DELIFEQ.
+//! DIGEST, DELEX and DELIFEQ, and the conditions on a key's current string: IFEQ, IFNE, IFDEQ and IFDNE.
 //!
 //! A digest is XXH3 with 64 bits and the seed 0, as 16 hexadecimal digits. With it, a client can compare a long
 //! string without sending it.
@@ -115,12 +115,12 @@ pub(super) struct Comparison<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operand<'a> {
     Text(&'a [u8]),
-    /// The digits of a digest. DELEX looks at them only if there is a string to compare.
+    /// A digest in hexadecimal digits. DELEX validates them only if the key holds a string.
     Digest(&'a [u8]),
 }
 
 impl<'a> Comparison<'a> {
-    /// The condition that begins with `word`; `None` if it is not the name of one.
+    /// Parses the condition `word`, such as IFEQ, and its operand. `None` if `word` is not a condition.
     pub(super) fn read(word: &[u8], options: &mut Options<'a>) -> Result<Option<Self>, CmdError> {
         let (has_digest, wants_equal) = match word {
             _ if is(word, "ifeq") => (false, true),

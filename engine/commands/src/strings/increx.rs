@@ -25,8 +25,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
         "Adds to the number at a key, within bounds, and sets or removes its expire time.",
     )];
 
-/// Replies: an array of the number now and what was added. If the sum is out of bounds, or the condition does not
-/// hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire`, `persist`, or `del` if the
+/// Replies: an array of the counter's value and the amount added. If the sum is out of bounds, or the condition does
+/// not hold, nothing changes. Effects: notifies `incrby` or `incrbyfloat`, then `expire`, `persist`, or `del` if the
 /// expire time is in the past.
 fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = IncrexOptions::read(args)?;
@@ -96,7 +96,7 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, deadline: Deadline, had_
 /// The number that INCREX adds.
 #[derive(Clone, Copy, Debug)]
 enum Increment<'a> {
-    /// BYINT, or nothing: 1.
+    /// The argument of BYINT, or 1 if the request has no increment.
     Int(i64),
     /// BYFLOAT; the word has not been checked yet.
     Float(&'a [u8]),
@@ -201,7 +201,7 @@ fn finite(word: &[u8]) -> Result<LongDouble, CmdError> {
     number.plus(LongDouble::ZERO).ok_or(CmdError::NanOrInfinity)
 }
 
-/// A number of one of the two kinds.
+/// The value of a counter: an integer or a floating-point number.
 #[derive(Clone, Copy, Debug)]
 enum Number {
     Int(i64),

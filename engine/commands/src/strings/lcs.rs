@@ -25,8 +25,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
         "Finds the longest subsequence that two strings have in common.",
     )];
 
-/// The bytes that Redis needs for a pair of prefixes. The memory limit uses this size, so that both servers refuse
-/// the same requests.
+/// The bytes per cell of the LCS table in Redis. The memory limit is checked with this size, so that this server
+/// refuses the same requests as Redis.
 const PAIR_BYTES: u64 = 4;
 
 /// The options of LCS.
@@ -148,12 +148,12 @@ fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
     reply.field("len").count(common.len);
 }
 
-/// How much to compute.
+/// Whether LCS needs only the length, or also the subsequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Detail {
     /// Only the length.
     Length,
-    /// The bytes and the runs.
+    /// The subsequence itself, and the positions of its matching ranges.
     Runs,
 }
 
@@ -166,8 +166,8 @@ struct Common {
     runs: Vec<Run>,
 }
 
-/// For each pair of prefixes whose last bytes differ: the bit is set if the first string must be
-/// shortened.
+/// One bit per cell of the LCS table, for backtracking. Where the bytes differ, a set bit means: step back in the
+/// first string.
 struct Directions {
     bits: Vec<u64>,
     row_words: usize,
@@ -186,10 +186,10 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
         bits: vec![0; row_words * kept_rows],
         row_words,
     };
-    // `lengths[j]` is the result for the rows so far and the first j bytes of `b`.
+    // `lengths[j]` is the LCS length of the bytes of `a` so far and the first j bytes of `b`.
     let mut lengths = vec![0_u32; b.len() + 1];
     for (row, byte_a) in a.iter().enumerate() {
-        // The result for one row and one column less.
+        // The LCS length in the previous row and the previous column.
         let mut diagonal = 0;
         let mut left = 0;
         for (column, byte_b) in b.iter().enumerate() {

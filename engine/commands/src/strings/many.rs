@@ -120,7 +120,7 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The words of MSET and MSETNX: keys and values in turn.
+/// The indexes of the key-value pairs in an MSET or MSETNX request.
 fn pairs(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Range<usize>, CmdError> {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Arity(ctx.command_name().into()));
@@ -138,7 +138,7 @@ fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) -> us
     found
 }
 
-/// Stores these words, which are keys and values in turn.
+/// Stores the key-value pairs at the indexes `words` of the request.
 fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>, deadline: Deadline) {
     debug_assert!(
         !words.is_empty() && words.len().is_multiple_of(2),

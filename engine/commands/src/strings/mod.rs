@@ -150,7 +150,7 @@ fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
     ctx.propagate_removal(key.bytes, is_lazy);
 }
 
-/// The body of a record that stores word `index`.
+/// Turns word `index` of the request into a string value for the keyspace.
 #[inline]
 fn body_of_word<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
     if args.is_large(index) {

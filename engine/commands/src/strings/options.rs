@@ -10,11 +10,11 @@ use dovetail_resp::Args;
 /// Which options a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Accepts {
-    /// The options of SET: conditions, GET, deadlines, KEEPTTL.
+    /// The options of SET: conditions, GET, expire times, KEEPTTL.
     Everything,
-    /// The options of MSETEX: NX, XX, deadlines, KEEPTTL.
+    /// The options of MSETEX: NX, XX, expire times, KEEPTTL.
     Presence,
-    /// GETEX's: deadlines, PERSIST.
+    /// The options of GETEX: expire times, PERSIST.
     Persist,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Timing<'a> {
     Keep,
     /// PERSIST: the expire time is removed.
     Persist,
-    /// The expire time is set to this word in this unit. The word has not been checked yet.
+    /// EX, PX, EXAT or PXAT: the unit, and the argument, which has not been validated yet.
     Set(Unit, &'a [u8]),
 }
 

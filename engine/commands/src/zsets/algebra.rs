@@ -135,7 +135,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
     let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
     // Propagate the result if a source set has expired members: the log and the replicas still have them.
     let reads_less = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
-    // Older servers do not know this option.
+    // Older servers do not know AGGREGATE COUNT.
     let is_unknown = request.aggregate == Aggregate::Count;
     if (is_unknown || reads_less) && ctx.propagation.is_recording() {
         ctx.propagate_as(&[b"DEL", target.bytes]);
@@ -188,7 +188,7 @@ enum Aggregate {
     Sum,
     Min,
     Max,
-    /// The number of inputs that hold the member; each counts as much as its weight.
+    /// COUNT: the score is the sum of the weights of the inputs that contain the member.
     Count,
 }
 
@@ -233,9 +233,9 @@ const fn number_or_0(score: f64) -> f64 {
 /// Which sorted sets a command combines, and how.
 struct Combination {
     op: Op,
-    /// The words that are keys.
+    /// The indexes of the keys in the request.
     keys: Range<usize>,
-    /// The word of the first weight.
+    /// The index of the first weight in the request, if WEIGHTS is given.
     weights: Option<usize>,
     aggregate: Aggregate,
     scores: Scores,
@@ -307,8 +307,8 @@ impl Combination {
         Ok(())
     }
 
-    /// The inputs, smallest first except for a difference, where the order matters; `None` for a
-    /// missing key.
+    /// The input sets, with `None` for a missing key. They are sorted by size, smallest first, except for a
+    /// difference.
     fn inputs<'k>(
         &self,
         keyspace: &'k Keyspace,

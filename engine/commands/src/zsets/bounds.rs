@@ -89,7 +89,7 @@ impl<'a> LexBound<'a> {
         }
     }
 
-    /// As a lower bound: whether `name` lies below the range.
+    /// Whether this lower bound is above `name`, so that `name` is not in the range.
     fn is_above(self, name: &[u8]) -> bool {
         match self {
             Self::Lowest => false,
@@ -99,7 +99,7 @@ impl<'a> LexBound<'a> {
         }
     }
 
-    /// As an upper bound: whether `name` does not lie above the range.
+    /// Whether this upper bound admits `name`: `name` is not above the range.
     fn admits(self, name: &[u8]) -> bool {
         match self {
             Self::Lowest => false,

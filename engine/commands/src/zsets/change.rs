@@ -109,7 +109,7 @@ struct AddRequest {
     options: AddOptions,
     /// CH: the reply also counts members that have a new score.
     counts_changed: bool,
-    /// The word where the score-member pairs begin.
+    /// The index in the request at which the score-member pairs begin.
     first: usize,
 }
 
@@ -241,7 +241,7 @@ fn remove_range(
         let (ranks, len) = (ranks(zset), zset.len());
         debug_assert!(ranks.end <= len, "{event} removes more than all members");
         removed = ranks.len();
-        // If all members go, removing the key is enough.
+        // Remove members one by one only if some remain; otherwise the whole key is removed.
         if removed < len {
             zset::remove_range(&mut entry, ranks);
         }

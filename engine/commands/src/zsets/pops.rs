@@ -120,11 +120,11 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: Direction) -> Outcome {
 /// How a member and its score are written to the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
-    /// One after the other.
+    /// The member and its score are two elements of the enclosing array.
     Flat,
-    /// As an array of two.
+    /// The member and its score form an array of two.
     Nested,
-    /// One after the other in RESP2, as an array of two in RESP3.
+    /// `Flat` in RESP2, `Nested` in RESP3.
     AsReplied,
 }
 
@@ -167,7 +167,7 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, end: Direction, count: usize, s
         reply.double(score);
     });
     debug_assert_eq!(shown, count, "the members in the reply");
-    // If all members go, removing the key is enough.
+    // Remove members one by one only if some remain; otherwise the whole key is removed.
     if count < len {
         zset::remove_range(&mut entry, ranks);
     }

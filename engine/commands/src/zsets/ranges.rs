@@ -147,7 +147,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The meaning of the two bounds.
+/// Whether the bounds of a range are ranks, scores or member names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -162,14 +162,14 @@ enum Store {
     Stored,
 }
 
-/// How the commands of this family differ.
+/// The syntax of one range command, such as ZRANGE or ZREVRANGEBYSCORE.
 #[derive(Clone, Copy, Debug)]
 struct CommandForm {
     /// The index of the word that is the key; the two bounds follow it.
     key: usize,
-    /// The meaning of the bounds; `None`: BYSCORE or BYLEX decides.
+    /// The kind of bounds that the command's name fixes; `None` if the option BYSCORE or BYLEX chooses it.
     by: Option<By>,
-    /// The order of the members; `None`: REV decides.
+    /// The order that the command's name fixes; `None` if the option REV chooses it.
     direction: Option<Direction>,
     store: Store,
 }

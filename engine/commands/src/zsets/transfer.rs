@@ -53,7 +53,7 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Which members move.
 #[derive(Clone, Copy, Debug)]
 enum Selection {
-    /// The members at one end.
+    /// The members with the lowest or the highest scores.
     End(Direction),
     /// The members whose scores are within a range, lowest first.
     Scores(ScoreRange),
@@ -107,7 +107,7 @@ enum Source {
     Missing,
 }
 
-/// Moves up to `count` members. If the source is missing, there is no reply yet.
+/// Moves up to `count` members. If the source key is missing, it writes no reply and leaves that to the caller.
 ///
 /// Replies: an array of member-score pairs; null when nothing has moved.
 fn move_selected(
@@ -138,7 +138,7 @@ fn move_selected(
     source.range(ranks.clone(), direction, |member, score| {
         copies.push((with_text(member, |name| name.into()), score));
     });
-    // If all members go, removing the key is enough.
+    // Remove members one by one only if some remain; otherwise the whole key is removed.
     if copies.len() < len
         && let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from)
     {
@@ -200,7 +200,7 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut moved = Vec::with_capacity(wanted.len());
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         for name in wanted {
-            // A member that is named twice is gone the second time.
+            // A member that the request names twice moves only once: the second removal finds nothing.
             moved.extend(zset::remove(&mut entry, name).map(|score| (name, score)));
             if moved.len() == len {
                 break;

@@ -8,7 +8,8 @@ use std::ops::Range;
 /// How many keys are prefetched together.
 const AHEAD: usize = 16;
 
-/// Calls `each` for every key among these words, with the index of its word. The keys are `step` words apart.
+/// Calls `each` for every key in the given range of arguments, with the key's index in the request. Keys are `step`
+/// arguments apart.
 #[inline]
 pub fn each_key<'a>(
     ctx: &mut Ctx<'_>,

@@ -23,8 +23,8 @@ pub fn reply_item(reply: &mut Reply<'_>, item: Item<'_>) {
     }
 }
 
-/// Records the elements stored at `key` instead of the running command; `name` is RPUSH or SADD. Needed when a
-/// replay of the command could read other elements from its source keys than this server did.
+/// Propagates the elements stored at `key` as `name` commands (RPUSH or SADD), instead of the running command.
+/// Needed when a replay of that command could read different elements from its source keys.
 pub fn propagate_stored(
     ctx: &mut Ctx<'_>,
     name: &str,
@@ -135,13 +135,13 @@ pub fn remove_elements(
     Ok(())
 }
 
-/// Whether the collection at `key` has `count` elements. For 0: whether the key is missing, because no key holds an
-/// empty collection. Meant for assertions after a change; it does not count as an access to the key.
+/// Whether the collection at `key` has exactly `count` elements. If `count` is 0, whether the key is missing: empty
+/// collections are not stored. For assertions after a change; it does not count as an access to the key.
 #[must_use]
 pub fn has_elements(ctx: &Ctx<'_>, key: &Key<'_>, count: usize) -> bool {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);
-    // Clients do not see a key that has expired, but it may be kept until another server removes it.
+    // An expired key is hidden from clients, but may stay stored until another server sends its removal.
     let is_past = |at: Option<u64>| at.is_some_and(|at| ctx.keyspace.is_past(at));
     let found =
         found.filter(|entry| !is_hollow(*entry) && (count > 0 || !is_past(entry.deadline())));
@@ -165,8 +165,8 @@ pub fn notify_write(
 
 /// Removes the key of a collection that has become empty. The caller has already counted the change.
 ///
-/// If expired elements are still stored, the key stays until they are removed, because the readers of the log would
-/// keep these elements. Clients do not see such a key.
+/// If the collection still stores expired elements, the key stays, hidden from clients, until they are removed: a
+/// server that replays the changes would still have those elements.
 pub fn remove_emptied(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);
@@ -252,11 +252,11 @@ pub fn count_limit(options: &mut Options<'_>) -> Result<u64, CmdError> {
 /// The arguments of LMPOP, BLMPOP, ZMPOP and BZMPOP; `E` is the type for the end to pop from.
 #[derive(Clone, Debug)]
 pub struct MultiPop<E> {
-    /// The words that are keys.
+    /// The indexes of the keys in the request.
     pub keys: Range<usize>,
     /// The end to pop from.
     pub end: E,
-    /// How many elements at most.
+    /// COUNT: the maximum number of elements to pop.
     pub count: usize,
 }
 
@@ -290,7 +290,7 @@ impl<E> MultiPop<E> {
     }
 }
 
-/// The first existing key among `words`, and its value.
+/// Returns the first key that exists among the arguments at the indexes `words`, with its value.
 #[inline]
 pub fn first_existing<'c, 'k>(
     ctx: &'c Ctx<'_>,

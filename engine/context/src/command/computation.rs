@@ -11,13 +11,13 @@ use std::ops::Range;
 
 /// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
 pub const AT_ONCE_BYTES: usize = 256 << 10;
-/// After this many attempts the result is computed in one piece. A computation restarts when a string changes: its
-/// key expires, or a script writes the key without declaring it.
+/// After this many attempts, a computation runs in one piece instead of in slices. It restarts whenever an input
+/// string changes: its key expires, or a script writes the key without declaring it.
 const ATTEMPTS_MAX: u8 = 3;
 
 impl Ctx<'_> {
-    /// Computes a result from `strings`: first the values of the keys at the words `keys`, then arguments. Returns
-    /// the finished steps, which hold the result.
+    /// Runs the computation `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other
+    /// arguments. Returns the finished `steps`, which hold the result.
     ///
     /// Returns `None` if the computation takes long. The handler must then return without a reply and without any
     /// change. The command runs again when the result is ready.
@@ -55,7 +55,7 @@ impl Ctx<'_> {
         let db = self.keyspace.peek_db(self.db);
         for (word, string) in keys.zip(&strings) {
             let key = self.keyspace.key(args.get(word));
-            // The command will look it up again.
+            // Undo the counted hit or miss: the command looks the key up again when it reruns.
             db.uncount_lookup(db.peek(&key).is_some());
             if string.len() > INLINE_BYTES_MAX {
                 hashes.push(key.hash);

@@ -1,8 +1,8 @@
 //! The problems that an operator should look at: one list, shown by the status page, `/metrics`, INFO and the
 //! server's log.
 //!
-//! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. Some count the events
-//! of the last minute, so they stay for that long. Code that shows the list only reads it.
+//! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. A condition that
+//! counts the events of the last minute stays listed for a minute. Code that shows the list only reads it.
 //! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row
 //! for each.
 
@@ -15,13 +15,13 @@ use dovetail_base::Micros;
 use dovetail_config::MaxmemoryPolicy;
 use dovetail_seam::log_event;
 
-/// The time between two looks.
+/// The time between two checks of all conditions.
 const PERIOD: Micros = Micros::from_secs(1);
 /// Counters are compared with their values this many checks ago. There is one check per second.
 const RECENT: usize = 60;
 /// A certificate that expires within this time has to be renewed.
 const RENEWAL_SECS: u64 = 14 * 24 * 3600;
-/// A replica that has acknowledged nothing for longer is silent.
+/// A replica is reported as silent if it has sent no acknowledgement for longer than this.
 const SILENCE_SECS: u64 = 5;
 /// The event loop counts as overloaded if it was busy for this percentage of the last minute.
 const BUSY_PERCENT: u64 = 90;
@@ -29,7 +29,7 @@ const BUSY_PERCENT: u64 = 90;
 /// minute.
 const WITHOUT_CORE_PERCENT: u64 = 10;
 
-/// What the checks see.
+/// The input of each check: the state of the server and its counters.
 struct Look<'a, 'c> {
     ctx: &'a Ctx<'c>,
     now: Counters,
@@ -42,7 +42,7 @@ struct Look<'a, 'c> {
 
 type Check = fn(&Look<'_, '_>) -> Option<String>;
 
-/// All conditions, the worst first.
+/// The name and the check function of each condition, the most severe first.
 const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
@@ -125,7 +125,7 @@ impl Counters {
 }
 
 impl Look<'_, '_> {
-    /// How much a counter has grown in the last minute, if it has.
+    /// How much `counter` has grown in the last minute. `None` if it has not grown.
     fn growth(&self, counter: fn(&Counters) -> u64) -> Option<u64> {
         // CONFIG RESETSTAT sets counters to 0.
         let growth = counter(&self.now).saturating_sub(counter(&self.before));
@@ -223,7 +223,7 @@ fn replication_log(view: &Look<'_, '_>) -> Option<String> {
 
 fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
     let primary = view.ctx.replication.primary.as_ref()?;
-    // Do not report a first attempt or a full resync: both take time. After a failure, report them too: they will
+    // The first connection attempt and a full resync take time, so report them only after a failure: then they will
     // probably fail again.
     if (primary.is_syncing() || !primary.was_online) && !primary.has_failed() {
         return None;

@@ -52,35 +52,35 @@ pub enum BlockedOn {
     Replicas {
         /// End of the client's last write, as an offset of the replication stream.
         offset: u64,
-        /// How many replicas.
+        /// The number of replicas that must acknowledge.
         wanted: u64,
     },
     /// WAITAOF: until the client's last write is synced to the local disk and to the disks of replicas.
     Durability {
         /// End of the client's last write, as an offset of [`Propagation`].
         offset: u64,
-        /// How many local syncs: 0 or 1.
+        /// The `numlocal` argument: 1 to wait for the local fsync, 0 not to.
         local: u64,
-        /// How many replicas.
+        /// The number of replicas that must have synced the write to disk.
         replicas: u64,
     },
     /// CLUSTER SETSLOT: until all replicas know of the change.
     SlotChange {
-        /// End of the change, as an offset of [`Propagation`]. The executor fills it in.
+        /// The [`Propagation`] offset at which the CLUSTER SETSLOT record ends. The executor fills it in.
         offset: u64,
         /// The slot that this node begins to own when the wait ends.
         arrived: Option<u16>,
     },
     /// CLUSTER FLUSHSLOT: until the slot is empty.
     SlotFlush {
-        /// This slot.
+        /// The hash slot that is being emptied.
         slot: u16,
     },
     /// BLPOP and similar commands: until one of the keys has changed. The executor then runs the command again.
     Keys {
-        /// The words of the request that are keys.
+        /// The indexes of the keys in the request.
         keys: Range<usize>,
-        /// After which changes.
+        /// Which changes of a key wake the client.
         wake: WakeOn,
     },
     /// SHUTDOWN: until replicas have received all changes; then the process ends.
@@ -90,7 +90,8 @@ pub enum BlockedOn {
 }
 
 impl BlockedOn {
-    /// Whether this wait decides if this node gets a slot. The replicas have already been told that it will.
+    /// Whether this node becomes the owner of an imported slot when this wait ends. Its replicas have already been
+    /// told that it will.
     #[must_use]
     pub const fn completes_import(&self) -> bool {
         matches!(
@@ -110,19 +111,19 @@ pub enum WakeOn {
     Value(Kind),
     /// When the key holds a value of this type with at least this many elements.
     Elements(Kind, usize),
-    /// After any change, also when the key is gone: the command then replies with an error.
+    /// XREADGROUP: after any change of the key, even its removal, which makes the command reply with an error.
     Group {
-        /// Identifies the consumer group and what the client wants from it. If one client with this number finds
-        /// nothing, the others with the same number are skipped.
+        /// Identifies the consumer group and the kind of read. If one blocked client finds nothing to read, the
+        /// other clients with the same value are not woken.
         readers: u64,
-        /// When the command runs again even if no key has changed: by then a pending entry may have been idle for
-        /// long enough.
+        /// The time at which the command runs again even without a change: a pending entry may then have reached the
+        /// minimum idle time.
         retry_at: Option<Micros>,
     },
 }
 
 impl WakeOn {
-    /// Whether the command runs again when the key has this value; `None`: the key does not exist.
+    /// Whether the blocked command runs again now that its key holds `entry` (`None`: the key does not exist).
     #[must_use]
     pub fn accepts(self, entry: Option<Entry<'_>>) -> bool {
         let has = |wanted| entry.is_some_and(|entry| kind_of(entry) == wanted);
@@ -172,9 +173,9 @@ pub const WAITAOF_NEEDS_LOG: &str =
 /// The two null replies of RESP2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NullReply {
-    /// In place of a bulk string.
+    /// The null bulk string, `$-1`.
     Null,
-    /// In place of an array.
+    /// The null array, `*-1`.
     NullArray,
 }
 
@@ -205,8 +206,8 @@ pub enum UnblockReason {
 /// out the fields in the order of their declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// The executor has something to do: a field other than `run_script` is set, or blocked clients wait for a key
-    /// that has changed. After most commands the executor checks only this field.
+    /// Whether the executor has work to do: a field other than `run_script` is set, or a key with blocked clients
+    /// has changed. After most commands the executor checks only this field.
     pub any: bool,
     /// EVAL: run the script that the handler has prepared, before all other effects. `executor::run` does
     /// this, not `executor::run::effects`: the outcome of the script is the outcome of the command.
@@ -217,8 +218,8 @@ pub struct Effects {
     pub run_transaction: bool,
     /// Start a child process that saves. The executor writes the reply.
     pub background_save: Option<BackgroundSave>,
-    /// These changes of the configuration switch the append-only file on or off. The executor writes
-    /// the reply, and reverts the changes if the switch fails.
+    /// A configuration change that switches `appendonly` on or off. The executor switches the file, writes the
+    /// reply, and reverts the configuration if the switch fails.
     pub switch_log: Option<Changes>,
     /// Replace the dataset by what is stored on disk. The executor writes the reply.
     pub reload: Option<Reload>,
@@ -250,9 +251,9 @@ pub struct Effects {
     pub restart: Option<Micros>,
     /// MIGRATE: send these keys to another server, while the client is blocked.
     pub migrate: Option<Box<Migration>>,
-    /// Compute this result, and then run the command again.
+    /// Run this long computation in slices, and then run the command again to use its result.
     pub compute: Option<Box<Computation>>,
-    /// How long the executor has computed for this command before it ran, in nanoseconds.
+    /// The nanoseconds that the executor spent on this command's long computation, before the command ran again.
     pub computed_ns: u64,
     /// Block the client, until the deadline if there is one.
     pub block: Option<(BlockedOn, Option<Micros>)>,
@@ -261,7 +262,7 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Whether the command has not ended yet: its client waits.
+    /// Whether the command has not finished yet, so that its client has to wait.
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
         self.block.is_some() || self.compute.is_some()
@@ -322,9 +323,10 @@ pub struct Ctx<'a> {
     pub command: super::CommandId,
     /// Address and hash of the first key, if the executor has already computed the hash.
     pub first_key_hash: Option<(*const u8, u64)>,
-    /// Messages of pub/sub and MONITOR for this connection itself. They follow its reply, or the whole reply of EXEC.
+    /// Pub/sub and MONITOR messages addressed to the connection that runs the command. They are sent after its
+    /// reply, or after the whole reply of EXEC.
     pub own_messages: ReplyBuf,
-    /// Measures commands.
+    /// The clock that measures how long commands take.
     pub stopwatch: Stopwatch,
     /// The stopwatch reading at the end of the last command. The next command is timed from there, so each command
     /// needs only one reading.
@@ -388,8 +390,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Whether the command comes from the primary, the log or a node that gives its slots away, and not from a client. It
-    /// was accepted when it was recorded, so the limits for clients do not apply.
+    /// Whether the command is a replayed change: from the primary, the append-only file, or a node that moves slots
+    /// here. It was accepted once already, so the limits for clients do not apply.
     #[must_use]
     pub fn replays_records(&self) -> bool {
         [PRIMARY, LOADER, IMPORTER].contains(&self.conn)
@@ -425,8 +427,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Like [`Self::propagate_as`], for a command that Redis 7.0 does not know: only readers that know it run it.
-    /// `words` are the name, the key and the arguments.
+    /// Like [`Self::propagate_as`], for a command that Redis 7.0 does not know: replicas and loaders that lack the
+    /// command skip it. `words` are the name, the key and the arguments.
     pub fn propagate_optional(&mut self, words: &[&[u8]]) {
         if self.propagation.is_recording() {
             self.propagation.replace_with_optional(words);
@@ -478,8 +480,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Whether the command comes from a client, and this server is a cluster node with only one database, as in
-    /// Redis. The error for another database then says so.
+    /// Whether a client sent the command to a cluster node that has only one database, as in Redis Cluster. The
+    /// error for any other database number then names cluster mode as the reason.
     #[must_use]
     pub fn has_single_database(&self) -> bool {
         self.cluster.is_some() && self.keyspace.count() == 1 && !self.replays_records()
@@ -491,7 +493,7 @@ impl Ctx<'_> {
         !self.session().flags.intersects(SessionFlags::EXECUTING)
     }
 
-    /// Blocks the client until one of `keys` (words of the request) has changed as `wake` says, or until
+    /// Blocks the client until one of the keys at the indexes `keys` has changed as `wake` says, or until
     /// `deadline`. In a transaction or a script it replies `null_reply` at once.
     pub fn block_on_keys(
         &mut self,
@@ -546,8 +548,8 @@ impl Ctx<'_> {
         &self.commands.row(self.command).full_name
     }
 
-    /// Whether expired keys are only hidden and not removed. This holds during a pause, and while a
-    /// primary, an import or the source of arriving slots decides when keys are removed.
+    /// Whether expired keys are only hidden and not removed: during a pause, on a replica, in `import-mode`, and
+    /// while the keys of hash slots arrive from another node.
     #[must_use]
     pub fn keeps_expired(&self) -> bool {
         let is_importing =
@@ -555,7 +557,8 @@ impl Ctx<'_> {
         self.clients.is_paused() || self.replication.is_replica() || is_importing
     }
 
-    /// Decides again who removes expired keys, after a change of the role or of the configuration.
+    /// Tells the keyspace whether this server removes expired keys itself. Call it after a change of role or
+    /// configuration.
     pub fn update_expiry(&mut self) {
         self.keyspace.keeps_expired = self.keeps_expired();
         let has_own_keys =
@@ -569,7 +572,7 @@ impl Ctx<'_> {
         self.keyspace.keeps_expired = true;
     }
 
-    /// Ends the pause of one operation.
+    /// Ends the write pause that the operation `by` has begun.
     pub fn resume_writes(&mut self, by: WritePause) {
         self.clients.resume_writes(by);
         if !self.clients.are_writes_paused() {
@@ -601,7 +604,7 @@ impl Ctx<'_> {
         CmdError::quoting(before, args.try_get(1).unwrap_or_default(), &after)
     }
 
-    /// The effects, for a handler that sets at least one of them.
+    /// Returns the effects for a handler to set, and notes that the executor has work to do.
     pub fn effects(&mut self) -> &mut Effects {
         self.effects.any = true;
         self.effects

@@ -3,22 +3,22 @@
 use super::Ctx;
 use bytes::Bytes;
 
-/// A document that visitors can request.
+/// A document that HTTP clients can request on `metrics-port`.
 #[derive(Clone, Copy, Debug)]
 pub struct Document {
     /// The path of the document: `/metrics`.
     pub path: &'static str,
     /// The media type of the document: `text/plain; charset=utf-8`.
     pub media_type: &'static str,
-    /// Makes the document. It reads counters only: the time must not depend on the number of keys.
+    /// Generates the document. It may only read counters: its run time must not depend on the number of keys.
     pub make: fn(&mut Ctx<'_>) -> Content,
 }
 
 /// The content of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// The visitor gets this with the status 200.
+    /// A body that is sent with the HTTP status 200.
     Ok(Bytes),
-    /// The visitor gets this with the status 503: the server does not accept all commands now.
+    /// A body that is sent with the HTTP status 503, because the server refuses some commands now.
     Unavailable(Bytes),
 }

@@ -29,7 +29,7 @@ pub enum CmdError {
     IndexOutOfRange,
     /// An offset that is negative.
     OffsetOutOfRange,
-    /// The string would be longer than `proto-max-bulk-len`, or than the memory.
+    /// The string would be longer than `proto-max-bulk-len`, or would not fit in memory.
     StringTooLong,
     /// An invalid expire time; holds the command's name.
     InvalidExpire(Box<str>),
@@ -43,7 +43,7 @@ pub enum CmdError {
     Arity(Box<str>),
     /// The client must authenticate first.
     NoAuth,
-    /// Another text, prefix included.
+    /// Any other error text, including its prefix, such as `ERR`.
     Text(Cow<'static, str>),
     /// Any other error, as bytes because it quotes the request. Includes the prefix.
     Bytes(Box<[u8]>),
@@ -52,7 +52,7 @@ pub enum CmdError {
 impl CmdError {
     /// The command needs the dataset, which is being loaded.
     pub const LOADING: Self = Self::fixed("LOADING Redis is loading the dataset in memory");
-    /// There is no room for the result of a command.
+    /// The result of a command would exceed `maxmemory-clients` or `client-output-buffer-limit`.
     pub const RESULT_TOO_LARGE: Self = Self::fixed(
         "ERR the result is larger than maxmemory-clients or client-output-buffer-limit allows",
     );
@@ -93,10 +93,10 @@ impl CmdError {
     }
 }
 
-/// The errors of RESTORE for a value that this server cannot read.
+/// The error of RESTORE for a payload with an unsupported version or a wrong checksum.
 pub const UNREADABLE_FOOTER: CmdError =
     CmdError::fixed("ERR DUMP payload version or checksum are wrong");
-/// See [`UNREADABLE_FOOTER`].
+/// The error of RESTORE for a payload whose value this server cannot decode.
 pub const UNREADABLE_VALUE: CmdError = CmdError::fixed("ERR Bad data format");
 
 /// The errors which mean that this server cannot replay a change because it lacks something: a database, a type of

@@ -43,7 +43,7 @@ impl Unit {
         origin: Origin::Epoch,
     };
 
-    /// The unit of the option `word`.
+    /// The unit for the option `word`: EX, PX, EXAT or PXAT. `None` for any other word.
     #[must_use]
     pub fn named(word: &[u8]) -> Option<Self> {
         let table = [

@@ -21,7 +21,7 @@ pub enum KeysError {
     Invalid,
 }
 
-/// The word that is the first key, if its position is fixed; 0 if there is none.
+/// The index of the first key in a request, if that index is fixed; otherwise 0.
 #[must_use]
 pub fn fixed_first_key(spec: &Spec) -> u16 {
     match spec.keys.first() {
@@ -39,7 +39,7 @@ pub fn fixed_first_key(spec: &Spec) -> u16 {
     }
 }
 
-/// The word that is the key, if the command has exactly one at a fixed position.
+/// The index of the key in a request, if the command has exactly one key at a fixed position.
 #[must_use]
 pub const fn only_key(spec: &Spec) -> Option<u16> {
     match spec.keys {
@@ -166,7 +166,7 @@ pub fn find_key(
     }
     let mut specified = spec.keys.iter();
     if specified.any(|keys| keys.flags.intersects(KeyFlags::INCOMPLETE)) {
-        // Whether a word is a key depends on the words after it.
+        // The specification is incomplete: only `keys_of`, which sees all arguments, can tell which are keys.
         let keys = keys_of(spec, args)?;
         return Ok(keys.into_iter().find(|key| is_wanted(*key)));
     }
@@ -250,7 +250,7 @@ fn only_reads(request: &Args<'_>) -> bool {
     true
 }
 
-/// The keys that one specification describes.
+/// The keys of a request that one key specification selects.
 #[inline]
 fn key_words(
     spec: &Spec,
@@ -271,7 +271,7 @@ type Span = (usize, usize, usize);
 
 const NO_WORDS: Span = (1, 0, 1);
 
-/// The word at which the keys of one specification begin.
+/// The index in the request at which the keys of one key specification begin.
 fn begin_of(spec: &Spec, keys: &Keys, args: &Args<'_>) -> Option<usize> {
     let begin = match keys.begin {
         Begin::Index(index) => Some(usize::from(index)),
@@ -291,14 +291,14 @@ fn begin_of(spec: &Spec, keys: &Keys, args: &Args<'_>) -> Option<usize> {
 /// Which occurrence counts if a request repeats an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Occurrence {
-    /// The first one, because all words after it are its values.
+    /// The first occurrence counts, because all words after it are its values.
     First,
-    /// The last one, which replaces the others.
+    /// The last occurrence counts: it overrides the earlier ones.
     Last,
 }
 
-/// The position of the option `keyword` in a request. Skips the values of other options, as the command does,
-/// because a value may be the same word: see the pattern in `SORT key BY store STORE target`.
+/// The position of the option `keyword` in a request. Skips the values of other options, because a value may equal
+/// the keyword: in `SORT key BY store STORE target`, the first `store` is a pattern.
 pub(super) fn find_option(
     spec: &Spec,
     keyword: &str,
@@ -310,7 +310,7 @@ pub(super) fn find_option(
         .starts_with(|first: char| first.is_ascii_lowercase());
     let mut at = match begins_with_option {
         true => 1,
-        // The options follow the words that every request has.
+        // The options begin after the mandatory arguments.
         false => usize::from(spec.arity.unsigned_abs()),
     };
     let mut found = None;
@@ -326,7 +326,7 @@ pub(super) fn find_option(
     found
 }
 
-/// How many values the option `word` has, by the syntax of the command: the words in lower case that follow it.
+/// How many values the option `word` takes: the number of lower-case words after it in the command's syntax text.
 fn values_of_option(spec: &Spec, word: &[u8]) -> usize {
     let parts = spec.syntax.split(|byte: char| " []<>|".contains(byte));
     let mut parts = parts.filter(|part| !part.is_empty());

@@ -8,11 +8,11 @@ use crate::replication::Replication;
 use dovetail_dataset::keyspace::Keyspace;
 
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
-/// the buffer of the append-only file, and a snapshot in slices with the flushed databases that it still needs.
-/// Large values that are being sent are not included, because the dataset may share them.
+/// the buffer of the append-only file, and a running forkless snapshot with the flushed databases that it still
+/// needs. Large values that are being sent are not included, because the dataset may share them.
 ///
-/// An evicted key is first written to the snapshot. If the snapshot counted towards `maxmemory`, each eviction would
-/// cause more.
+/// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
+/// eviction would cause further evictions.
 #[must_use]
 pub fn transient_bytes(
     clients: &Clients,
@@ -64,7 +64,7 @@ impl Ctx<'_> {
         this.import_mode || (this.replica_ignore_maxmemory && self.replication.is_replica())
     }
 
-    /// Figures of the process. Free room in the pages of the keyspace does not count as used memory.
+    /// Returns the statistics of the process. Free space in the keyspace's pages does not count as used memory.
     #[must_use]
     pub fn facts(&mut self) -> ProcessStats {
         let mut facts = self.host.process_stats();

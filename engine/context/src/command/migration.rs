@@ -8,7 +8,7 @@ use dovetail_base::{DbIndex, Endpoint, Micros};
 pub enum SourceKeys {
     /// This server removes the keys.
     Remove,
-    /// COPY: it keeps them.
+    /// COPY: this server keeps the keys.
     Keep,
 }
 
@@ -17,7 +17,7 @@ pub enum SourceKeys {
 pub enum OnConflict {
     /// The other server keeps its own key and replies with an error.
     Refuse,
-    /// REPLACE: it overwrites its own key.
+    /// REPLACE: the other server overwrites its own key.
     Replace,
 }
 
@@ -36,9 +36,9 @@ pub struct Migration {
     pub db: DbIndex,
     /// The keys; all of them existed when the command ran.
     pub keys: Vec<Bytes>,
-    /// Remove or keep them here afterwards.
+    /// Whether this server removes the keys afterwards, or keeps them (COPY).
     pub source_keys: SourceKeys,
-    /// Refuse or replace existing keys there.
+    /// Whether the other server refuses keys that it already has, or overwrites them (REPLACE).
     pub on_conflict: OnConflict,
     /// How long this server waits for data from the other one.
     pub timeout: Micros,

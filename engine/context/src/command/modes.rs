@@ -1,5 +1,4 @@
-//! Modes of a connection that several command families change: watching keys, being subscribed, and keeping copies
-//! of keys.
+//! Connection modes that several command families change: WATCH, pub/sub subscriptions and CLIENT TRACKING.
 
 use super::Ctx;
 use crate::conn::{SessionFlags, Subscriptions};
@@ -109,7 +108,7 @@ pub fn stop_tracking(ctx: &mut Ctx<'_>, conn: ConnId) {
     update_tracking(ctx);
 }
 
-/// Makes the databases note all changed keys while a client uses CLIENT TRACKING, and stops that when none does.
+/// Makes the databases record changed keys if any client uses CLIENT TRACKING, and stops the recording if none does.
 pub fn update_tracking(ctx: &mut Ctx<'_>) {
     let has_cached_keys = ctx.tracking.is_on();
     ctx.keyspace.note_all_changes(has_cached_keys);

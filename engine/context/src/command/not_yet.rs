@@ -1,7 +1,7 @@
 //! The commands of Redis and Valkey that this server does not have yet.
 //!
-//! They are no typing errors, and a configuration file may forbid them with `rename-command`. A test of the command
-//! table compares the list with the public one.
+//! The server does not treat these names as typos, and accepts them in `rename-command`. A test of the command table
+//! compares this list with the public list of commands.
 
 const NAMES: &[&str] = &["backup", "sentinel"];
 

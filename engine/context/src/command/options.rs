@@ -47,13 +47,13 @@ impl<'a> Options<'a> {
         Some(word)
     }
 
-    /// Returns the next word without reading past it.
+    /// Returns the next word without consuming it.
     #[must_use]
     pub fn peek(&self) -> Option<&'a [u8]> {
         self.args.try_get(self.next)
     }
 
-    /// Reads past the next word if it is `keyword`, ignoring case. Returns whether it was.
+    /// Consumes the next word if it is `keyword`, ignoring case. Returns whether it did.
     pub fn take(&mut self, keyword: &str) -> bool {
         debug_assert!(!keyword.is_empty(), "an empty word is no option");
         let found = self.peek().is_some_and(|word| is(word, keyword));
@@ -61,7 +61,7 @@ impl<'a> Options<'a> {
         found
     }
 
-    /// Reads past `words` words, which must be there.
+    /// Skips the next `words` words, which must exist.
     pub fn skip(&mut self, words: usize) {
         debug_assert!(words <= self.left(), "there are only {} words", self.left());
         self.next += words;

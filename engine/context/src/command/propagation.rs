@@ -1,16 +1,14 @@
-//! Every change of the dataset as the commands that repeat it, for the append-only file and for
-//! replicas.
+//! Records each change of the dataset as commands that replay it, for the append-only file and for replicas.
 //!
-//! Shape: records (RESP arrays of bulk strings) one after the other, with a `SELECT` where the database
-//! changes. All records of one request form a unit: several records are enclosed in `MULTI` and `EXEC`,
-//! a single record is not.
-//! Invariants: 1. the same records always produce the same dataset, independent of clock and random
-//! numbers; 2. a command that changed nothing is not recorded, except for FLUSHALL and FLUSHDB; 3. a unit is
-//! only flushed when it is complete; 4. Redis 7.0 knows all words of a record, because the readers may be servers of
-//! any kind. What it has no words for is in an optional record.
+//! Shape: records (RESP arrays of bulk strings) one after the other, with a `SELECT` where the database changes. All
+//! records of one request form a unit: several records are enclosed in `MULTI` and `EXEC`, a single record is not.
+//! Invariants: 1. the same records always produce the same dataset, independent of clock and random numbers; 2. a
+//! command that changed nothing is not recorded, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
+//! is complete; 4. records use only commands and options of Redis 7.0, because any kind of server may replay them.
+//! Newer commands go into optional records, which older servers skip.
 //!
-//! The offsets count the bytes for the replicas. Where a script sends the log something else
-//! ([`ChangeTargets`]), a [`LogEdit`] says what.
+//! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
+//! ([`ChangeTargets`]), a [`LogEdit`] holds the difference.
 
 use crate::persist::Persist;
 use crate::persist::key_commands::write_key;
@@ -24,7 +22,7 @@ use dovetail_seam::replication::ChangeBatch;
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// A unit that has begun and not ended yet.
+/// An open unit: the records of a request, transaction or script that is still running.
 #[derive(Clone, Copy, Debug)]
 struct Unit {
     /// Position of its first byte in `bytes`.
@@ -33,11 +31,11 @@ struct Unit {
     records: usize,
     /// Nested units that have not ended yet, for example a script in a transaction.
     depth: usize,
-    /// The selected database before it.
+    /// The database that was selected when the unit began.
     db: Option<DbIndex>,
 }
 
-/// The command that removes a key on the readers of the records.
+/// The command that is propagated to remove a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemovalCommand {
     /// DEL frees the value at once.
@@ -47,7 +45,7 @@ pub enum RemovalCommand {
 }
 
 impl RemovalCommand {
-    /// The command for a removal that one of the `lazyfree-lazy-*` directives concerns.
+    /// UNLINK if `is_lazy`, else DEL. `is_lazy` is the `lazyfree-lazy-*` directive for this kind of removal.
     #[must_use]
     pub const fn of(is_lazy: bool) -> Self {
         match is_lazy {
@@ -66,7 +64,7 @@ impl RemovalCommand {
     }
 }
 
-/// A part of the recorded bytes that the log does not get, and what it gets instead.
+/// A range of the recorded bytes that only replicas get, and the bytes that the append-only file gets instead.
 #[derive(Debug)]
 struct LogEdit {
     range: Range<usize>,
@@ -85,17 +83,17 @@ pub struct Propagation {
     /// The database of the last `SELECT`; `None`: the next record needs a `SELECT`.
     db: Option<DbIndex>,
     unit: Option<Unit>,
-    /// Whether the log and the replicas get the records of the next commands. Both always get the DEL of a key that
-    /// the server itself removes, because no other record would remove that key.
+    /// Who gets the records of the next commands: the append-only file, the replicas, or both. Both always get the
+    /// DEL of an expired or evicted key, because no other record would remove that key.
     pub targets: ChangeTargets,
-    /// Where the log gets other bytes than the replicas, in order.
+    /// The ranges where the append-only file gets different bytes than the replicas, in order.
     log_edits: Vec<LogEdit>,
     /// Whether any script since the start has withheld a change from the log or from the replicas.
     has_diverged: bool,
     /// Records that replace the running command, and how many there are.
     replacement: Vec<u8>,
     replacement_records: usize,
-    /// The running command is recorded even if it changes nothing, for these readers.
+    /// If set, the running command is recorded for these targets even if it changes nothing.
     forced: Option<ChangeTargets>,
 }
 
@@ -118,8 +116,8 @@ impl Propagation {
         }
     }
 
-    /// Makes the next record begin with a `SELECT`. Needed when a reader starts here and has not seen
-    /// the records before.
+    /// Makes the next record begin with a `SELECT`. Needed when a replica or a new log file starts at this offset
+    /// and lacks the earlier records.
     pub fn force_select(&mut self) {
         self.db = None;
     }
@@ -187,8 +185,8 @@ impl Propagation {
         );
     }
 
-    /// Gives the complete units to the append-only file and to the links to other servers, as far as they
-    /// are in use. An open unit stays until it is complete.
+    /// Passes the complete units to the append-only file and to the replication links, if these are in use. An open
+    /// unit stays buffered until it is complete.
     pub fn flush(&mut self, persist: &mut Persist, replication: &mut Replication, now: Now) {
         let complete = self.complete_units();
         let has_reader = persist.keeps_log() || replication.has_active_link();
@@ -214,7 +212,7 @@ impl Propagation {
         self.clear();
     }
 
-    /// The bytes that the log gets for these complete units, after the log edits are applied.
+    /// Returns the bytes for the append-only file: `complete` with `log_edits` applied.
     fn for_log<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
         if self.log_edits.is_empty() {
             return Cow::Borrowed(complete);
@@ -230,8 +228,8 @@ impl Propagation {
         Cow::Owned(edited)
     }
 
-    /// Advances the offset by `bytes` that are in the replication stream but not in the log, such as a
-    /// PING. All complete units must be flushed before. An open unit then begins later.
+    /// Advances the offset by `bytes` that are in the replication stream but not in the append-only file, such as a
+    /// PING. All complete units must be flushed first. The offsets of an open unit shift by `bytes`.
     pub fn skip_bytes(&mut self, bytes: usize) {
         debug_assert!(
             self.complete_units().is_empty(),
@@ -246,7 +244,7 @@ impl Propagation {
         self.unit.is_some_and(|unit| unit.records > 0)
     }
 
-    /// Begins a unit: readers apply its records together or not at all.
+    /// Begins a unit: a group of records that is replayed atomically.
     #[inline]
     pub fn begin_unit(&mut self) {
         if !self.is_recording {
@@ -299,8 +297,8 @@ impl Propagation {
         write::exec(&mut self.bytes);
     }
 
-    /// Ends a unit without MULTI and EXEC. It must hold only removals of expired keys, as SCAN causes them: these
-    /// need not be applied together.
+    /// Ends a unit without enclosing it in MULTI and EXEC. The unit must hold only removals of expired keys, such as
+    /// those that SCAN triggers: they need not be replayed atomically.
     pub fn end_unit_of_removals(&mut self) {
         if let Some(unit) = &mut self.unit
             && unit.depth == 0
@@ -318,14 +316,14 @@ impl Propagation {
         self.replacement_records += 1;
     }
 
-    /// Like [`Self::replace_with`], but only readers that know the command run it; see [`write::optional`]. `words`
-    /// are the name, the key and the arguments.
+    /// Like [`Self::replace_with`], but servers that do not know the command skip it; see [`write::optional`].
+    /// `words` are the name, the key and the arguments.
     pub fn replace_with_optional(&mut self, words: &[&[u8]]) {
         write::optional(&mut self.replacement, words);
         self.replacement_records += 1;
     }
 
-    /// Records the value of a key instead of the command that has written it.
+    /// Records a DEL of `key` and the commands that recreate its value, instead of the running command.
     pub fn replace_with_value(&mut self, key: &[u8], entry: Option<Entry<'_>>) {
         self.replace_with(&[b"DEL", key]);
         if let Some(entry) = entry {
@@ -341,7 +339,7 @@ impl Propagation {
         self.replacement_records == 0
     }
 
-    /// Records the running command even if it changes nothing here, because readers may have other data.
+    /// Records the running command even if it changes nothing here: a replica or the log may have other data.
     pub const fn force(&mut self) {
         self.forced = Some(self.targets);
     }
@@ -357,7 +355,7 @@ impl Propagation {
         }
     }
 
-    /// Does not record the running command, because all that it has changed is recorded already.
+    /// Omits the running command from the records, because all its changes are recorded already.
     pub const fn leave_out(&mut self) {
         self.forced = Some(ChangeTargets {
             log: false,
@@ -371,7 +369,8 @@ impl Propagation {
         self.forced.is_some()
     }
 
-    /// Records the running command under `name`, because readers may not know the name that the client has used.
+    /// Records the running command under `name`, because a server that replays it may not know the name that the
+    /// client used.
     pub fn rename_command(&mut self, name: &str, args: &Args<'_>) {
         let words: Vec<&[u8]> = std::iter::once(name.as_bytes())
             .chain(args.iter_from(1))
@@ -379,7 +378,7 @@ impl Propagation {
         self.replace_with(&words);
     }
 
-    /// Must be called before each command.
+    /// Resets the state that belongs to one command. Call it before each command.
     #[inline]
     pub fn begin_command(&mut self) {
         self.replacement.clear();
@@ -387,7 +386,7 @@ impl Propagation {
         self.forced = None;
     }
 
-    /// Records the command that has ended, `args` or its replacement, if readers need it.
+    /// If `is_needed` is true, records the finished command: `args`, or the records that replace it.
     #[inline]
     pub fn end_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
         let is_plain = self.forced.is_none() && self.replacement_records == 0;
@@ -400,7 +399,8 @@ impl Propagation {
         }
     }
 
-    /// Records a finished command that is replaced by other records, or that only some readers get.
+    /// Records a finished command that is forced, is replaced by other records, or goes only to the log or to
+    /// replicas.
     fn end_special_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
         let targets = self.forced.unwrap_or(self.targets);
         debug_assert_eq!(
@@ -424,7 +424,7 @@ impl Propagation {
         self.begin_command();
     }
 
-    /// Limits the records from position `start` on to `targets`: the log or the replicas.
+    /// Restricts the records from position `start` on to `targets`: only the log, or only the replicas.
     #[cold]
     fn limit_record(&mut self, start: usize, targets: ChangeTargets) {
         debug_assert!(
@@ -436,8 +436,8 @@ impl Propagation {
         let replacement = match targets.log {
             true => {
                 let records = self.bytes.split_off(start);
-                // Replies wait for offsets, which count the bytes for replicas. So send them a PING, to give this
-                // change an offset.
+                // Delayed replies wait for an offset, and offsets count only the bytes for replicas. So send the
+                // replicas a PING, which gives this log-only change an offset.
                 write::command(&mut self.bytes, [b"PING"]);
                 records
             }
@@ -459,7 +459,7 @@ impl Propagation {
         self.record(db, &[by.name(), key]);
     }
 
-    /// Records a command for a removal that the server itself has made.
+    /// Records the command `words` for a removal that the server made on its own, without a request.
     pub fn record(&mut self, db: DbIndex, words: &[&[u8]]) {
         debug_assert!(
             self.is_recording,
@@ -470,7 +470,7 @@ impl Propagation {
         self.count(1);
     }
 
-    /// Records a command that belongs to no request, for the readers that know it; see [`write::optional`].
+    /// Records a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
     pub fn record_optional(&mut self, db: DbIndex, words: &[&[u8]]) {
         self.select(db);
         write::optional(&mut self.bytes, words);

@@ -17,16 +17,16 @@ use std::rc::Rc;
 pub struct Request<'a> {
     /// The command.
     pub command: CommandId,
-    /// The row of the command.
+    /// The command's row in the command table.
     pub row: &'a Row,
-    /// The words.
+    /// The command name and its arguments.
     pub args: &'a Args<'a>,
     /// The selected database.
     pub db: DbIndex,
 }
 
-/// Why a user may not run a request. If several selectors refuse it, the greatest denial is reported: it comes from
-/// the selector that allowed the most.
+/// Why a user may not run a request. If all ACL selectors refuse it, the denial that sorts last is reported: it
+/// comes from the selector that allowed most of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
     /// The command, key, channel or database that the rules of the user do not allow.
@@ -41,14 +41,14 @@ impl Request<'_> {
     pub fn denial(&self, user: &User) -> Option<Denial> {
         let mut greatest = None;
         for selector in user.selectors() {
-            // Returns `None` if this selector allows the request.
+            // One selector that allows the request is enough: `?` then returns `None`.
             let denial = self.denial_by(selector)?;
             greatest = greatest.max(Some(denial));
         }
         greatest
     }
 
-    /// Why a selector does not allow this request.
+    /// Why `selector` refuses this request; `None` if it allows the request.
     #[inline]
     fn denial_by(&self, selector: &Selector) -> Option<Denial> {
         let denial = |reason, word| Some(Denial { reason, word });
@@ -102,11 +102,11 @@ impl Request<'_> {
         })
     }
 
-    /// The word with the number of a database that the selector does not allow; 0 for the selected database.
+    /// The index of an argument that names a database which the selector forbids; 0 if it forbids the selected one.
     fn forbidden_database(&self, selector: &Selector) -> Option<usize> {
         let is_forbidden = |word: &usize| {
             let number = self.args.try_get(*word).and_then(parse_i64);
-            // The command refuses anything else.
+            // An invalid database number needs no check: the command itself refuses it.
             let number = number.and_then(|number| u32::try_from(number).ok());
             number.is_some_and(|number| !selector.allows_database(DbIndex(number)))
         };
@@ -167,19 +167,19 @@ impl Request<'_> {
         )
     }
 
-    /// The reason, which does not repeat names of keys and channels: these may be secrets.
+    /// The text of the denial, without the names of keys and channels: these may be secrets.
     fn reason(&self, denial: Denial, user: &User) -> Vec<u8> {
         denial.reason.reason(user, self.object(denial))
     }
 
-    /// The reason with all names, for ACL DRYRUN.
+    /// The text of the denial, including the name of the key or channel, for ACL DRYRUN.
     #[must_use]
     pub fn explain(&self, denial: Denial, user: &User) -> Vec<u8> {
         denial.reason.explain(user, self.object(denial))
     }
 }
 
-/// The error of a queued command that the rules do not allow any more when EXEC runs it.
+/// The error for a queued command that the ACL rules no longer allow when EXEC runs it.
 #[must_use]
 pub fn error_at_exec(denial: Denial) -> CmdError {
     let why = match denial.reason {
@@ -273,8 +273,8 @@ impl Ctx<'_> {
         self.acl.log.note(denied, client, self.now, most);
     }
 
-    /// Whether the client may read every key with this request. Needed for commands where the stored data decide
-    /// which keys are read.
+    /// Whether the client's ACL rules let this request read all keys. Needed for commands such as SORT with BY or
+    /// GET, where the stored data decide which keys are read.
     #[must_use]
     pub fn may_read_all_keys(&self, args: &Args<'_>) -> bool {
         let request = self.request(args);
@@ -285,7 +285,7 @@ impl Ctx<'_> {
         })
     }
 
-    /// The running request.
+    /// Describes the running command with `args` for a permission check.
     fn request<'r>(&self, args: &'r Args<'r>) -> Request<'r>
     where
         Self: 'r,

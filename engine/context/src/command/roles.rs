@@ -32,7 +32,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
         && ctx.clients.pause.is_some()
         && stream.pending_bytes() > 0
     {
-        // The operator may want this: the pause keeps a harmful command away from the last good copy.
+        // Only warn: the operator may have paused this replica on purpose, to keep a harmful command from its data.
         let line = format!(
             "CLIENT PAUSE has held back {} bytes of the former master. Their changes are not executed",
             stream.pending_bytes()
@@ -40,7 +40,8 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
         ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
     }
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
-        // The log between the servers may hold changes that this server has not read yet.
+        // This server followed a shared log instead of a primary, and that log may hold changes that it has not
+        // read.
         let (now, changes) = (ctx.now.monotonic, ctx.keyspace.change_count());
         ctx.replication.restart_check = Some(RestartCheck::new(now, changes, true));
         ctx.replication.must_compare = true;
@@ -53,8 +54,8 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     let id = ReplicationId::draw(ctx.rng);
     ctx.replication.change_id(id);
     ctx.replication.is_streaming = true;
-    // A replica that continues from here may have another database selected than the last record of the
-    // log.
+    // A replica that resumes at this offset may have a different database selected, so the next record needs a
+    // SELECT.
     ctx.propagation.force_select();
     ctx.replication.no_replicas_since = Some(ctx.now.monotonic);
     finish_role_change(ctx, Some(primary));
@@ -78,7 +79,7 @@ pub fn become_replica_of(ctx: &mut Ctx<'_>, host: Text, port: u16, sacrifice: Sa
         None => ctx.replication.last_change = None,
     }
     if ctx.propagation.has_open_records() {
-        // The open records are not in the replication stream.
+        // The changes of the unfinished transaction or script are in the dataset, but not in the replication stream.
         forget_history(ctx);
     }
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
@@ -89,20 +90,20 @@ pub fn become_replica_of(ctx: &mut Ctx<'_>, host: Text, port: u16, sacrifice: Sa
     finish_role_change(ctx, left);
 }
 
-/// Begins a new replication history, because this server has changes that are not in the stream: its primary will
-/// send everything.
+/// Switches to a new replication ID, which forces a full resync. Needed when this server has changes that are not in
+/// the stream.
 pub fn forget_history(ctx: &mut Ctx<'_>) {
     ctx.replication.history = History::new(ReplicationId::draw(ctx.rng));
     ctx.replication.last_change = None;
 }
 
-/// Fences this server: it disconnects from its primary and refuses requests of older epochs, until
-/// REPLICAOF sets its role.
+/// Fences this server for Sentinel's failover `epoch`: it disconnects from its primary and refuses requests of older
+/// epochs, until REPLICAOF sets its role.
 ///
 /// # Errors
-/// `FENCED` when it has already promised a newer epoch. The client's next transaction then fails as
-/// well: Sentinel sends its orders in a transaction after the fence, and an outdated Sentinel must not
-/// change anything. `NOTSYNCED` when it may lack writes that its primary has acknowledged.
+/// `FENCED` when it has already accepted a newer epoch. The client's next transaction then fails as well: Sentinel
+/// sends its orders in a transaction after the fence, and an outdated Sentinel must not change anything. `NOTSYNCED`
+/// when it may lack writes that its primary has acknowledged.
 pub fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Result<(), CmdError> {
     let promised = ctx.replication.fence.epoch;
     if epoch < promised {
@@ -130,8 +131,8 @@ pub fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Result<(), CmdError> {
     Ok(())
 }
 
-/// Postpones the shutdown if a replica does not have all changes yet, or if one can take over in a cluster. Returns
-/// whether it was postponed.
+/// Postpones the shutdown if a replica does not have all changes yet, or, in a cluster, if a replica can take over.
+/// Returns whether it was postponed.
 pub fn defer_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> bool {
     let timeout = u64::from(ctx.config.process.shutdown_timeout_secs);
     ctx.flush_propagation();
@@ -167,7 +168,7 @@ pub fn schedule_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions, timeout: M
     });
 }
 
-/// Begins the replication stream: a replica has connected, or replies must wait for replicas.
+/// Starts writing changes to the backlog. Called when a replica connects, or when replies must wait for replicas.
 pub fn start_streaming(ctx: &mut Ctx<'_>) {
     if ctx.replication.is_streaming {
         return;

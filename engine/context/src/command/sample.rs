@@ -10,7 +10,7 @@ use dovetail_resp::{Args, Reply};
 /// What an empty element takes in a reply: `$0\r\n\r\n`.
 const ELEMENT_BYTES_MIN: u64 = 6;
 
-/// The arguments of such a command.
+/// The arguments of SRANDMEMBER, ZRANDMEMBER or HRANDFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SampleRequest {
     /// How many elements; if negative, elements may repeat. `None`: reply with one element instead of
@@ -24,7 +24,7 @@ impl SampleRequest {
     /// Reads the optional count at word 2.
     ///
     /// # Errors
-    /// When the count is not an integer, or is the lowest one.
+    /// When the count is not an integer, or is `i64::MIN`.
     #[inline]
     pub fn read_count(args: &Args<'_>) -> Result<Self, CmdError> {
         let count = args.try_get(2);
@@ -35,7 +35,7 @@ impl SampleRequest {
         })
     }
 
-    /// Reads the optional count and the optional `keyword` that asks for values or scores.
+    /// Reads the optional count and the optional `keyword`: WITHVALUES or WITHSCORES.
     ///
     /// # Errors
     /// When the count is invalid or too large for pairs, or there is another word.
@@ -89,8 +89,8 @@ impl SampleRequest {
         found(entry, sampler)
     }
 
-    /// Refuses a count whose reply would be too large even if all elements were empty. With longer elements, the
-    /// reply may still be cut.
+    /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still
+    /// give too large a reply.
     fn check_size(self, reply: &Reply<'_>) -> Outcome {
         let texts = self.count.map_or(1, i64::unsigned_abs) << u32::from(self.is_paired);
         match texts.saturating_mul(ELEMENT_BYTES_MIN) > reply.buf.most() as u64 {

@@ -9,7 +9,7 @@ use dovetail_resp::{Args, Reply};
 
 /// The default of COUNT.
 const COUNT_DEFAULT: u64 = 10;
-/// How many slots, empty ones included, a call visits at most for each element of COUNT.
+/// A call visits at most COUNT times this many slots of the hash table, empty ones included.
 const STEPS_PER_ELEMENT: u64 = 10;
 
 /// Which command runs; their options differ.
@@ -100,9 +100,8 @@ impl<'a> ScanOptions<'a> {
             .is_none_or(|pattern| matches(pattern, name, CaseFold::Sensitive))
     }
 
-    /// Calls `step` from `cursor` on until enough elements have been visited. `step` visits one slot,
-    /// adds to the number of visited elements and returns the next cursor. Returns the cursor for the
-    /// next call.
+    /// Calls `step` from `cursor` on until enough elements are visited, and returns the cursor for the reply. Each
+    /// `step` visits one slot of the hash table, adds to the number of visited elements and returns the next cursor.
     pub fn walk(
         &self,
         mut cursor: u64,
@@ -122,8 +121,8 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Inserts the next cursor and the array header before the `shown` elements that were written since
-/// `start`: both are only known after the scan.
+/// Inserts the next cursor and the array header at position `start` of the reply, before the `shown` elements:
+/// neither is known until the scan has ended.
 pub fn reply_scan(reply: &mut Reply<'_>, start: usize, cursor: u64, shown: usize) {
     reply_scan_at(reply, start, Digits::of_u64(cursor).as_bytes(), shown);
 }

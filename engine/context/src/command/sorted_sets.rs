@@ -23,7 +23,7 @@ fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     ZsetRef::of(entry.as_ref()).is_some_and(|zset| zset.len() == len)
 }
 
-/// The configured limits of the compact form, and the hasher for larger sets.
+/// The `zset-max-listpack-*` limits of the compact encoding, and the hasher for larger sorted sets.
 #[must_use]
 #[inline]
 pub fn rules(ctx: &Ctx<'_>) -> Limits {
@@ -36,18 +36,18 @@ pub fn rules(ctx: &Ctx<'_>) -> Limits {
     }
 }
 
-/// Which members a command adds or changes, and how.
+/// The options of ZADD: which members it adds or updates, and how.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AddOptions {
-    /// NX: it changes no score.
+    /// NX: only add new members.
     pub only_new: bool,
-    /// XX: it adds no member.
+    /// XX: only update existing members.
     pub only_existing: bool,
-    /// GT: it lowers no score.
+    /// GT: only update a score if the new one is greater.
     pub only_greater: bool,
-    /// LT: it raises no score.
+    /// LT: only update a score if the new one is less.
     pub only_less: bool,
-    /// The given number is added to the old score.
+    /// INCR: add the given number to the old score.
     pub is_increment: bool,
 }
 

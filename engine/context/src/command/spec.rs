@@ -28,7 +28,7 @@ bit_set! {
         NOSCRIPT = 5, "noscript";
         /// May block the client.
         BLOCKING = 6, "blocking";
-        /// Allowed while the dataset is loaded.
+        /// Allowed while the dataset is being loaded.
         LOADING = 7, "loading";
         /// Allowed on a replica with stale data.
         STALE = 8, "stale";
@@ -60,7 +60,7 @@ bit_set! {
 bit_set! {
     /// Special properties of a few commands, for the executor. COMMAND does not report these.
     Traits: u16 {
-        /// Runs the commands that MULTI has queued, so checks apply to them: EXEC.
+        /// Runs the commands that MULTI has queued, so the executor's checks apply to those commands: EXEC.
         RUNS_QUEUE = 0, "runs_queue";
         /// Selects the database for the commands after it.
         SELECTS_DATABASE = 1, "selects_database";
@@ -68,26 +68,25 @@ bit_set! {
         RUNS_INSIDE_MULTI = 2, "runs_inside_multi";
         /// Allowed for a client that is subscribed to a channel and uses RESP2.
         FOR_SUBSCRIBERS = 3, "for_subscribers";
-        /// Replies with messages, which CLIENT REPLY OFF does not suppress.
+        /// Its replies are pub/sub messages, which CLIENT REPLY OFF does not suppress.
         REPLIES_WITH_MESSAGES = 4, "replies_with_messages";
-        /// Replies with the error when the dataset cannot be saved, so that health checks notice it.
+        /// Fails like a write while a disk error makes the server refuse writes, so that health checks notice: PING.
         REPORTS_DISK_ERRORS = 5, "reports_disk_errors";
         /// Saves the dataset unless its argument is NOSAVE.
         SAVES_UNLESS_NOSAVE = 6, "saves_unless_nosave";
         /// Runs a script that it names by its SHA1 digest.
         RUNS_CACHED_SCRIPT = 7, "runs_cached_script";
-        /// Replies with single elements whose order is not defined.
+        /// Replies with a flat list of elements in no defined order.
         LISTS_UNORDERED = 8, "lists_unordered";
         /// Runs a function of a library.
         RUNS_FUNCTION = 9, "runs_function";
         /// Is declared as a write, but may only read and reply with data, as GETEX does.
         MAY_ONLY_READ = 10, "may_only_read";
-        /// Does not use up CLIENT CACHING, which then applies to the next command. For commands about the connection
-        /// itself.
+        /// Does not count as the next command after CLIENT CACHING. For commands about the connection itself.
         KEEPS_CACHING_CHOICE = 11, "keeps_caching_choice";
         /// Moves keys to another server, and so may run while their hash slot is leaving this node: MIGRATE.
         MOVES_KEYS = 12, "moves_keys";
-        /// Only administrators may send it, but a primary sends it to its replicas as well: CLUSTER SYNCSLOTS.
+        /// An admin command that a replica nevertheless accepts in the replication stream: CLUSTER SYNCSLOTS.
         CONCERNS_REPLICAS = 13, "concerns_replicas";
     }
 }
@@ -103,7 +102,7 @@ bit_set! {
         OW = 2, "OW";
         /// Removes the value without reading it.
         RM = 3, "RM";
-        /// Returns or keeps the user's data.
+        /// Returns, copies or otherwise uses the stored data.
         ACCESS = 4, "access";
         /// Changes existing data.
         UPDATE = 5, "update";
@@ -169,12 +168,12 @@ impl Group {
     }
 }
 
-/// Where a specification's keys begin.
+/// Where the keys of a key specification begin: `begin_search` in the reply of COMMAND.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// At this word.
+    /// At this index of the request.
     Index(u16),
-    /// After this option. COMMAND says that the search starts at this word (from the end if negative).
+    /// After this keyword. The number is the `startfrom` index that COMMAND reports; negative counts from the end.
     Keyword(&'static str, i16),
     /// Like [`Self::Keyword`], but COMMAND reports the position as unknown, as Redis does.
     HiddenKeyword(&'static str, i16),
@@ -182,19 +181,19 @@ pub enum Begin {
     Unknown,
 }
 
-/// Which words from there on are keys.
+/// Which arguments are keys, counted from the start position: `find_keys` in the reply of COMMAND.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Find {
     /// All words up to `last` (relative; negative: from the end), in steps of `step`.
     Range {
-        /// Relative to the first key; -1 is the last word.
+        /// The position of the last key, relative to the first key; -1 is the last word of the request.
         last: i16,
         /// Distance between keys.
         step: u16,
-        /// 0 or 1: no limit; n: only the first 1/n of the words.
+        /// 0 or 1: no limit; n: only the first 1/n of the remaining words are keys, as in XREAD with n = 2.
         limit: u16,
     },
-    /// As many words as a count argument says.
+    /// A `numkeys` argument gives the number of keys.
     KeyNum {
         /// Position of the count, relative to the start.
         count: u16,
@@ -233,13 +232,14 @@ impl Keys {
         Self::range(index, 0, 1, flags)
     }
 
-    /// Every word from 1 on.
+    /// All arguments are keys.
     #[must_use]
     pub const fn all(flags: KeyFlags) -> Self {
         Self::range(1, -1, 1, flags)
     }
 
-    /// Words from `index` to `last` (relative to `index`, negative from the end), every `step`th.
+    /// Every `step`th word from `index` to `last` is a key. `last` is relative to `index`, or to the end if
+    /// negative.
     #[must_use]
     pub const fn range(index: u16, last: i16, step: u16, flags: KeyFlags) -> Self {
         debug_assert!(index > 0, "word 0 is the name of the command");
@@ -299,7 +299,7 @@ impl Keys {
         }
     }
 
-    /// One key after `keyword`, which COMMAND reports as unknown.
+    /// One key after `keyword`. COMMAND reports its position as unknown.
     #[must_use]
     pub const fn hidden_keyword(keyword: &'static str, flags: KeyFlags) -> Self {
         Self {
@@ -326,16 +326,16 @@ impl Keys {
     }
 }
 
-/// The channels of publish and subscribe that a request names.
+/// Which arguments of a request are pub/sub channels, for ACL checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channels {
-    /// None, or the client needs no permission for them.
+    /// No argument is a channel, or the command needs no channel permission.
     None,
-    /// The word after the command.
+    /// The first argument is a channel.
     One,
-    /// All words.
+    /// All arguments are channels.
     All,
-    /// All words; they are patterns.
+    /// All arguments are channel patterns.
     Patterns,
 }
 
@@ -346,9 +346,9 @@ pub enum Databases {
     Selected,
     /// The selected database, although the flags do not show that the command reads it.
     SelectedAlways,
-    /// The databases with the numbers at these words, from the first to the last.
+    /// The databases whose numbers are the arguments in this range of indexes, both ends included.
     Named(u16, u16),
-    /// The selected database, and the one whose number is at this word.
+    /// The selected database, and the database whose number is the argument at this index.
     SelectedAnd(u16),
     /// The selected database, and the one whose number follows this keyword.
     SelectedAndAfter(&'static str),
@@ -361,9 +361,9 @@ pub enum Databases {
 pub struct Spec {
     /// The name in lower case; for a subcommand without the container's name.
     pub name: &'static str,
-    /// Words including the name (both words of a subcommand); negative: at least that many.
+    /// The arity as in Redis: the number of words, including command and subcommand; negative: at least that many.
     pub arity: i16,
-    /// If not empty, a request may have only one word beyond the minimum, and it must be this keyword.
+    /// If not empty: the only optional argument that the command accepts, a keyword at the end of the request.
     pub last_word: &'static str,
     /// The handler.
     pub run: Handler,
@@ -442,7 +442,7 @@ impl Spec {
         }
     }
 
-    /// Allows only one word beyond the minimum number: the optional keyword `last_word`.
+    /// Lets the command accept exactly one optional argument: the keyword `last_word` at the end.
     #[must_use]
     pub const fn may_end_with(self, last_word: &'static str) -> Self {
         debug_assert!(self.arity < 0, "the number of words is fixed");
@@ -555,8 +555,8 @@ impl Spec {
     #[must_use]
     pub fn all_categories(&self) -> Categories {
         let mut all = self.categories;
-        // Containers get no category from their group; their subcommands do. WAIT (group generic) and
-        // SORT declare their categories themselves.
+        // A container command gets no category from its group; its subcommands do. Neither do WAIT and SORT, which
+        // declare `@connection` and `@sortedset` themselves.
         let elsewhere = Categories::CONNECTION.union(Categories::SORTEDSET);
         if self.subcommands.is_empty() && !self.categories.intersects(elsewhere) {
             all = all.union(group_category(self.group));
@@ -584,7 +584,7 @@ impl Spec {
     }
 }
 
-/// Whether this is a name as the command table compares it: not empty, and without capital letters.
+/// Whether `name` has the form that the command table needs: not empty, and without capital letters.
 const fn is_lower_case(name: &str) -> bool {
     let bytes = name.as_bytes();
     let mut at = 0;

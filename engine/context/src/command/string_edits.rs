@@ -26,8 +26,8 @@ pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
 pub enum LengthLimit {
     /// For commands of clients: `proto-max-bulk-len`.
     Bytes(u64),
-    /// For commands of the log and the primary: as long as the memory allows. The limit may have been higher
-    /// when they were recorded.
+    /// For changes replayed from the log or the primary: only memory limits the length, because `proto-max-bulk-len`
+    /// may have been higher when they were recorded.
     Memory,
 }
 
@@ -41,7 +41,7 @@ impl LengthLimit {
         }
     }
 
-    /// The sum of two lengths, if a string may have it.
+    /// Returns `one + other` if a string may be that long.
     ///
     /// # Errors
     /// When the string would be too long.
@@ -49,7 +49,7 @@ impl LengthLimit {
         let len = one.checked_add(other).ok_or(CmdError::StringTooLong)?;
         let fits = match self {
             Self::Bytes(limit) => u64::try_from(len).is_ok_and(|len| len <= limit),
-            // An offset in a damaged log must not end the process: try whether there is so much memory.
+            // A huge offset in a damaged log must not crash the process, so test whether the allocation succeeds.
             Self::Memory => len <= TRIED_BYTES || Vec::<u8>::new().try_reserve_exact(len).is_ok(),
         };
         fits.then_some(len).ok_or(CmdError::StringTooLong)
@@ -103,8 +103,8 @@ pub fn clip(start: i64, end: i64, len: usize) -> Range<usize> {
     part
 }
 
-/// Whether two positions that count from the end are in the wrong order. GETRANGE and BITCOUNT then find nothing,
-/// even if [`clip`] would move both to the first position.
+/// Whether `start` and `end` are both negative and `start` is after `end`. GETRANGE and BITCOUNT then find nothing,
+/// even if [`clip`] would clamp both to position 0.
 #[must_use]
 pub const fn is_reversed(start: i64, end: i64) -> bool {
     start < 0 && end < 0 && start > end

@@ -25,13 +25,13 @@ pub struct Row {
     pub is_renamed: bool,
     /// Whether Redis 7.0 does not know the command.
     pub is_newer: bool,
-    /// The container of a subcommand.
+    /// For a subcommand: its parent command, such as CONFIG for CONFIG GET.
     pub container: Option<CommandId>,
     /// The ids of the subcommands.
     pub subcommands: Vec<CommandId>,
-    /// The word that is the first key, if its position is fixed; 0 if there is none.
+    /// The index of the first key in a request, if that index is fixed; otherwise 0.
     pub first_key: u16,
-    /// The word that is the key, if the command has exactly one at a fixed position; 0 if not.
+    /// The index of the key in a request, if the command has exactly one key at a fixed position; otherwise 0.
     pub only_key: u16,
     /// The index of the word that names a member or field of the first key, assuming that no option precedes it; 0
     /// if there is none.
@@ -225,8 +225,8 @@ impl CommandTable {
         self.resolve_sub(id, args)
     }
 
-    /// Finds the command of a record from the log or from the primary. The original names are valid here, because
-    /// `rename-command` limits only clients. The new names are valid too, because other servers record a command
+    /// Finds the command of a change replayed from the log or the primary. Accepts original names, because
+    /// `rename-command` restricts only clients. Accepts new names too, because other servers propagate a command
     /// under the name that their client used.
     ///
     /// # Errors
@@ -307,8 +307,8 @@ impl CommandTable {
         self.rows.is_empty()
     }
 
-    /// The command that a client probably meant when it sent the unknown name `name`. `None` if it meant a command
-    /// that was renamed, or that this server does not have yet.
+    /// Suggests the command that the unknown `name` is probably a typo of. `None` if the client meant a renamed
+    /// command, or a Redis command that this server does not have yet.
     #[must_use]
     pub fn nearest(&self, name: &[u8]) -> Option<&str> {
         let mut renamed = self.renamed.iter().map(|id| &self.rows[usize::from(*id)]);
@@ -353,8 +353,8 @@ fn is_newer(version: &str) -> bool {
     release > [7, 0]
 }
 
-/// A name as one 64-bit number, in lower case: all of a name of up to eight bytes, or both ends of a
-/// longer one. Setting bit 5 is a correct lower-casing for all bytes that command names have.
+/// Packs a name into 64 bits, in lower case: the whole name if it has up to eight bytes, else its first and last
+/// bytes. Setting bit 5 lower-cases every byte that occurs in command names.
 #[inline]
 fn fold(name: &[u8]) -> u64 {
     const CASE: u64 = 0x2020_2020_2020_2020;

@@ -64,7 +64,7 @@ impl Clients {
         self.check_turn_and_ids();
     }
 
-    /// All connections, also those without a slot.
+    /// All connections, including internal and closed ones, which have no slot in the poller.
     pub fn all(&self) -> impl Iterator<Item = &Conn> {
         let rows = self.rows.iter().flatten().chain(&self.detached);
         rows.map(|conn| &**conn)

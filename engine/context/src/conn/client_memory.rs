@@ -1,7 +1,7 @@
 //! Memory of client connections: totals that are updated when a connection's buffers change.
 //!
-//! Shape: each connection stores the [`ClientMemory`] with which it was last counted, and the totals are
-//! the sums. Replies of the current turn and empty buffers kept for reuse are counted separately.
+//! Shape: each connection stores its last measured [`ClientMemory`], and the totals are the sums of these. Replies
+//! of the current turn and empty buffers kept for reuse are counted separately.
 //! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
 
 use super::{Clients, Conn, SessionFlags};
@@ -20,7 +20,7 @@ pub struct ClientMemory {
     pub(super) kept: usize,
     /// The part of `kept` that may be shared with the dataset.
     pub(super) shared: usize,
-    /// The part of `kept` that MULTI has queued: it is about to become data.
+    /// The part of `kept` that holds commands queued by MULTI. It counts towards `maxmemory`, like data.
     pub(super) queued: usize,
     /// Whether the connection will be closed at the end of the turn.
     pub(super) closing: bool,
@@ -132,8 +132,8 @@ impl Clients {
         self.totals.replies
     }
 
-    /// Memory in use for a short time: client buffers, and empty buffers kept for reuse. Parts shared with
-    /// the dataset do not count. Neither do transactions: a client could queue any amount of data.
+    /// The client memory that does not count towards `maxmemory`: buffers, in use or kept for reuse. Excludes parts
+    /// shared with the dataset, and queued transactions, because a client could queue any amount of data.
     #[must_use]
     #[inline]
     pub fn transient_memory(&self) -> usize {
@@ -149,7 +149,7 @@ impl Clients {
         self.totals.replies = (self.totals.replies + now).saturating_sub(before);
     }
 
-    /// Resets the count after the replies of the turn were passed to the poller.
+    /// Resets the byte count of this turn's replies, after they were passed to the poller.
     #[inline]
     pub fn forget_replies(&mut self) {
         self.totals.replies = 0;
@@ -161,7 +161,7 @@ impl Clients {
         self.totals.spare += bytes;
     }
 
-    /// Counts the reuse of such a buffer.
+    /// Subtracts an empty buffer from the spare bytes, because it is in use again.
     #[inline]
     pub fn note_spare_used(&mut self, bytes: usize) {
         debug_assert!(

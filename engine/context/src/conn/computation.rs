@@ -2,12 +2,12 @@
 //!
 //! Shape: a handler passes the strings and the steps of its computation to `Ctx::compute`. If the strings are long,
 //! there is no result yet: the handler returns without a reply, and its client waits. The executor computes the
-//! result in slices, between the requests of other clients. Then it runs the command again, from its beginning, and
-//! now the result is there. So the command itself runs in one piece, and whatever happens meanwhile, such as a new
-//! role of the server, has the same effect on it as on a request that arrives later.
+//! result in slices, between the requests of other clients. Then it runs the command again from the start, and this
+//! time the result is ready. So the command itself stays atomic, and an event in between, such as a role change,
+//! affects it like a request that arrives after the event.
 //!
 //! Invariant: a result is used only for the request that it was computed for, and only if the strings are still the
-//! same. Changes of these strings by other clients wait, because a string that is being read would first be copied.
+//! same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
 
 use super::{Clients, PRIMARY};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::fmt::Debug;
 
 /// How many bytes of the strings a step reads.
 pub const STEP_BYTES: usize = 64 << 10;
-/// Shorter strings are compared by their contents, because they are copied for a computation.
+/// Strings up to this length are compared by content, not by address, because a computation gets a copy of them.
 const SHORT_BYTES: usize = 4096;
 
 /// The steps of a computation, and its result.
@@ -37,11 +37,11 @@ pub struct Computation {
     pub request: OwnedArgs,
     /// The database of the keys.
     pub db: DbIndex,
-    /// The strings.
+    /// The input strings.
     pub strings: Vec<Bytes>,
     /// The sorted hashes of the keys that hold long strings.
     pub keys: Vec<u64>,
-    /// The steps.
+    /// The algorithm and its state, including the result so far.
     pub steps: Box<dyn Steps>,
     /// How many times the computation has begun, this time included. It begins again if a string has changed
     /// meanwhile.
@@ -60,7 +60,7 @@ impl Computation {
         self.is_complete
     }
 
-    /// Whether the computation reads the string of the key with this hash. Sometimes also true for another key.
+    /// Whether the computation reads the key with this hash. A hash collision can give a false positive.
     #[must_use]
     pub fn reads(&self, db: DbIndex, key_hash: u64) -> bool {
         self.db == db && self.keys.binary_search(&key_hash).is_ok()
@@ -92,7 +92,7 @@ fn is_same(a: &Bytes, b: &Bytes) -> bool {
     a.len() == b.len() && (a.as_ptr() == b.as_ptr() || (a.len() <= SHORT_BYTES && a == b))
 }
 
-/// The running computation. There is one at a time, so that each client gets its turn.
+/// The state of long computations. Only one runs at a time, and clients take turns in the order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct Computations {
     running: Option<Box<Computation>>,
@@ -123,12 +123,12 @@ impl Clients {
         running.is_some_and(|it| it.client == client && it.is_complete)
     }
 
-    /// Begins a computation. Returns false if others come first: then the client must ask again later.
+    /// Begins a computation. Returns false if another one is running or waiting: the client must then retry later.
     pub fn begin_computation(&mut self, computation: Box<Computation>) -> bool {
         let state = &mut self.computations;
         let is_first = !state.has_queue && !state.has_just_ended;
-        // Two kinds skip the queue: a restarted computation, which has waited already, and one for the primary,
-        // which holds up all later changes.
+        // Two kinds of computation skip the queue: a restarted one, which has waited already, and one for a command
+        // from the primary, which holds up the replication stream.
         let comes_first = computation.attempt > 1 || computation.client == PRIMARY;
         if state.running.is_none() && (is_first || comes_first) {
             state.running = Some(computation);
@@ -139,7 +139,8 @@ impl Clients {
         false
     }
 
-    /// Marks the queue as empty, because the waiting clients now ask again in the order of their arrival.
+    /// Notes that no client is queued for a computation: the waiting clients now retry in the order of their
+    /// arrival.
     pub const fn clear_computation_queue(&mut self) {
         self.computations.has_queue = false;
     }

@@ -14,12 +14,12 @@ struct Batch {
     own_offset: u64,
     since: Micros,
     replies: ReplyBuf,
-    /// The positions of replies to writes.
+    /// The byte ranges in `replies` that answer write commands.
     write_replies: Vec<Range<usize>>,
 }
 
-/// The delayed replies of one connection, in order. Every turn uses the last fields, so they lie next to the
-/// frequently used fields of the connection.
+/// The delayed replies of one connection, in order. The last fields are used in every turn; their position puts them
+/// next to the hot fields of `Conn`.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct DelayedReplies {
@@ -32,12 +32,13 @@ pub struct DelayedReplies {
     /// Bytes of this turn's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
     unrelated_bytes: usize,
-    /// The version of `nodes.conf` that the next output needs; 0 if it shows nothing of the cluster.
+    /// The version of `nodes.conf` that must be on disk before the next output is sent; 0 if that output shows no
+    /// cluster state.
     cluster_version: u64,
 }
 
 impl DelayedReplies {
-    /// Whether there are none.
+    /// Whether no replies are delayed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
@@ -61,13 +62,13 @@ impl DelayedReplies {
         self.memory
     }
 
-    /// Bytes that may be shared with the dataset.
+    /// The bytes of the delayed replies that may be shared with the dataset instead of copied.
     #[must_use]
     pub const fn spliced(&self) -> usize {
         self.spliced
     }
 
-    /// Records that the reply at `place` in this turn's output answers a write.
+    /// Records that the byte range `place` of this turn's output is the reply to a write command.
     pub fn note_write_reply(&mut self, place: Range<usize>) {
         let before = self.turn_write_replies.last();
         debug_assert!(
@@ -97,7 +98,7 @@ impl DelayedReplies {
         self.cluster_version = version;
     }
 
-    /// Whether this turn's output must wait for `nodes.conf`, of which version `saved` is on disk.
+    /// Whether this turn's output must wait for a newer `nodes.conf` than version `saved`, which is on disk.
     #[must_use]
     pub const fn awaits_cluster(&self, saved: u64) -> bool {
         self.cluster_version > saved
@@ -116,7 +117,7 @@ impl DelayedReplies {
         !self.turn_write_replies.is_empty() || batches.any(|batch| !batch.write_replies.is_empty())
     }
 
-    /// Forgets the records of this turn's output, because it is sent without a delay.
+    /// Discards the notes about this turn's output, because that output is sent without a delay.
     #[inline]
     pub fn clear_turn(&mut self) {
         self.turn_write_replies.clear();
@@ -124,9 +125,9 @@ impl DelayedReplies {
         self.cluster_version = 0;
     }
 
-    /// Delays `replies` until everything up to offset `until_offset` of the changes is durable, and
-    /// acknowledged by replicas if so configured. `own_offset` is the end of the connection's own last
-    /// write and never decreases: while the append-only file has a write error, replies wait only for that.
+    /// Delays `replies` until all changes up to `until_offset` are durable and, if so configured, acknowledged by
+    /// replicas. `own_offset` is the end of the connection's own last write and never decreases. While the
+    /// append-only file has a write error, the replies wait only for `own_offset`.
     pub fn push(&mut self, now: Micros, until_offset: u64, own_offset: u64, mut replies: ReplyBuf) {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
@@ -153,7 +154,7 @@ impl DelayedReplies {
             until_offset <= last.until_offset && cluster_version <= last.cluster_version
         };
         match self.batches.back_mut() {
-            // Both are sent together.
+            // The new replies need not wait longer than the last batch, so append them to it.
             Some(last) if waits_no_longer(last) && own_offset == last.own_offset => {
                 self.memory -= last.replies.memory();
                 let before = last.replies.len();
@@ -176,10 +177,10 @@ impl DelayedReplies {
         }
     }
 
-    /// Ends the wait of replies that were delayed before `before`. Each reply to a write is replaced by
-    /// `error`, because replicas have not acknowledged the write in time. Replies whose own write is not
-    /// durable yet (offset `logged`) keep waiting, and so do those that wait for `nodes.conf` only: the replicas have
-    /// acknowledged everything before offset `released`. Returns whether a write got the error.
+    /// Times out the replies delayed before the time `before`: each reply to a write becomes `error`, because
+    /// replicas have not acknowledged the write in time. Two kinds keep waiting: replies whose own write is not on
+    /// disk yet (after offset `logged`), and acknowledged ones (before offset `released`) that wait only for
+    /// `nodes.conf`. Returns whether a write got the error.
     pub fn time_out(&mut self, before: Micros, logged: u64, released: u64, error: &[u8]) -> bool {
         let overdue = |batch: &&mut Batch| {
             batch.since < before && batch.own_offset <= logged && batch.until_offset > released
@@ -225,7 +226,7 @@ impl DelayedReplies {
     /// and acknowledged, and version `saved` of `nodes.conf` is on disk.
     pub fn release(&mut self, released: u64, has_write_error: bool, saved: u64) -> ReplyBuf {
         let mut ready = ReplyBuf::new();
-        // During a write error reads are answered, even those that were delayed before the error.
+        // While the log cannot be written, a batch waits only for its client's own writes, so reads are answered.
         while let Some(first) = self.batches.front_mut()
             && first.cluster_version <= saved
             && (first.until_offset <= released || (has_write_error && first.own_offset <= released))

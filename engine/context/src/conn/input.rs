@@ -18,7 +18,7 @@ pub struct Partial {
     pub parser: Parser,
     /// Expected length of a large argument that the poller writes into its own buffer. 0 if there is none.
     pub filling: usize,
-    /// How many bytes of that argument had arrived before it got its buffer.
+    /// How many bytes of the large argument had arrived before the poller got a separate buffer for it.
     pub early: usize,
 }
 
@@ -32,7 +32,7 @@ impl Input {
             !partial.bytes.is_empty() || partial.filling > 0,
             "an idle connection keeps a buffer"
         );
-        // The line end after the argument is received with it.
+        // The 2 is the CRLF after the argument, which is received together with it.
         assert!(
             partial.early == 0 || partial.early < partial.filling + 2,
             "{} bytes of an argument of {} bytes had arrived: it was complete",

@@ -26,7 +26,7 @@ use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::SocketInfo;
 
-/// Output limits are not checked for shorter output, unless the client does not read.
+/// Output shorter than this is not checked against `client-output-buffer-limit`, unless the client does not read.
 pub const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
 
 /// The connection id under which the changes of this server's primary run.
@@ -47,8 +47,8 @@ pub const IMPORTER: ConnId = ConnId {
     generation: u32::MAX,
 };
 
-/// One client connection. Every request uses the fields from the end of `delayed` to the beginning of `session`: their
-/// order keeps them in three cache lines, which [`Clients::prefetch`] loads together.
+/// One client connection. The field order matters: those that every request uses, from the end of `delayed` to the
+/// start of `session`, fit in three cache lines, which [`Clients::prefetch`] loads together.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Conn {
@@ -60,7 +60,7 @@ pub struct Conn {
     pub input: Input,
     /// Bytes that the poller has taken but not sent.
     pub unsent: usize,
-    /// Whether the connection is in the list of those with replies in this turn.
+    /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this turn.
     pub has_replies: bool,
     /// Whether the poller was told to close it.
     pub closing: bool,
@@ -72,7 +72,7 @@ pub struct Conn {
     pub unsent_shared: usize,
     /// Since when the output of the client has exceeded the soft limit; `NEVER` if it does not.
     pub over_soft_limit_since: Micros,
-    /// The memory that the totals currently count for this connection.
+    /// The memory of this connection as it is currently included in `MemoryTotals`.
     counted_memory: ClientMemory,
 }
 
@@ -95,7 +95,7 @@ impl Conn {
         }
     }
 
-    /// A connection without a socket, in whose name the server runs recorded changes.
+    /// Creates an internal connection without a socket, on which the server replays changes.
     #[must_use]
     pub fn internal(id: ConnId, now: Micros) -> Box<Self> {
         Box::new(Self::new(id, 0, no_socket(""), now))
@@ -108,7 +108,7 @@ impl Conn {
     }
 }
 
-/// The addresses of a connection inside the process. CLIENT LIST shows `name`.
+/// Placeholder addresses for an internal connection, which has no socket. CLIENT LIST shows `name` as the address.
 #[must_use]
 pub fn no_socket(name: &str) -> SocketInfo {
     let here = Endpoint::Unix(name.to_owned());

@@ -26,8 +26,8 @@ pub struct Pause {
 pub struct HeldSlots {
     /// The slots.
     pub slots: SlotSet,
-    /// Also holds back scripts, and writes that name no keys. Set at the end of a move, when the slots must not
-    /// change any more.
+    /// Whether scripts and writes without key arguments are postponed too. Set at the end of a slot move, when the
+    /// slots must not change any more.
     pub with_unnamed_keys: bool,
 }
 
@@ -84,7 +84,7 @@ impl Postponed {
         self.is_woken = true;
     }
 
-    /// Like [`Self::wake`], and the request of `conn` runs first.
+    /// Like [`Self::wake`], but moves `conn` to the front, so that its request runs first.
     pub fn wake_first(&mut self, conn: ConnId) {
         self.forget(conn);
         self.clients.insert(0, conn);
@@ -98,13 +98,13 @@ impl Postponed {
         }
     }
 
-    /// Whether the requests must run again.
+    /// Whether `wake` was called, so that the postponed requests must be retried.
     #[must_use]
     pub const fn is_woken(&self) -> bool {
         self.is_woken
     }
 
-    /// Removes all clients, to run their requests again.
+    /// Removes and returns all postponed clients, so that the caller can retry their requests.
     pub fn take(&mut self) -> Vec<ConnId> {
         std::mem::take(self).clients
     }

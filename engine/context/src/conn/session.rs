@@ -49,13 +49,13 @@ impl SessionFlags {
     pub const EXECUTING: Self = Self(1 << 14);
     /// CLIENT IMPORT-SOURCE ON.
     pub const IMPORT_SOURCE: Self = Self(1 << 15);
-    /// The client was unblocked and has requests to run.
+    /// The client was unblocked and has buffered requests to run.
     pub const UNBLOCKED: Self = Self(1 << 16);
     /// CLIENT CAPA REDIRECT: the client understands redirections.
     pub const CAPA_REDIRECT: Self = Self(1 << 17);
     /// The blocking command has a timeout.
     pub const HAS_TIMEOUT: Self = Self(1 << 18);
-    /// The client has ended its input. The connection is closed after all its requests are answered.
+    /// The client has closed its sending side. The connection is closed after all its requests are answered.
     pub const HALF_CLOSED: Self = Self(1 << 19);
 
     /// The client is a replica of this server.
@@ -65,14 +65,14 @@ impl SessionFlags {
     /// The running transaction or script has been allowed to write: its later writes are not refused, whatever
     /// happens meanwhile.
     pub const MAY_WRITE: Self = Self(1 << 22);
-    /// The running transaction or script began while the data were too old to be shown.
+    /// The running transaction or script began while this server refused reads because its data were stale.
     pub const DATA_IS_STALE: Self = Self(1 << 23);
 
     /// The client has connected although `maxclients` was reached: it may only use commands for operators.
     pub const OPERATOR: Self = Self(1 << 24);
     /// CLIENT TRACKING ON: the client caches keys.
     pub const TRACKING: Self = Self(1 << 25);
-    /// The client is told of all keys with certain prefixes.
+    /// CLIENT TRACKING BCAST: the client gets invalidations for all keys with its prefixes.
     pub const TRACKING_BROADCAST: Self = Self(1 << 26);
     /// The connection to which this client redirects its invalidation messages is closed.
     pub const TRACKING_REDIRECT_LOST: Self = Self(1 << 27);
@@ -84,25 +84,25 @@ impl SessionFlags {
 
     /// SCRIPT DEBUG YES: the client debugs its scripts in a forked copy of the server.
     pub const DEBUGS_COPY: Self = Self(1 << 29);
-    /// SCRIPT DEBUG SYNC: the client debugs its scripts while all others wait.
+    /// SCRIPT DEBUG SYNC: the client debugs its scripts in the server's own process, which blocks all other clients.
     pub const DEBUGS_SYNC: Self = Self(1 << 30);
     /// The client debugs its scripts.
     pub const DEBUGGER: Self = Self(Self::DEBUGS_COPY.0 | Self::DEBUGS_SYNC.0);
 
-    /// This server is a node of a cluster: each request is checked for keys that other nodes have.
+    /// This server is a cluster node, so each request is checked for keys that need a redirection.
     pub const IN_CLUSTER: Self = Self(1 << 31);
     /// READONLY: a replica answers the client's reads of its primary's keys.
     pub const READS_REPLICA: Self = Self(1 << 32);
     /// ASKING: the next command, or the next transaction, may use keys of a slot that is arriving here.
     pub const ASKING: Self = Self(1 << 33);
-    /// ASKING applies to the present command, or to the transaction.
+    /// The current command or transaction was preceded by ASKING.
     pub const ASKED: Self = Self(1 << 34);
     /// Everything that ASKING sets.
     pub const ASKING_STATE: Self = Self(Self::ASKING.0 | Self::ASKED.0);
     /// The connection is encrypted.
     pub const ENCRYPTED: Self = Self(1 << 35);
 
-    /// Another node of the cluster sends the keys of its hash slots. `executor::cluster::moves` reads them.
+    /// The peer is a cluster node that moves hash slots here. `executor::cluster::moves` reads its input.
     pub const SLOT_SOURCE: Self = Self(1 << 36);
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
@@ -114,8 +114,8 @@ impl SessionFlags {
     pub const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
     /// The input of the connection is not run as client requests.
     pub const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_SOURCE.0);
-    /// The executor sets these flags when a transaction or a script begins, and keeps them until it ends. Otherwise
-    /// some of its commands could run and others be refused.
+    /// The flags that stay fixed from the start to the end of a transaction or script. Otherwise some of its
+    /// commands could run and others be refused.
     pub const UNIT: Self = Self(Self::EXECUTING.0 | Self::MAY_WRITE.0 | Self::DATA_IS_STALE.0);
     /// The current command gets no reply.
     pub const SILENT: Self = Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0);
@@ -226,7 +226,7 @@ pub struct Session {
     pub db: DbIndex,
     /// The protocol of the replies.
     pub protocol: Protocol,
-    /// The row of the last command. `u16::MAX` before the first one.
+    /// The command table index of the client's last command. `u16::MAX` before the first one.
     pub last_command: u16,
     /// When the client last sent something.
     pub last_active: Micros,
@@ -240,7 +240,7 @@ pub struct Session {
     pub last_turn: u64,
     /// The transaction between MULTI and EXEC.
     pub multi: Option<Box<Multi>>,
-    /// The offset in `command::propagation` after its last write.
+    /// The offset in `command::propagation` at which the client's last write ends.
     pub last_write_offset: u64,
     /// CLIENT ID, a counter that begins at 1.
     pub client_id: u64,
@@ -343,7 +343,7 @@ impl Session {
         multi + subscriptions + watched + names + self.blocked_args_bytes + self.prefixes_bytes
     }
 
-    /// Whether this is the internal connection of the current primary.
+    /// Whether this is the internal connection that runs the changes from this server's primary.
     #[must_use]
     pub const fn is_primary(&self) -> bool {
         self.flags.intersects(SessionFlags::PRIMARY) && self.client_id > 0
@@ -378,7 +378,7 @@ impl Session {
         self.socket_info.peer.is_local()
     }
 
-    /// The class that decides its output limits.
+    /// The client's class for `client-output-buffer-limit`.
     #[must_use]
     pub fn class(&self) -> ClientClass {
         if self.flags.intersects(SessionFlags::REPLICA) {

@@ -8,7 +8,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
 use std::ops::Range;
 
-/// The capacity that the list of replies to writes keeps between turns.
+/// Between turns, `write_replies` is shrunk to this capacity.
 const WRITE_REPLIES_KEPT: usize = 4096;
 
 /// All client connections, indexed by the poller's slots.
@@ -19,8 +19,8 @@ pub struct Clients {
     next_client_id: u64,
     /// Connections with new replies, in the order of the first reply.
     pub with_replies: Vec<ConnId>,
-    /// The positions of this turn's replies to writes in the outputs of their connections, in order. One list serves
-    /// all connections, because it is rarely read: usually the log has the writes when the turn ends.
+    /// For each reply to a write in this turn, in order: its connection and its byte range in the output. One list
+    /// serves all connections because it is rarely read: only when replies must be delayed.
     write_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the turn, after their replies were collected.
     pub to_close: Vec<ConnId>,
@@ -30,7 +30,7 @@ pub struct Clients {
     pub with_timeout: usize,
     /// The running CLIENT PAUSE.
     pub pause: Option<Pause>,
-    /// The clients whose next request waits.
+    /// The clients whose next request is postponed, for example by CLIENT PAUSE.
     pub postponed: Postponed,
     /// A bit for each running [`WritePause`].
     write_pauses: u8,
@@ -40,8 +40,8 @@ pub struct Clients {
     pub(super) computations: Computations,
     /// Connections that use MONITOR.
     pub monitors: Vec<ConnId>,
-    /// Connections without a slot: a closed one whose script is still running, and internal ones for
-    /// commands that the server runs itself.
+    /// Connections without a slot in the poller: a closed one whose script is still running, and the internal ones
+    /// on which the server runs commands itself.
     #[expect(
         clippy::vec_box,
         reason = "a connection keeps the box of its former row"
@@ -85,20 +85,21 @@ impl Clients {
         self.supported.min(maxclients as usize)
     }
 
-    /// Notes that a connection's output of this turn has the reply to a write at `place`.
+    /// Notes that the byte range `place` of this turn's output of `conn` is the reply to a write command.
     #[inline]
     pub fn note_write_reply(&mut self, conn: ConnId, place: Range<usize>) {
         debug_assert!(place.start <= place.end, "a reply ends before it begins");
         self.write_replies.push((conn, place));
     }
 
-    /// The first client that has written in this turn.
+    /// The first client that has run a write command in this turn.
     #[must_use]
     pub fn first_writer(&self) -> Option<ConnId> {
         self.write_replies.first().map(|(conn, _)| *conn)
     }
 
-    /// Tells each connection which replies of this turn answer writes. Call it before replies are delayed.
+    /// Hands each connection the positions of its replies to writes from this turn. Call it before replies are
+    /// delayed.
     pub fn assign_write_replies(&mut self) {
         for (conn, place) in std::mem::take(&mut self.write_replies) {
             if let Some(conn) = self.get_mut(conn) {
@@ -107,7 +108,7 @@ impl Clients {
         }
     }
 
-    /// Forgets the replies to writes of this turn, because none of them is delayed.
+    /// Clears the positions of this turn's replies to writes, because none of these replies is delayed.
     #[inline]
     pub fn forget_write_replies(&mut self) {
         self.write_replies.clear();
@@ -162,7 +163,7 @@ impl Clients {
         }
     }
 
-    /// Exempts a connection from `maxmemory-clients`: once it is closed, closing it again frees no memory.
+    /// Exempts a connection from `maxmemory-clients`. For a closed connection, whose eviction would free no memory.
     fn protect_from_eviction(&mut self, id: ConnId) {
         if let Some(conn) = self.get_mut(id) {
             conn.session.flags.set(SessionFlags::NO_EVICT);
@@ -233,7 +234,7 @@ impl Clients {
         }
     }
 
-    /// Prefetches what a request uses of the connection.
+    /// Prefetches the fields of the connection that every request uses into the processor's cache.
     #[inline]
     pub fn prefetch(&self, id: ConnId) {
         if let Some(Some(conn)) = self.rows.get(id.index()) {
@@ -310,7 +311,7 @@ impl Clients {
         self.write_pauses & by.bit() != 0
     }
 
-    /// Whether another operation than this one pauses writes.
+    /// Whether an operation other than `than` pauses writes.
     #[must_use]
     pub const fn has_other_write_pause(&self, than: WritePause) -> bool {
         self.write_pauses & !than.bit() != 0
@@ -322,7 +323,7 @@ impl Clients {
         self.write_pauses |= by.bit();
     }
 
-    /// Ends the pause of one operation.
+    /// Ends the write pause that the operation `by` has begun.
     pub const fn resume_writes(&mut self, by: WritePause) {
         self.delaying -= self.has_write_pause(by) as u32;
         self.write_pauses &= !by.bit();
@@ -368,7 +369,7 @@ impl Clients {
         }
     }
 
-    /// Begins the wait of a connection: its next requests do not run. `how` is `BLOCKED` or `PAUSED`.
+    /// Marks a connection as waiting, so that its next requests do not run. `how` is `BLOCKED` or `PAUSED`.
     pub fn begin_wait(&mut self, id: ConnId, how: SessionFlags) {
         let Some(conn) = self.get_mut(id) else {
             return;
@@ -397,7 +398,7 @@ impl Clients {
             .is_none_or(|conn| conn.closing || conn.session.flags.intersects(SessionFlags::CLOSING))
     }
 
-    /// The address of a client for the log; empty if the connection is gone.
+    /// The address of a client for the server's log; empty if the connection is gone.
     #[must_use]
     pub fn peer_text(&self, id: ConnId) -> String {
         self.get(id)
@@ -409,8 +410,8 @@ impl Clients {
         let Some(conn) = self.get_mut(id) else {
             return;
         };
-        // CLIENT REPLY SKIP applied to the command that has just ended. For a paused command it still has
-        // to apply.
+        // A blocked command has ended now, which uses up CLIENT REPLY SKIP. A paused command has not run yet, so it
+        // keeps the flag.
         if conn.session.flags.intersects(SessionFlags::BLOCKED) {
             conn.session.flags.clear(SessionFlags::REPLY_SKIP);
         }
@@ -433,7 +434,7 @@ impl Clients {
         self.close_if_half_closed(id);
     }
 
-    /// Closes a connection that no longer waits, if the client has ended its input.
+    /// Closes a connection whose wait has ended, if the client has already closed its sending side.
     pub fn close_if_half_closed(&mut self, id: ConnId) {
         let conn = self.get(id);
         if conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::HALF_CLOSED)) {
@@ -456,8 +457,8 @@ impl Clients {
         }
     }
 
-    /// Returns another connection to write a message to, and schedules the message for sending. `None` if
-    /// that connection is closed or being closed.
+    /// Returns the connection `id` so that the caller can write a message to it, and schedules its output for
+    /// sending. `None` if the connection is closed or being closed.
     #[inline]
     pub fn conn_to_write_to(&mut self, id: ConnId) -> Option<&mut Conn> {
         let conn = match self.rows.get_mut(id.index()) {

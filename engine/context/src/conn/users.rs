@@ -38,10 +38,10 @@ impl Clients {
         lost
     }
 
-    /// Asserts that each client follows the present rules of its user.
+    /// Asserts that each client has the current ACL rules of its user.
     ///
     /// # Panics
-    /// When one does not.
+    /// When a client has outdated rules.
     pub fn check_users(&self, acl: &Acl) {
         for conn in self.rows.iter().flatten() {
             let Some(user) = &conn.session.user else {
@@ -94,7 +94,7 @@ impl Session {
                 || may_run("sync"))
     }
 
-    /// Whether the client may learn that something has happened to a key.
+    /// Whether the client's ACL rules let it read `key`, and so be notified of changes to it.
     #[must_use]
     #[inline]
     pub fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {

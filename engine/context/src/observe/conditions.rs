@@ -5,16 +5,16 @@
 use dovetail_base::Micros;
 use std::collections::VecDeque;
 
-/// A condition that holds now.
+/// A problem that exists now and that an operator should look at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// Its name, which never changes, because alerts use it.
     pub name: &'static str,
-    /// The text that operators read: the fault and its figures.
+    /// The message for operators: the problem and the numbers that show it.
     pub text: String,
 }
 
-/// The conditions that hold, the worst first.
+/// The problems that exist now and that an operator should look at, the most severe first.
 #[derive(Debug, Default)]
 pub struct Conditions {
     pub(crate) present: Vec<Condition>,
@@ -37,13 +37,13 @@ pub(crate) struct Counters {
 }
 
 impl Conditions {
-    /// The conditions that hold now, the worst first.
+    /// The problems that exist now, the most severe first.
     #[must_use]
     pub fn present(&self) -> &[Condition] {
         &self.present
     }
 
-    /// Whether it is time to look again.
+    /// Whether it is time to check the conditions again.
     #[must_use]
     pub fn is_due(&self, now: Micros) -> bool {
         now >= self.next_look

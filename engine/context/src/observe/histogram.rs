@@ -88,8 +88,8 @@ impl Histogram {
         0
     }
 
-    /// For each limit the number of durations up to it, in nanoseconds. The limits must grow, and be powers of two from
-    /// 2^4 to 2^30.
+    /// For each of `limits` (nanoseconds), the number of durations up to that limit. The limits must be ascending
+    /// powers of two from 2^4 to 2^30.
     pub fn counts_up_to(&self, limits: &[u64]) -> impl Iterator<Item = u64> {
         let (mut begin, mut seen) = (0, 0);
         limits.iter().map(move |limit| {

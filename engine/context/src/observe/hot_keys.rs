@@ -1,8 +1,8 @@
-//! Finds the keys that clients use most: always for the last seconds, by sampling, and with exact costs during a
-//! HOTKEYS session.
+//! Finds the keys that clients use most: by constant sampling of the last seconds, and exactly during a HOTKEYS
+//! session.
 //!
-//! Cost: after each tick, every command is counted at first, then fewer and fewer, down to one in [`LONGEST_GAP`].
-//! So a quiet server gets exact counts, and a busy one is not slowed down. A command that is not counted costs one
+//! Cost: after each tick, every command is sampled at first, then fewer and fewer, down to one in [`LONGEST_GAP`].
+//! So a quiet server gets exact counts, and a busy one is not slowed down. A command that is not sampled costs one
 //! comparison. A running session counts every command.
 
 use super::slowlog::RunCost;
@@ -10,19 +10,19 @@ use super::top_keys::{TopKey, TopKeys};
 use dovetail_base::rng::Rng;
 use dovetail_base::{DbIndex, Micros, Now};
 
-/// After this many counted commands, the average gap between them doubles.
+/// The average gap between sampled commands doubles after this many samples.
 const SAME_GAP_COMMANDS: u32 = 16;
-/// The longest average gap.
+/// At the lowest sampling rate, one in this many commands is sampled.
 const LONGEST_GAP: u64 = 1024;
-/// The weight of one request. Weights are whole numbers, and a single request must not fade away at once.
+/// The weight that one request adds to its key. It is above 1 so that integer decay does not erase it at once.
 const REQUEST: u64 = 256;
-/// A key with less weight is not shown any more.
+/// A key whose weight has decayed below this is no longer reported.
 const REQUEST_FORGOTTEN: u64 = REQUEST / 2;
-/// The number of keys that are watched. A key that gets more than one in this many requests is always found.
+/// The number of keys that sampling tracks. A key that gets more than one in this many requests is always found.
 const WATCHED_KEYS: usize = 128;
 /// A key is hot if it gets at least one in this many requests.
 const HOT_SHARE: u64 = 100;
-/// A session watches this many keys for each of its metrics.
+/// A HOTKEYS session tracks this many keys for each of its metrics, CPU and NET.
 const SESSION_KEYS: usize = 1024;
 /// Each second, old requests lose an eighth of their weight.
 const FADE_PERIOD: Micros = Micros::from_secs(1);
@@ -32,9 +32,9 @@ const FADES_MAX: u64 = 256;
 /// The cost of one command, as charged to each of its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyCost {
-    /// The weight of the request.
+    /// The weight to add to the key: that of all requests which this sample stands for. 0 if it is no sample.
     requests: u64,
-    /// The duration and the bytes of the command, if the session has picked it.
+    /// The nanoseconds and the bytes of the command, if a HOTKEYS session has sampled it.
     in_session: Option<(u64, u64)>,
 }
 
@@ -52,22 +52,23 @@ pub struct HotKey<'a> {
 /// The keys that are used most.
 #[derive(Debug)]
 pub struct HotKeys {
-    /// The number of the command that is counted next; 0 while a session counts all of them.
+    /// The sequence number of the next command to count; 0 while every command is counted.
     next: u64,
     /// Whether [`Self::is_counted`] is true for every command, because other statistics need to see them all.
     shows_all: bool,
-    /// The number of the command that is counted next without a session.
+    /// The sequence number of the next command to sample, regardless of any HOTKEYS session.
     next_sampled: u64,
     /// How many commands the next sampled command stands for.
     gap: u64,
     /// How many commands were counted since the last tick.
     counted: u32,
     recent: TopKeys,
-    /// When old requests last lost a part of their weight.
+    /// When the weights last decayed.
     faded: Option<Micros>,
-    /// The time over which the weights were collected. It fades at the same rate as the weights.
+    /// The time over which the weights were collected, to turn them into rates. It decays at the same rate as they
+    /// do.
     span: Micros,
-    /// The session of HOTKEYS, also when it has ended.
+    /// The running or last HOTKEYS session.
     pub session: Option<Box<Session>>,
 }
 
@@ -88,7 +89,7 @@ impl Default for HotKeys {
 }
 
 impl HotKeys {
-    /// Whether the keys of this command are counted. `command` is its number.
+    /// Whether the keys of the command with the sequence number `command` must be counted.
     #[inline]
     #[must_use]
     pub const fn is_counted(&self, command: u64) -> bool {
@@ -120,7 +121,8 @@ impl HotKeys {
             self.counted += 1;
             let doubled = self.counted / SAME_GAP_COMMANDS;
             self.gap = (1_u64 << doubled.min(63)).min(LONGEST_GAP);
-            // Random gaps, because clients may send the same commands again and again in the same order.
+            // The gap is random, because a fixed gap could always miss a key if clients repeat a sequence of
+            // commands.
             self.next_sampled = command + 1 + rng.below(2 * self.gap - 1);
         }
         let session = self.session.as_mut().filter(|session| session.is_active());
@@ -132,7 +134,7 @@ impl HotKeys {
         }
     }
 
-    /// Adds what a command has cost to one of its keys. `hash` is the hash of its name.
+    /// Charges the `cost` of a command to one of its keys. `hash` is the hash of the key's name.
     pub fn add(&mut self, db: DbIndex, name: &[u8], hash: u64, cost: KeyCost) {
         if cost.requests > 0 {
             self.recent.add(db, name, hash, cost.requests);
@@ -142,7 +144,8 @@ impl HotKeys {
         }
     }
 
-    /// Begins to count without gaps again, and lets old requests fade. `command` is the number of the last command.
+    /// Resets sampling to every command, and decays the weights. `command` is the sequence number of the last
+    /// command.
     pub fn tick(&mut self, command: u64, now: Micros) {
         (self.counted, self.gap) = (0, 1);
         self.next_sampled = command + 1;
@@ -170,7 +173,7 @@ impl HotKeys {
     pub fn hottest(&self, now: Micros) -> Vec<HotKey<'_>> {
         let least = (self.recent.total().div_ceil(HOT_SHARE)).max(REQUEST_FORGOTTEN);
         let span = self.span.plus(now.minus(self.faded.unwrap_or(now)));
-        // A rate over less than a second would be a guess.
+        // Divide by at least one second: a rate over a shorter time would be unreliable.
         let span = u128::from(span.0.max(1_000_000));
         let rate = |weight: u64| {
             let requests = u128::from(weight) * 1_000_000 / u128::from(REQUEST);
@@ -185,7 +188,7 @@ impl HotKeys {
         keys.map(hot).collect()
     }
 
-    /// The part of all uses of keys that the hottest key gets now, in percent.
+    /// The hottest key's current share of all key accesses, in percent.
     #[must_use]
     pub fn hottest_percent(&self) -> u64 {
         let hottest = self.recent.top(REQUEST_FORGOTTEN, 1);
@@ -209,7 +212,7 @@ impl HotKeys {
         true
     }
 
-    /// Whether the session has run for as long as it should.
+    /// Whether the HOTKEYS session has reached its DURATION.
     #[must_use]
     pub fn is_session_over(&self, now: Micros) -> bool {
         let session = self.session.as_ref().filter(|session| session.is_active());
@@ -225,7 +228,7 @@ impl HotKeys {
         self.schedule();
     }
 
-    /// Asserts that the weights agree with each other.
+    /// Asserts that each table of top keys is consistent.
     pub(super) fn check(&self) {
         self.recent.check();
         let session = self.session.iter();
@@ -265,7 +268,7 @@ pub struct Session {
     pub options: SessionOptions,
     /// When the session began.
     pub started: Now,
-    /// The processor seconds of the process at that time.
+    /// The processor seconds that the process had used when the session began.
     cpu_at_start: [f64; 2],
     end: Option<SessionUsage>,
     /// The duration of all commands with keys, in nanoseconds.
@@ -299,7 +302,7 @@ impl Session {
         self.end.is_none()
     }
 
-    /// Counts a command. Returns the nanoseconds and bytes for each of its keys, if the command is picked.
+    /// Counts a command. If it is sampled, returns the nanoseconds and bytes to charge to each of its keys.
     fn count(&mut self, keys: usize, cost: RunCost, rng: &mut Rng) -> Option<(u64, u64)> {
         let keys = u64::try_from(keys).ok().filter(|keys| *keys > 0)?;
         let bytes = (cost.request_bytes + cost.reply_bytes) as u64;

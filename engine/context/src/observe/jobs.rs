@@ -19,9 +19,9 @@ macro_rules! jobs {
 jobs! {
     /// Removing expired keys.
     Expiry "expiry",
-    /// Evicting keys beyond those that commands evict themselves.
+    /// Evicting keys in the background, in addition to the evictions that commands trigger.
     Eviction "eviction",
-    /// Compacting the databases.
+    /// Active defragmentation of the databases.
     Defrag "defrag",
     /// Writing a snapshot without a child process.
     Snapshot "snapshot",
@@ -35,7 +35,7 @@ jobs! {
     SlotDeletion "slot_deletion",
 }
 
-/// The nanoseconds of each [`Job`].
+/// The total run time of each [`Job`], in nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub struct JobTimes([u64; Job::ALL.len()]);
 

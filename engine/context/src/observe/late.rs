@@ -1,21 +1,21 @@
 //! Records requests whose replies were late, and what they waited for.
 //!
-//! Shape: a slow command is watched until its reply is sent. Of the fast commands whose replies are delayed at the
-//! same time, only one is watched. So a slow disk makes one entry, not one for each client.
+//! Shape: each slow command is timed until its reply is sent. Of the fast commands whose replies are delayed at the
+//! same time, only one is timed. So a slow disk causes one log entry, not one for each client.
 
 use super::slowlog::{RequestTimes, SlowEntry, SlowLog};
 use dovetail_base::{ConnId, Micros};
 
-/// A request whose reply was not sent yet.
+/// A request that is being timed until its reply is sent.
 #[derive(Debug)]
 pub struct Watched {
     /// The client that has sent it.
     pub client: ConnId,
-    /// The request, if its command was slow.
+    /// The log entry for the request, if its command was slow.
     pub entry: Option<SlowEntry>,
     /// Where the time of the request went until now.
     pub times: RequestTimes,
-    /// The end of the changes that the reply waits for, once the reply was delayed.
+    /// The offset of the changes that the reply waits for. `None` until the reply is delayed.
     until: Option<u64>,
     /// When `times` was last updated.
     since: Micros,
@@ -26,12 +26,12 @@ pub struct Watched {
 /// The log of late replies.
 #[derive(Debug)]
 pub struct LateReplies {
-    /// The entries. Their amount is how long the client has waited, in microseconds.
+    /// The entries. The `amount` of each is how long the client waited, in microseconds.
     pub log: SlowLog,
     watched: Vec<Watched>,
-    /// How long a client must have waited, in microseconds.
+    /// A reply counts as late if the client has waited at least this many microseconds.
     limit: u64,
-    /// How long the requests that run now have waited for the end of a pause, in microseconds.
+    /// How long a pause has postponed the requests that are running now, in microseconds.
     pub paused: u64,
 }
 
@@ -52,20 +52,20 @@ impl LateReplies {
         self.log.set_len_max(len_max);
     }
 
-    /// Whether a client that has waited for this many microseconds has waited long.
+    /// Whether a wait of `micros` microseconds makes a reply late.
     #[must_use]
     pub const fn is_late(&self, micros: u64) -> bool {
         micros >= self.limit
     }
 
-    /// Whether a request is being watched.
+    /// Whether any request is being timed until its reply is sent.
     #[must_use]
     #[inline]
     pub const fn is_watching(&self) -> bool {
         !self.watched.is_empty()
     }
 
-    /// Watches a request of this turn until its reply is sent.
+    /// Starts to time a request of this turn until its reply is sent.
     pub fn watch(&mut self, client: ConnId, entry: Option<SlowEntry>, times: RequestTimes) {
         self.watched.push(Watched {
             client,
@@ -77,7 +77,7 @@ impl LateReplies {
         });
     }
 
-    /// Watches a request of this client if no other is being watched.
+    /// Starts to time a request of `client`, unless another request is being timed already.
     pub fn sample(&mut self, client: ConnId, times: RequestTimes) {
         if !self.is_watching() && self.limit != u64::MAX {
             self.watch(client, None, times);
@@ -91,9 +91,9 @@ impl LateReplies {
         }
     }
 
-    /// Returns the watched requests that were answered late in the turn that ends `now`. The changes end at offset
-    /// `end`, are on disk up to `logged`, and may be shown in replies up to `released`. `is_delayed` says whether a
-    /// client has delayed replies.
+    /// Removes the timed requests whose replies are sent in this turn, and returns the late ones. The recorded
+    /// changes end at offset `end`, are on disk up to `logged`, and hold back no replies up to `released`.
+    /// `is_delayed` says whether a client has delayed replies.
     pub fn take_answered(
         &mut self,
         now: Micros,

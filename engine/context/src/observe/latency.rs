@@ -40,7 +40,7 @@ impl LatencyMonitor {
     /// Records an event if it took at least the threshold.
     #[inline]
     pub fn note(&mut self, event: &'static str, micros: u64, unix_secs: u64) {
-        // The threshold may be so high that it does not fit in microseconds.
+        // Compare in milliseconds: a huge threshold would overflow in microseconds.
         if self.threshold_ms > 0 && micros / 1000 >= self.threshold_ms {
             self.add(event, micros, unix_secs);
         }

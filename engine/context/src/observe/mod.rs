@@ -26,9 +26,9 @@ use stats::{CommandStats, ServerStats};
 pub struct Observed {
     /// Counters of the server.
     pub stats: ServerStats,
-    /// Counters of each command, indexed by its row.
+    /// Counters of each command, indexed like the command table.
     pub commands: Vec<CommandStats>,
-    /// What an operator should look at.
+    /// The current problems that an operator should look at.
     pub conditions: Conditions,
     /// The slow log.
     pub slowlog: SlowLog,
@@ -44,7 +44,7 @@ pub struct Observed {
     pub hot_keys: HotKeys,
     /// The cost of the requests for each hash slot, if that is counted.
     pub slot_usages: Option<SlotUsages>,
-    /// The percentage of commands that are checked for whether a cluster would refuse them.
+    /// The percentage of commands that are sampled to check whether a cluster would refuse them.
     compatibility_samples: u64,
     /// A command is logged if it reaches any of these limits.
     thresholds: RunCost,
@@ -134,7 +134,7 @@ impl Observed {
         self.stats.commands.wrapping_mul(61) % 100 < self.compatibility_samples
     }
 
-    /// Counts the present command as one that a cluster would refuse, if it is a sample.
+    /// Counts the current command as one that a cluster would refuse, if the command is sampled.
     pub const fn count_incompatible(&mut self) {
         self.stats.incompatible_commands += self.samples_compatibility() as u64;
     }
@@ -190,7 +190,7 @@ impl Observed {
         }
     }
 
-    /// Whether a call must be passed to [`Self::note`].
+    /// Whether a call reaches a threshold for logging, and so must be passed to [`Self::note`].
     #[inline]
     #[must_use]
     pub fn exceeds_threshold(&self, cost: RunCost) -> bool {
@@ -199,8 +199,8 @@ impl Observed {
             || cost.reply_bytes >= self.thresholds.reply_bytes
     }
 
-    /// Adds a call to every log whose limit it reaches. If a client waits for the reply, it is watched until the reply is
-    /// sent.
+    /// Adds a call to every log whose threshold it reaches. If `client` is given, the call is also timed until its
+    /// reply is sent.
     pub fn note(&mut self, request: &LoggedRun<'_>, client: Option<ConnId>) {
         let cost = request.cost;
         let micros = cost.nanos / 1000;
@@ -233,7 +233,7 @@ impl Observed {
         self.latency.note(event, stalled, request.unix_secs);
     }
 
-    /// How long a request that has just ended has waited before it ran: for the end of a pause, and for the other
+    /// How many microseconds a finished request had waited before it ran: for the end of a pause, and for earlier
     /// commands of this turn.
     fn queue_micros(&self, request: &LoggedRun<'_>) -> u64 {
         let in_slices = request.cost.nanos.saturating_sub(request.stalled_ns);

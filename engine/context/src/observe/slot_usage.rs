@@ -6,7 +6,7 @@ use dovetail_base::hash_slot::SLOTS;
 /// What the requests for one slot have cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotUsage {
-    /// How long they ran.
+    /// The run time of the requests, in nanoseconds.
     pub nanos: u64,
     /// The bytes of the requests.
     pub bytes_in: u64,
@@ -14,7 +14,7 @@ pub struct SlotUsage {
     pub bytes_out: u64,
 }
 
-/// The figures of all slots.
+/// The usage counters of all hash slots.
 #[derive(Debug)]
 pub struct SlotUsages(Box<[SlotUsage]>);
 
@@ -26,7 +26,7 @@ impl Default for SlotUsages {
 }
 
 impl SlotUsages {
-    /// The figures of a slot.
+    /// The usage counters of `slot`.
     #[must_use]
     pub fn of(&self, slot: u16) -> SlotUsage {
         let usage = self.0.get(usize::from(slot));

@@ -30,7 +30,7 @@ impl EntryLimits {
 pub struct LoggedRun<'a> {
     /// The command with its arguments.
     pub args: &'a Args<'a>,
-    /// How much of them is kept.
+    /// How many arguments, and how many bytes of each, the log entry keeps.
     pub limits: EntryLimits,
     /// The duration and sizes of the call.
     pub cost: RunCost,
@@ -63,7 +63,7 @@ pub struct RunCost {
 pub struct RequestTimes {
     /// The wait before the request ran: for the end of a pause, or for other requests.
     pub queue: u64,
-    /// While it ran.
+    /// The time that the command itself ran.
     pub execution: u64,
     /// The wait until the changes that the reply depends on were on disk.
     pub disk: u64,
@@ -94,7 +94,7 @@ pub struct SlowEntry {
     pub client: String,
     /// The client's name.
     pub name: Bytes,
-    /// Where the time of the request went, in the log of late replies.
+    /// How the client's wait divides into queue, execution, disk and replicas. Only for the log of late replies.
     pub times: RequestTimes,
 }
 
@@ -118,7 +118,7 @@ impl SlowEntry {
     }
 }
 
-/// The newest entries, newest first.
+/// A log of limited length, such as the slow log. The newest entry comes first.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     entries: VecDeque<SlowEntry>,

@@ -26,7 +26,7 @@ pub struct CommandStats {
 pub struct Rate {
     samples: [u64; 16],
     next: usize,
-    /// The counter and its base at the last sample.
+    /// The `count` and the `base` (usually the time) of the last sample.
     last: Option<(u64, u64)>,
 }
 
@@ -40,7 +40,7 @@ impl Rate {
     pub fn sample_against(&mut self, count: u64, base: u64, unit: u64) {
         debug_assert!(unit > 0, "every rate would be 0");
         if let Some((last_count, last_base)) = self.last {
-            // Only `count` may fall: CONFIG RESETSTAT resets it.
+            // `base` never decreases. `count` may, because CONFIG RESETSTAT resets it.
             debug_assert!(
                 last_base <= base,
                 "the base of a rate has fallen from {last_base} to {base}"
@@ -91,7 +91,7 @@ pub struct ServerStats {
     pub errors_by_prefix: Vec<(Box<str>, u64)>,
     /// Whether new error prefixes are not counted any more, because there are too many.
     pub errors_disabled: bool,
-    /// How long memory has exceeded `maxmemory` in total, in microseconds, without the current excess.
+    /// The total microseconds that memory was over `maxmemory`, not counting the period that is still going on.
     pub over_limit_us: u64,
     /// Since when memory has exceeded `maxmemory`.
     pub over_limit_since: Option<Micros>,
@@ -107,7 +107,7 @@ pub struct ServerStats {
     pub query_limit_closes: u64,
     /// Connections closed because of `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// How often the writes of a client got errors, because too few replicas have acknowledged them in time.
+    /// How often a client's writes got an error because too few replicas acknowledged them in time.
     pub ack_timeouts: u64,
     /// Number of failed authentications.
     pub auth_failures: u64,
@@ -125,7 +125,7 @@ pub struct ServerStats {
     pub incompatible_commands: u64,
     /// Number of turns of the event loop.
     pub turns: u64,
-    /// Time spent in turns without waiting, in microseconds.
+    /// Time that the event loop was busy, not waiting for events, in microseconds.
     pub turn_us: u64,
     /// Time spent in commands, in nanoseconds.
     pub command_nanos: u64,
@@ -151,7 +151,7 @@ pub struct ServerStats {
     pub peak_memory: u64,
     /// The share of the time that defragmentation takes now, in percent. 0: it is not running.
     pub defrag_running: u32,
-    /// Records that defragmentation has moved.
+    /// Number of records that defragmentation has moved: `active_defrag_hits` in INFO.
     pub defrag_moved: u64,
 
     /// Memory use after the start.
@@ -186,7 +186,7 @@ impl ServerStats {
     #[cold]
     pub fn count_error(&mut self, line: &str) {
         self.errors += 1;
-        // A single word is a message, not an error code.
+        // A line of only one word has no error prefix: that word is the message.
         let prefix = line.split_once([' ', '\r', '\n']);
         let prefix = prefix.map_or("ERR", |(prefix, _)| prefix);
         if let Some(known) = self
@@ -202,7 +202,7 @@ impl ServerStats {
         }
     }
 
-    /// Asserts that the counts of error replies agree.
+    /// Asserts that the error counts by prefix add up to the total number of errors.
     pub(super) fn check(&self) {
         let by_prefix: u64 = self.errors_by_prefix.iter().map(|(_, count)| count).sum();
         assert!(

@@ -1,9 +1,10 @@
 //! Finds the keys with the most weight among any number of keys, in little memory.
 //!
-//! Shape: the algorithm Space-Saving. It keeps a fixed number of keys. A new key takes the place of the one with the
-//! least weight, and inherits that weight as its possible error. So a key that has more than its share of the total is
-//! always here.
-//! Source: Metwally, Agrawal, El Abbadi: Efficient Computation of Frequent and Top-k Elements in Data Streams (2005).
+//! Shape: the Space-Saving algorithm, which tracks a fixed number of keys. A new key replaces the one with the least
+//! weight, and inherits that weight as its possible error. With N tracked keys, any key with more than 1/N of the
+//! total weight is found.
+//! Source: Metwally, Agrawal, El Abbadi: Efficient Computation of Frequent and Top-k Elements in Data Streams
+//! (2005).
 
 use dovetail_base::DbIndex;
 use std::cmp::Reverse;
@@ -14,7 +15,7 @@ const NAME_BYTES_MAX: usize = 1024;
 /// The weights of the heaviest keys. Hashes and weights have their own vectors, because each request searches them.
 #[derive(Debug)]
 pub struct TopKeys {
-    /// The number of keys that are kept.
+    /// The maximum number of keys that are tracked.
     most: usize,
     /// The hash of each key and its database.
     ids: Vec<u64>,
@@ -29,7 +30,7 @@ pub struct TopKeys {
 struct KeptKey {
     db: DbIndex,
     name: Vec<u8>,
-    /// The part of the weight that may belong to other keys.
+    /// By how much the weight may be too high: the weight inherited from the key that this one replaced.
     error: u64,
 }
 
@@ -40,7 +41,7 @@ pub struct TopKey<'a> {
     pub db: DbIndex,
     /// The name of the key.
     pub name: &'a [u8],
-    /// The weight that certainly belongs to it.
+    /// A lower bound for the true weight of the key.
     pub weight: u64,
 }
 
@@ -128,7 +129,7 @@ impl TopKeys {
         keys
     }
 
-    /// Asserts that the weights agree with each other.
+    /// Asserts that each key has one weight, which lies between its error and the total.
     pub(super) fn check(&self) {
         assert!(self.ids.len() <= self.most, "more keys than allowed");
         assert_eq!(self.ids.len(), self.keys.len(), "each key has a name");

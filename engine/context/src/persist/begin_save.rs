@@ -1,4 +1,4 @@
-//! Begins saves in the background: chooses whether a child process writes them, or the event loop in slices.
+//! Starts background saves, and chooses who writes them: a child process, or the event loop in slices.
 
 use super::save::SaveContext;
 use super::slices::Slices;
@@ -16,8 +16,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use dovetail_seam::save_file::Pieces;
 
-/// If the process may use at most this much processor time, in percent of one core, a child would slow the server
-/// down.
+/// With a CPU limit of at most this percentage of one core, a forked child would slow the server down.
 const ONE_CORE_PERCENT: u64 = 100;
 
 impl SaveContext<'_> {
@@ -74,15 +73,15 @@ impl Persist {
                 self.record_failure(purpose, why.clone());
             }
         }
-        // The start may have revealed a write error of the append-only file. Refuse writes from here on,
-        // even in this turn.
+        // Starting the save may have revealed a write error of the append-only file. Refuse writes at once, even in
+        // this turn.
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
         started.map(drop)
     }
 
-    /// Starts the save. Returns the name of its writer, for the server's log.
+    /// Starts the save. Returns a text for the server's log that says who writes it: a child or the event loop.
     fn try_start(
         &mut self,
         purpose: SaveKind,
@@ -115,11 +114,12 @@ impl Persist {
         begun
     }
 
-    /// Starts to make a snapshot for replicas, or the parts of it that they want: see [`Self::take_replica_snapshot`].
-    /// Data that `format` cannot store are left out. Returns the name of the writer, for the log.
+    /// Starts a snapshot for a diskless full resync, with only the parts that the replicas want: see
+    /// [`Self::take_replica_snapshot`]. Data that `format` cannot store are left out. Returns who writes it, for the
+    /// server's log.
     ///
     /// # Errors
-    /// Why that is not possible.
+    /// Why the snapshot cannot be started.
     pub fn start_replica_snapshot(
         &mut self,
         context: &mut SaveContext<'_>,
@@ -134,7 +134,8 @@ impl Persist {
         self.begin_background(None, context, &options)
     }
 
-    /// Begins to write a file, or a snapshot for replicas, as `snapshot-by` says. Returns the name of the writer, for the log.
+    /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-by` says. Returns who
+    /// writes it, for the server's log.
     fn begin_background(
         &mut self,
         save: Option<&Save>,
@@ -144,7 +145,7 @@ impl Persist {
         let is_snapshot = save.is_none_or(|save| save.format == persistence::Format::Rdb);
         let way = match is_snapshot {
             true => context.config.persistence.snapshot_by,
-            // Only a child process can write a file of commands.
+            // An AOF base file made of commands, not RDB, can only be written by a child process.
             false => SnapshotBy::Fork,
         };
         let obstacle = match way {
@@ -181,7 +182,7 @@ impl Persist {
         Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context))
     }
 
-    /// Records the new save. Returns the name of its writer, for the log.
+    /// Stores the new save as the running one. Returns who writes it, for the server's log.
     fn track(&mut self, by: SavedBy, save: Option<&Save>, context: &SaveContext<'_>) -> String {
         debug_assert!(
             self.running.is_none(),
@@ -210,7 +211,8 @@ impl Persist {
         self.last_fork_us = stopped_us;
     }
 
-    /// When the next slice of the running save is due. `None` if there is none, or if it waits for something else.
+    /// When the next slice of the running save is due. `None` if no save runs in slices, or if it waits for the disk
+    /// or replicas.
     #[must_use]
     pub fn next_slice(&self) -> Option<Micros> {
         match &self.running.as_ref()?.by {
@@ -241,7 +243,7 @@ impl Persist {
         }
     }
 
-    /// Bytes of memory that the running save uses in this process, until the disk or the replicas have them.
+    /// The memory in bytes that the running save uses for data that the disk or the replicas have not taken yet.
     #[must_use]
     pub fn save_memory(&self) -> usize {
         match self.running.as_ref().map(|running| &running.by) {
@@ -264,8 +266,8 @@ fn fork(
             return send_snapshot(keyspace, functions, options, reporter).map(drop);
         };
         match save.purpose {
-            // The child finishes a snapshot even if the server is killed, because the next start needs it. A base
-            // file would be useless: only the server can add it to the log.
+            // The child finishes a snapshot even if the server is killed, because the next start needs it. It does
+            // not finish an AOF base file: only the server could add that file to the log.
             SaveKind::Snapshot => reporter.outlive_parent(),
             SaveKind::Base => reporter.begin_rewrite(),
         }

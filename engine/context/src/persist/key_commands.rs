@@ -15,17 +15,17 @@ use dovetail_dataset::value::{Item, with_text};
 /// Elements per command when a large value is written as commands.
 const ITEMS_PER_COMMAND: usize = 64;
 
-/// A node of a cluster gets longer strings in parts of this size.
+/// When a slot moves, longer strings are sent to the target node in parts of this size.
 const STRING_PART_BYTES: usize = 256 << 10;
 
-/// Longer strings are not in a [`StringBatch`].
+/// The maximum length of a string in a [`StringBatch`]. A longer one gets a command of its own.
 const BATCHED_BYTES: usize = 4096;
 
-/// Where the commands go.
+/// A destination for the generated commands.
 pub trait CommandOutput {
-    /// The buffer to which they are appended.
+    /// The buffer to which the commands are appended.
     fn buffer(&mut self) -> &mut Vec<u8>;
-    /// Called after each command. The output may empty the buffer.
+    /// Called after each command, so that the implementation can write out and empty a full buffer.
     fn flush_if_full(&mut self) {}
 }
 
@@ -143,7 +143,7 @@ impl StringBatch {
         self.keys == 0
     }
 
-    /// Writes the command. There must be keys.
+    /// Writes the MSET. The batch must not be empty.
     pub fn write(&self, out: &mut Vec<u8>) {
         log::header(out, 1 + 2 * self.keys);
         log::bulk(out, b"MSET");
@@ -157,7 +157,7 @@ struct CommandBatch<'o, O> {
     key: &'o [u8],
     /// The current command, with the number of elements that are still to come.
     command: AddCommand,
-    /// Elements that fit into the current command.
+    /// How many more elements fit into the current command.
     room: usize,
 }
 

@@ -1,7 +1,8 @@
-//! The position in the replication stream at which a closed log ends, so that a restart needs no full resync.
+//! Stores the replication position at which the append-only file ends, so that a restart needs no full resync.
 //!
-//! Shape: one line in a file beside the log, from a shutdown to the next start. The line also has the name of the log's last file
-//! and the length of all files. So the line does not count if another server or an operator has changed the log meanwhile.
+//! Shape: one line in a file beside the log, written at shutdown and removed at the next start. The line also has
+//! the name of the log's last file and the length of all files, so it is ignored if another server or an operator
+//! has changed the log meanwhile.
 
 use super::Persist;
 use crate::replication::{Ancestors, ReplicationId, StreamPosition};
@@ -14,11 +15,11 @@ use std::path::PathBuf;
 /// A replication offset read from a file is valid only below this limit. No stream gets that long, so a higher
 /// offset means damage, and could soon overflow the signed 64-bit offsets of the protocol.
 pub const STORED_OFFSET_LIMIT: u64 = 1 << 62;
-/// More than the longest line, which has all ancestors and a file name of 255 bytes.
+/// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// The path of the position file, and the end of its line, which identifies this log. `None` if the files are not a
-/// log.
+/// Returns the path of the position file, and the text that identifies this log at the end of the file's line.
+/// `None` if `log` is not an append-only file.
 fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
     let name = format!("{}.position", config.persistence.appendfilename.to_text());
@@ -28,7 +29,8 @@ fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
 }
 
 impl Persist {
-    /// Notes that the log, which is closed, ends at `position`. A power failure may lose the note.
+    /// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
+    /// file.
     ///
     /// # Errors
     /// Those of the disk.
@@ -39,7 +41,7 @@ impl Persist {
     ) -> PersistResult<()> {
         let progress = self.progress();
         if progress.needs_base || progress.failure.is_some() {
-            // The files have an older dataset.
+            // The log lacks some changes, so it does not end at `position`.
             return Ok(());
         }
         let Some((path, end)) = describe(&self.store.find_files()?.files, config) else {
@@ -62,8 +64,8 @@ impl Persist {
         Ok(written.map(drop)?)
     }
 
-    /// Reads the stream position at which this log ends, if it was noted. Removes the position file, because the log
-    /// will grow again.
+    /// Reads from the position file the replication position at which this log ends, if there is one. Removes that
+    /// file, because the log will grow again.
     pub fn take_log_position(
         &mut self,
         log: &[StoredFile],

@@ -40,7 +40,7 @@ use std::path::PathBuf;
 const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
 /// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
 const SYNC_BYTES: u64 = 4 << 20;
-/// Names of the implementations, as in the table of the configuration.
+/// The names of the persistence implementations, as the configuration spells them.
 const SNAPSHOTS_ONLY: &str = "rdb";
 const LOG: &str = "aof";
 const LOG_ON_SNAPSHOT: &str = "hybrid";
@@ -115,7 +115,7 @@ pub struct RunningSave {
     pub keys: u64,
     /// The last known progress.
     pub facts: ChildProgress,
-    /// When all data were written. From then on, the persistence implementation puts the file in its final place.
+    /// When all data had been written. After that, the persistence implementation only has to install the file.
     written_at: Option<Micros>,
 }
 
@@ -162,13 +162,14 @@ pub struct Persist {
     store: Box<dyn Persistence>,
     progress: Progress,
     restriction: PersistRestriction,
-    /// When writes to the append-only file began to fail. After a while, clients whose writes it lacks get an error.
+    /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
+    /// get an error.
     failing_since: Option<Micros>,
     has_log_given_up: bool,
-    /// See [`Self::become_debug_child`].
+    /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     is_debug_child: bool,
     running: Option<RunningSave>,
-    /// The change counter of the dataset in the last successful snapshot.
+    /// The value of the dataset's change counter that the last successful snapshot includes.
     saved_changes: u64,
     /// A snapshot starts as soon as no child is running.
     pub snapshot_scheduled: bool,
@@ -184,7 +185,8 @@ pub struct Persist {
     pub load: Option<LoadProgress>,
     /// Whether another dataset is being loaded while the old one is served.
     pub is_async_loading: bool,
-    /// The shutdown that a signal has asked for, delayed until the log can be loaded.
+    /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
+    /// complete.
     pub shutdown_after_rewrite: Option<ShutdownOptions>,
     /// Counts of the last load.
     pub last_load: LoadCounts,
@@ -192,9 +194,9 @@ pub struct Persist {
     pub last_fork_us: u64,
     /// Number of forks since the start.
     pub forks: u64,
-    /// Number of saves in the background that have begun. It identifies the last one.
+    /// Number of background saves that have begun. It also serves as the id of the latest one.
     pub saves_begun: u64,
-    /// The format of the last snapshot, as far as the log has reported it.
+    /// The RDB format of the last snapshot, so that the server's log reports a format only once.
     reported_format: Option<rdb::Format>,
     /// Whether the checksums of snapshots and of RESTORE payloads are verified.
     pub verify_checksums: VerifyChecksum,
@@ -266,8 +268,8 @@ impl Persist {
         self.progress.released != u64::MAX
     }
 
-    /// Whether the append-only file has failed for so long that no reply waits for it any more. Clients whose
-    /// writes it lacks get [`Self::error_for_unlogged_writes`].
+    /// Whether writing the append-only file has failed for so long that replies no longer wait for it. Clients whose
+    /// writes are not in the file get [`Self::error_for_unlogged_writes`].
     #[must_use]
     pub const fn has_log_given_up(&self) -> bool {
         self.has_log_given_up
@@ -327,13 +329,13 @@ impl Persist {
         self.restriction
     }
 
-    /// Number of changes since the last successful snapshot. `changes` is the total number.
+    /// Number of changes since the last successful snapshot. `changes` is the dataset's change counter.
     #[must_use]
     pub const fn unsaved(&self, changes: u64) -> u64 {
         changes.saturating_sub(self.saved_changes)
     }
 
-    /// Whether the last snapshot has succeeded and has all changes. `changes` is the total number.
+    /// Whether the last snapshot has succeeded and has all changes. `changes` is the dataset's change counter.
     #[must_use]
     pub const fn has_saved(&self, changes: u64) -> bool {
         self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
@@ -437,8 +439,8 @@ impl Persist {
         self.store.append(now, records, end);
     }
 
-    /// Continues writes and syncs. Returns a line for the server's log when writing the append-only file
-    /// begins or ceases to fail.
+    /// Continues to write and sync the append-only file. Returns a line for the server's log when writing starts to
+    /// fail or recovers.
     pub fn advance(&mut self, now: Now, config: &Config) -> Option<(LogEvent, String)> {
         let next = self.store.advance(now);
         debug_assert!(
@@ -455,7 +457,8 @@ impl Persist {
         self.describe_trouble(before.as_ref())
     }
 
-    /// Sets the progress, and notes how long the append-only file has failed. Returns the progress before.
+    /// Stores `next` as the progress of the append-only file, and tracks since when writes fail. Returns the old
+    /// progress.
     fn set_progress(&mut self, now: Now, next: Progress) -> Progress {
         self.failing_since = match next.failure {
             Some(_) => self.failing_since.or(Some(now.monotonic)),
@@ -560,9 +563,8 @@ impl Persist {
         (until > progress.released).then_some(until)
     }
 
-    /// Switches the append-only file on or off at runtime. `offset` is the current offset of the recorded
-    /// changes. Closes the old implementation first, and returns its error if changes may be missing in its
-    /// file.
+    /// Switches the append-only file on or off at runtime. `offset` is the current offset of the recorded changes.
+    /// Closes the old persistence implementation, and returns the error of that step if its file may lack changes.
     ///
     /// # Errors
     /// When the new file cannot be created. The old implementation stays in use.
@@ -594,8 +596,7 @@ impl Persist {
         Ok(lost)
     }
 
-    /// Asserts that no more changes count as stored than there are. The recorded changes end at offset
-    /// `end`.
+    /// Asserts that the offsets reported as stored do not exceed `end`, the end of the recorded changes.
     ///
     /// # Panics
     /// When replies could be sent although their changes are not stored.
@@ -725,7 +726,7 @@ fn settings(config: &Config, pid: u32) -> Settings {
     }
 }
 
-/// The data directory. It is the working directory, so "." replaces a name that is not UTF-8.
+/// The path of the data directory, or "." if the path is not UTF-8. That works because it is the working directory.
 fn folder(config: &Config) -> PathBuf {
     let name = str::from_utf8(config.process.dir.as_bytes());
     PathBuf::from(name.unwrap_or("."))

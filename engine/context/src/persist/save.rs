@@ -15,7 +15,7 @@ use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
 use std::task::Poll;
 
-/// SIGUSR1 ends a child on purpose: that is not a failed save.
+/// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
 const SIGNAL_WITHOUT_FAILURE: i32 = 10;
 
 /// What a save needs from the engine.
@@ -185,7 +185,7 @@ impl Persist {
         })
     }
 
-    /// Returns how the save has ended, once its file is in its final place or removed. `None` until then.
+    /// Returns the result of the background save once its file has been installed or removed. `None` until then.
     fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
         let running = self.running.as_mut()?;
         let taken_over = if running.written_at.is_some() {
@@ -319,7 +319,7 @@ impl Persist {
     pub fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
         self.is_debug_child = true;
         keyspace.end_capture();
-        // The threads of the disk do not exist here, so nothing may wait for them.
+        // The disk threads do not exist in the forked child, and dropping the save could wait for them. So leak it.
         std::mem::forget(self.running.take());
     }
 
@@ -329,8 +329,8 @@ impl Persist {
         self.is_debug_child
     }
 
-    /// Says in the log if snapshots do not get the configured format, because that would lose data. Says it again only
-    /// when the format has changed.
+    /// Warns in the server's log if the snapshot is not written in the configured `rdb-format`, because that format
+    /// would lose data. Warns again only when the format changes.
     pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
         let configured = context.config.persistence.rdb_format;
         let is_news = self.reported_format.replace(format) != Some(format);
@@ -346,7 +346,7 @@ impl Persist {
         context.log(log_event::SNAPSHOT_FORMAT, &line);
     }
 
-    /// Ends the save in the background, if there is one, and removes its file.
+    /// Cancels the background save, if there is one, and removes its file.
     pub fn cancel_save(&mut self, context: &mut SaveContext<'_>) {
         if let Some(running) = self.running.take() {
             match running.by {
@@ -359,7 +359,7 @@ impl Persist {
         }
     }
 
-    /// Kills a running snapshot because its data is obsolete, also if it is streamed to replicas.
+    /// Kills a running snapshot because its data is obsolete, even one that is streamed to replicas.
     pub fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
         if self.is_saving_snapshot() {
             let line = "Cancelling the running snapshot, because its data are obsolete";

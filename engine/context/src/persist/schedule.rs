@@ -14,11 +14,11 @@ const FAILURES_WITHOUT_DELAY: u32 = 3;
 /// The delay before the next automatic AOF rewrite after `FAILURES_WITHOUT_DELAY` failures in a row. Each further
 /// failure doubles it, up to `DELAY_MAX`.
 const FIRST_DELAY: Micros = Micros::from_secs(60);
-/// The longest delay.
+/// The longest delay before an automatic AOF rewrite is retried.
 const DELAY_MAX: Micros = Micros::from_secs(3600);
-/// First delay before a required base file is tried again. It doubles after each failure.
+/// The first delay before a missing AOF base file is written again after a failure. It doubles after each failure.
 const BASE_RETRY: Micros = Micros::from_secs(1);
-/// The delay doubles at most this many times: the server refuses writes until the base file exists.
+/// `BASE_RETRY` doubles at most this many times, because the server refuses writes until the base file exists.
 const BASE_DOUBLINGS_MAX: u32 = 3;
 
 const _: () = assert!(
@@ -31,7 +31,7 @@ const _: () = assert!(
 pub struct DueSave {
     /// What to save.
     pub purpose: SaveKind,
-    /// The reason for the log. `None` if it was logged when the save was postponed.
+    /// Why the save starts, for the server's log. `None` if the reason was logged when the save was scheduled.
     pub why: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl Persist {
         self.progress.needs_base && self.progress.failure.is_some()
     }
 
-    /// Whether a required base file is missing and its retry delay is over.
+    /// Whether the append-only file lacks its base file, and the delay after the last failed attempt is over.
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
@@ -123,8 +123,8 @@ impl Persist {
         self.snapshots.last_try.is_none_or(rested)
     }
 
-    /// Whether writes are refused because the last snapshot failed. Refused writes never reach a save
-    /// point, so the snapshot must be retried without one.
+    /// Whether to retry a failed snapshot that makes the server refuse writes. Without writes no save point is
+    /// reached, so the retry cannot wait for one.
     fn must_retry_snapshot(&self, now: Now, config: &Config) -> bool {
         self.refuses_for_snapshot(config) && self.may_retry_snapshot(now)
     }

@@ -1,10 +1,10 @@
 //! A snapshot that the event loop itself writes, in slices between the requests of clients.
 //!
-//! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the records in
-//! the order in which they come. The bytes go to a file, which a thread of the disk writes, or to replicas. A long value is
-//! encoded in parts, beside the others. It joins them when it is complete.
-//! Invariants: 1. no record is captured in advance while much is waiting for the disk or the replicas. Only records that a
-//! command is about to change are captured then. 2. the file has its final name only when it is complete.
+//! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the
+//! records in the order of their capture. The bytes go to a file, which a disk thread writes, or to replicas. A long
+//! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
+//! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
+//! are captured. 2. the file has its final name only when it is complete.
 //! Not here: when a slice runs, and for how long (`executor::durability::saves`).
 
 use super::write_dataset::{SnapshotOptions, write_head};
@@ -27,11 +27,11 @@ const PIECE_BYTES: usize = 256 << 10;
 /// While more bytes than this wait to be written or sent, only records that are about to change are captured.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
-/// The records that were captured and not yet taken, as bytes of a snapshot.
+/// The encoded bytes of the captured records, until they are passed to the disk or the replicas.
 struct Encoded {
-    /// `None` after the end of the snapshot.
+    /// The RDB encoder. `None` once the snapshot is completely encoded.
     writer: Option<Writer<Pieces>>,
-    /// The data after the end.
+    /// The encoded data that remain to be taken after `writer` has finished.
     rest: RawData,
     /// The database of the last record.
     db: Option<DbIndex>,
@@ -46,7 +46,7 @@ struct Encoded {
 }
 
 impl Encoded {
-    /// The data that can be taken.
+    /// The encoded data that are ready for the disk or the replicas.
     fn pieces(&mut self) -> &mut Pieces {
         match &mut self.writer {
             Some(writer) => writer.sink(),
@@ -54,7 +54,7 @@ impl Encoded {
         }
     }
 
-    /// Takes all data for a file.
+    /// Removes and returns all encoded data, to be written to the file.
     fn take_raw(&mut self) -> RawData {
         match &mut self.writer {
             Some(writer) => writer.take_raw(),
@@ -92,7 +92,7 @@ impl Encoded {
         true
     }
 
-    /// The writer, for a key of this database.
+    /// Returns the writer for the next key, after it has selected database `db` in the snapshot if necessary.
     fn writer_in(&mut self, db: DbIndex) -> Option<&mut Writer<Pieces>> {
         let Some(writer) = &mut self.writer else {
             debug_assert!(false, "{AFTER_THE_END}");
@@ -106,7 +106,7 @@ impl Encoded {
         Some(writer)
     }
 
-    /// The bytes of the long value that is not complete.
+    /// How many bytes of the unfinished long value are encoded so far.
     fn long_bytes(&mut self) -> usize {
         let long = self.long.as_mut();
         long.map_or(0, |(writer, _)| writer.sink().len())
@@ -131,14 +131,14 @@ impl DatasetCapture for Encoder {
 /// A snapshot that is written in slices.
 pub(super) struct Slices {
     encoder: Rc<Encoder>,
-    /// `None` if replicas get the snapshot.
+    /// The file that is written in the background. `None` if the snapshot is streamed to replicas.
     file: Option<Box<dyn BackgroundSave>>,
     /// The bytes that replicas get next.
     sending: Bytes,
     is_captured: bool,
-    /// The last data were given to the disk.
+    /// Whether all data of the snapshot have been passed to the disk.
     is_handed_over: bool,
-    /// The maximum number of bytes that have waited.
+    /// The peak number of bytes that waited for the disk or the replicas.
     peak_bytes: usize,
     /// A pause after each key, and after each part of a long one, for tests.
     key_delay_us: u64,
@@ -156,8 +156,8 @@ impl fmt::Debug for Slices {
 }
 
 impl Slices {
-    /// Begins a snapshot of the current dataset. `file` is new, and `writer` leaves compression and checksum to its
-    /// packer. Without a file, [`Self::take_piece`] gives the snapshot to replicas.
+    /// Begins a snapshot of the current dataset. With a `file`, which must be new, the file's packer does the
+    /// compression and the checksum, not `writer`. Without one, [`Self::take_piece`] returns the data for replicas.
     pub(super) fn begin(
         purpose: SaveKind,
         keyspace: &mut Keyspace,
@@ -204,13 +204,14 @@ impl Slices {
         self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
     }
 
-    /// Bytes of memory for encoded data, until the disk or the replicas have them.
+    /// The memory in bytes of the encoded data that the disk or the replicas have not taken yet.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
         of_file + self.encoded_bytes()
     }
 
-    /// When the next slice is due. `None` while enough bytes are waiting: something else wakes the event loop.
+    /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
+    /// then wakes the event loop.
     pub(super) fn next_slice(&self) -> Option<Micros> {
         let has_room = self.waiting_bytes() < WAITING_BYTES_MAX;
         (!self.is_captured && has_room).then_some(self.next_slice)
@@ -238,7 +239,7 @@ impl Slices {
         self.peak_bytes = self.peak_bytes.max(self.encoded_bytes());
     }
 
-    /// Adds the end of the snapshot.
+    /// Finishes the encoding, after all records have been captured.
     fn end(&mut self) {
         self.is_captured = true;
         let mut encoded = self.encoder.0.borrow_mut();
@@ -277,8 +278,8 @@ impl Slices {
         (!piece.is_empty()).then_some(piece)
     }
 
-    /// Lets the disk continue. Returns the progress and, once the snapshot has ended, its result, in the types used
-    /// for a child process.
+    /// Continues the write to disk. Returns the progress and, once the snapshot has ended, its result, in the same
+    /// types as for a save by a child process.
     pub(super) fn poll(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         let waiting = self.waiting_bytes();
         let progress = ChildProgress {

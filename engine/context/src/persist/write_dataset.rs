@@ -31,7 +31,7 @@ pub(super) struct SnapshotOptions {
     pub(super) used_memory: u64,
     /// The eviction policy: it decides whether idle times or frequencies are saved.
     pub(super) policy: MaxmemoryPolicy,
-    /// Whether a file of commands begins with a timestamp.
+    /// `aof-timestamp-enabled`: whether an AOF base file made of commands begins with a timestamp.
     pub(super) timestamps: bool,
     /// See the directive `rdb-key-save-delay`.
     pub(super) key_delay_us: i32,
@@ -83,7 +83,8 @@ impl Sink for PipeSink<'_, '_> {
     }
 }
 
-/// A child that owns its memory frees each record after writing it.
+/// Whether each record is freed after it is written. Only a forked child, which has its own copy of the memory, does
+/// so.
 fn after_visit_for(reporter: &dyn ProgressReporter) -> AfterVisit {
     match reporter.owns_memory() {
         true => AfterVisit::Free,
@@ -91,8 +92,8 @@ fn after_visit_for(reporter: &dyn ProgressReporter) -> AfterVisit {
     }
 }
 
-/// Writes the dataset to the file that `save` describes. Returns its length. In a child that owns its
-/// memory, the keyspace is empty afterwards.
+/// Writes the dataset to the file that `save` describes. Returns its length. In a forked child, this frees the
+/// records, so the keyspace is empty afterwards.
 ///
 /// # Errors
 /// Those of the disk. The temporary file is removed then, and an older target file stays as it was.
@@ -146,7 +147,7 @@ impl Sink for FileSink<'_> {
 struct KeyCounter<'s, 't> {
     reporter: &'s RefCell<&'t mut dyn ProgressReporter>,
     keys: u64,
-    /// The length of a delay in microseconds, and after how many keys there is one. 0 means no delays.
+    /// The length of each delay in microseconds, and the number of keys between two delays. 0 means no delays.
     pause_us: u64,
     every: u64,
 }
@@ -192,7 +193,7 @@ impl<'s, 't> KeyCounter<'s, 't> {
     }
 }
 
-/// The dataset, and what happens to each record after it is written.
+/// The dataset to write, and whether each record is freed after it is written.
 struct Dataset<'k> {
     keyspace: &'k mut Keyspace,
     functions: &'k Functions,

@@ -11,14 +11,14 @@ use std::collections::VecDeque;
 
 /// Size of a block.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Shorter parts of full blocks are copied into the output instead of shared with it.
+/// A part of a full block that is shorter than this is copied into a replica's output; a longer one is shared.
 const SPLICED_BYTES_MIN: usize = 16 << 10;
 const _: () = assert!(
     SPLICED_BYTES_MIN < BLOCK_BYTES,
     "no part of a block would be sent without a copy"
 );
 
-/// The last part of the stream.
+/// The most recent bytes of the replication stream.
 #[derive(Debug, Default)]
 pub struct Backlog {
     /// Full blocks. `open` follows them.
@@ -138,7 +138,7 @@ impl Backlog {
         self.end()
     }
 
-    /// Asserts that all blocks have the size with which offsets are computed.
+    /// Asserts that all full blocks have the same fixed size, on which the offset calculations rely.
     pub(super) fn check(&self) {
         assert!(
             self.full.iter().all(|block| block.len() == BLOCK_BYTES),

@@ -1,18 +1,17 @@
 //! Computes the size of the backlog when `repl-backlog-size` is `auto`.
 //!
-//! Shape: a replica that was disconnected should find all changes since then in the backlog. The size is
-//! therefore the rate of changes, multiplied by twice the duration of the last full resync and at least by
-//! a minute. It is limited by a share of the memory and by the size of the dataset: when more than the
-//! dataset was written, a full resync sends less.
+//! Shape: a replica that reconnects should find all the changes that it missed in the backlog. So the size is the
+//! write rate multiplied by a time: twice the duration of the last full resync, but at least a minute. The size is
+//! capped at a share of the memory and at the size of the dataset, beyond which a full resync sends less.
 
 use dovetail_base::Micros;
 
-/// Minimum size in bytes, even if the share of memory is smaller.
+/// The minimum size of the backlog in bytes. It takes precedence over `MEMORY_SHARE`.
 const BYTES_MIN: u64 = 1 << 20;
 /// The backlog may take 1/100 of the memory.
 const MEMORY_SHARE: u64 = 100;
-/// Smaller datasets count as this large, so that a short disconnection during heavy writes needs no full
-/// resync.
+/// The backlog is capped at the size of the dataset, but never below this, so that a short disconnection during
+/// heavy writes needs no full resync.
 const DATASET_BYTES_MIN: u64 = 64 << 20;
 const _: () = assert!(
     BYTES_MIN <= DATASET_BYTES_MIN,
@@ -63,8 +62,7 @@ impl BacklogSizer {
     pub fn backlog_bytes(&self, end: u64, memory: u64) -> u64 {
         let time = Micros(self.last_sync.0.saturating_mul(2)).max(DISCONNECTED_MIN);
         let wanted = self.peak_rate.saturating_mul(time.as_secs());
-        // The rate does not include what came after the last sample, so keep all of that: it may be a
-        // burst.
+        // Always keep the bytes written since the last sample: they may be a burst that the rate does not show yet.
         let newest = end.saturating_sub(self.last_sample.0);
         let most = self
             .dataset_bytes

@@ -25,7 +25,7 @@ pub struct PendingShutdown {
     pub options: ShutdownOptions,
     /// When the wait ends.
     pub deadline: Micros,
-    /// The end of the stream when a last snapshot was begun, if one is wanted.
+    /// The end offset of the stream when the final snapshot began. `None` if no such snapshot has begun.
     pub saved_at: Option<u64>,
 }
 
@@ -35,7 +35,7 @@ pub enum Promotion {
     /// The target is a primary already, or this server has asked for no promotion.
     #[default]
     NotNeeded,
-    /// The target was not asked yet. This server can still take back its role.
+    /// The target was not asked yet, so this server can still become the primary again.
     Pending,
     /// The target was asked, and its reply is expected on this connection.
     Requested,

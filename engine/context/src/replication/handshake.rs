@@ -11,7 +11,7 @@ use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;
 
-/// A primary's reply when a replica offers its data, but the primary has all its writes on its own disk.
+/// The reply of a restarted primary to a replica that offers its data, when the primary has lost no writes.
 pub const COMPLETE: &str = "+COMPLETE";
 /// The end of a line.
 const LINE_BREAK: &[u8] = b"\r\n";
@@ -33,7 +33,7 @@ pub struct ReplicaInfo {
     pub address: Vec<u8>,
     /// The version of Redis or Valkey whose snapshots this replica can read.
     pub version: &'static str,
-    /// The replica asks the primary for its name in the cluster.
+    /// Whether the replica is a cluster node. It then asks for the primary's node ID with CLUSTER MYID.
     pub is_in_cluster: bool,
     /// The replica wants a snapshot and no changes after it.
     pub wants_snapshot_only: bool,
@@ -46,14 +46,14 @@ enum Request {
     Auth,
     /// A REPLCONF, which an old primary may reject.
     Replconf,
-    /// The offer of this replica's data.
+    /// This replica's offer to give its data to a primary that has lost them.
     Offer,
-    /// INFO. A user who may only replicate gets an error.
+    /// INFO, which fails if the ACL user is only allowed to replicate.
     Info,
     /// CLUSTER MYID.
     NodeId,
     Psync,
-    /// PSYNC with FAILOVER: the server promotes itself first.
+    /// PSYNC with FAILOVER, which asks the other server to become the primary first.
     Promotion,
     /// SYNC, whose only reply is the snapshot.
     Snapshot,
@@ -93,11 +93,11 @@ pub struct Handshake {
     missing: usize,
     /// The primary's reply to INFO, if this replica is allowed to ask.
     pub report: Option<ServerReport>,
-    /// Its name in the cluster.
+    /// The primary's cluster node ID, from CLUSTER MYID.
     pub node_id: Option<Vec<u8>>,
-    /// This replica has offered its data to the primary.
+    /// Whether this replica has offered its data to a primary that seems to have lost them.
     pub has_offered: bool,
-    /// The primary has answered the offer: it lacks no data.
+    /// Whether the primary has answered this replica's offer of data with `+COMPLETE`: it has lost nothing.
     pub is_complete: bool,
 }
 
@@ -144,8 +144,8 @@ impl Handshake {
         self.send(Request::Offer, &words, out);
     }
 
-    /// Writes a PSYNC that asks for the changes after `place`, or for a snapshot if that is `None`. With `promotes`,
-    /// it asks the server to promote itself first.
+    /// Writes a PSYNC for the changes after `place` (replication ID and offset), or for a full resync if that is
+    /// `None`. With `promotes`, it adds FAILOVER, so that the other server becomes the primary first.
     pub fn send_psync(
         &mut self,
         place: Option<(ReplicationId, u64)>,
@@ -206,7 +206,7 @@ impl Handshake {
         Some(self.on_reply(&line, out))
     }
 
-    /// Reads the rest of a text.
+    /// Reads the rest of a bulk string reply, that of INFO or CLUSTER MYID. `None` while it is incomplete.
     fn read_text(&mut self, bytes: &mut &[u8]) -> Option<Step> {
         let len = self.missing.min(bytes.len());
         self.line.extend_from_slice(&bytes[..len]);

@@ -85,7 +85,7 @@ impl History {
         }
     }
 
-    /// Whether a replica that has `offset` bytes of the stream `id` can continue with this one.
+    /// Whether a replica at `offset` of the stream `id` shares this history, as a partial resync requires.
     #[must_use]
     pub fn continues(&self, id: ReplicationId, offset: u64) -> bool {
         let is_before = |(previous, end): (ReplicationId, u64)| id == previous && offset <= end;

@@ -1,9 +1,9 @@
 //! Decides whether a replica may replace its data with those of its primary.
 //!
-//! Shape: before it asks for changes, a replica sends INFO, which every server knows ([`ServerReport`]).
-//! [`Holdings::objection`] alone decides. The best evidence is the replication history: a server whose history
-//! contains the replica's has all the replica's data. A restarted server has a new history that names the previous
-//! one and its offset, unless the server has loaded a log or has lost everything.
+//! Shape: before PSYNC, a replica sends INFO, which every server knows ([`ServerReport`]). [`Holdings::objection`]
+//! alone decides. The best evidence is the replication history (IDs and offsets): a server whose history contains
+//! the replica's has all the replica's data. A restarted server has a new ID, and reports its previous ID and
+//! offset, unless it has loaded an append-only file or has lost everything.
 //! Not here: what follows from an objection (`executor::replication::keep_data`).
 
 use super::history::{History, ReplicationId};
@@ -13,20 +13,20 @@ use std::fmt;
 /// What a server says about itself in INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerReport {
-    /// Identifies the process.
+    /// The `run_id`, which changes with each start of the server.
     pub run_id: Vec<u8>,
     /// Whether it is a primary.
     pub is_primary: bool,
-    /// The history of its data.
+    /// The server's current and previous replication IDs.
     pub history: History,
-    /// The server's earlier histories. Only Dovetail reports them.
+    /// The server's older replication IDs. Only Dovetail reports them.
     pub ancestors: Ancestors,
     /// The number of its keys.
     pub keys: u64,
 }
 
 impl ServerReport {
-    /// Reads the reply to INFO. `None` if it does not name a history.
+    /// Parses the reply to INFO. `None` if it has no replication ID.
     #[must_use]
     pub fn read(info: &[u8]) -> Option<Self> {
         let (mut run_id, mut is_primary, mut keys) = (Vec::new(), false, 0);
@@ -71,7 +71,7 @@ impl ServerReport {
     }
 }
 
-/// The most earlier histories that a server remembers.
+/// The maximum number of earlier replication IDs that a server remembers.
 const ANCESTORS_MAX: usize = 8;
 
 /// The earlier replication IDs of a dataset, each with the offset up to which the dataset has its changes. A primary
@@ -99,7 +99,7 @@ impl Ancestors {
         self.0.iter().flatten().map(|(id, _)| *id)
     }
 
-    /// Reads what [`fmt::Display`] writes.
+    /// Parses the text `id:offset,id:offset` that [`fmt::Display`] writes.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
         let mut known = Self::default();
@@ -113,7 +113,7 @@ impl Ancestors {
         known
     }
 
-    /// Whether there are none.
+    /// Whether no earlier replication ID is known.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0[ANCESTORS_MAX - 1].is_none()
@@ -139,46 +139,48 @@ impl fmt::Display for Ancestors {
 /// How much of its own data a replica may lose when it syncs with its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sacrifice {
-    /// Nothing. It follows the same server as before, or the one that its configuration names.
+    /// No data may be lost. The primary is the same server as before, or the one in the configuration.
     #[default]
     Nothing,
-    /// The last few writes. Sentinel has chosen this primary, and the previous one may have been slightly ahead.
+    /// The last few writes may be lost. Sentinel has chosen this primary, and the previous one may have been ahead.
     LastWrites,
-    /// Everything. An operator has asked for that, or the nodes of the cluster have agreed on it.
+    /// All data may be lost. An operator has asked for this primary, or the nodes of the cluster have agreed on it.
     Everything,
 }
 
 /// Describes the data that a server would discard if it followed another server.
 #[derive(Clone, Debug)]
 pub struct Holdings {
-    /// The `run_id` of the primary that this server followed last. Keys missing on that process were deleted by
-    /// commands, not lost.
+    /// The `run_id` of the primary that this server followed last. If that same process lacks keys, commands have
+    /// deleted them: they were not lost.
     pub source: Option<Vec<u8>>,
     /// The replication ID of the data, and the offset after their last change. `None` if unknown: the data come from
     /// a log, or the server has never had a replica.
     pub place: Option<(ReplicationId, u64)>,
-    /// Their earlier histories.
+    /// The earlier replication IDs of the data.
     pub ancestors: Ancestors,
     /// Keys that have not expired.
     pub keys: u64,
-    /// If the histories do not decide, the other server must have at least this percentage of `keys`.
+    /// If the replication IDs do not show who has more data, the other server must have at least this percentage of
+    /// `keys`.
     pub keys_min_percent: u64,
-    /// Whether clients got replies to writes only after replicas had them. Then no write may be lost, so a server
-    /// with an unknown history is refused.
+    /// Whether writes were confirmed to clients only after replicas had them. Then no write may be lost, so a
+    /// primary with an unknown replication history is refused.
     pub are_acknowledged: bool,
 }
 
-/// Why a replica does not follow a server.
+/// Why a replica refuses to sync with a primary: it would lose data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Objection {
-    /// What the other server lacks, for the log.
+    /// Which data the other server lacks, as text for the server's log.
     pub reason: String,
-    /// Whether the other server would lose nothing if it took over the data of the replica.
+    /// Whether the replica can offer its data to the other server, because that server would lose nothing by taking
+    /// them.
     pub is_offer: bool,
 }
 
 impl Holdings {
-    /// The earlier histories of the data of `other`, as far as this server knows them.
+    /// The earlier replication IDs of `other`'s data: those that it reports, completed by what this server knows.
     #[must_use]
     pub fn ancestors_of(&self, other: &ServerReport) -> Ancestors {
         let mut known = other.ancestors;
@@ -195,7 +197,8 @@ impl Holdings {
         known
     }
 
-    /// How many keys another server needs to replace this dataset, if the histories do not decide.
+    /// The minimum number of keys that a primary must have to replace this dataset, if the replication IDs prove
+    /// nothing.
     #[must_use]
     pub const fn keys_min(&self) -> u64 {
         self.keys
@@ -203,8 +206,8 @@ impl Holdings {
             .div_ceil(100)
     }
 
-    /// The history of `other`, for comparison. Its previous ID is left out if the history begins with unknown data
-    /// and shares no ID with this server's: then that ID proves nothing.
+    /// The replication IDs of `other` to compare with this server's. Omits its previous ID, which proves nothing, if
+    /// its data have an unknown origin and none of its earlier IDs is one of this server's.
     fn comparable_history(&self, other: &ServerReport) -> History {
         let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
         let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);

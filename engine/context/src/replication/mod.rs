@@ -51,8 +51,7 @@ pub struct StreamPosition {
     pub offset: u64,
     /// The selected database at this offset.
     pub db: DbIndex,
-    /// The earlier streams that this stream continues. A replica that was disconnected for long knows only their
-    /// IDs.
+    /// The earlier replication IDs of this stream. A replica that was disconnected for long knows only one of these.
     pub ancestors: Ancestors,
 }
 
@@ -75,7 +74,7 @@ pub enum ReplicationRestriction {
     Fenced,
     /// Writes are refused: the process was suspended and may have been replaced as primary.
     Stalled,
-    /// Commands that use the dataset are refused: this primary has lost data that another server has.
+    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
     BehindReplica,
 }
 
@@ -84,15 +83,15 @@ pub enum ReplicationRestriction {
 pub struct Stall {
     /// When the process resumed.
     pub since: Micros,
-    /// The offset that replicas were asked to acknowledge after the stall. `None` until the end of the turn that
-    /// noticed it.
+    /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
+    /// of the turn that noticed the stall.
     pub offset: Option<u64>,
 }
 
 /// A fence that Sentinel sets before a failover. While it is active, this server refuses writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fence {
-    /// The newest epoch that this server has promised to follow.
+    /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
     pub epoch: u64,
     /// Whether the failover of that epoch is in progress.
     pub is_active: bool,
@@ -116,7 +115,7 @@ pub struct ResyncCounts {
 pub struct Replication {
     /// The replication ID of the stream.
     pub history: History,
-    /// Earlier histories of the data.
+    /// The earlier replication IDs of the dataset.
     pub ancestors: Ancestors,
     /// The last part of the stream.
     pub backlog: Backlog,
@@ -129,8 +128,8 @@ pub struct Replication {
     pub replicas: Replicas,
     /// The selected database at the end of the stream.
     pub db: DbIndex,
-    /// The offset after the last change of the data; PINGs may follow. A primary does not update it. `None` if the
-    /// position of the data in the stream is unknown.
+    /// On a replica: the offset after the last change of the data, not counting later PINGs. A primary does not
+    /// update it. `None` if the position of the data in the stream is unknown.
     pub last_change: Option<u64>,
     /// The primary of this server. `None` if this server is a primary.
     pub primary: Option<Box<Primary>>,
@@ -138,7 +137,7 @@ pub struct Replication {
     pub handover: Option<Handover>,
     /// A shutdown that waits for the replicas.
     pub pending_shutdown: Option<PendingShutdown>,
-    /// The end of the stream while writes are paused for a handover. Replicas must reach this offset.
+    /// The end of the stream while writes are paused for a failover or a shutdown. Replicas must reach this offset.
     pub sealed_offset: Option<u64>,
     /// The fence that Sentinel has set.
     pub fence: Fence,
@@ -147,9 +146,10 @@ pub struct Replication {
     pub stalled: Option<Stall>,
     /// Set after a restart, until it is known whether other servers have data that this one has lost.
     pub restart_check: Option<RestartCheck>,
-    /// This primary has loaded every write that it has ever acknowledged to a client.
+    /// Whether this primary has loaded, at its start, every write that it had acknowledged to a client.
     pub is_complete: bool,
-    /// This primary may lack changes that are in the log between the servers. The link must first compare the two.
+    /// Whether this primary may lack changes that are in the log shared between the servers. The replication link
+    /// must then first compare that log with the dataset.
     pub must_compare: bool,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this turn.
     pub replica_only: Vec<u8>,
@@ -161,13 +161,13 @@ pub struct Replication {
     pub available_memory: u64,
     /// Counts of resyncs, for INFO.
     pub resyncs: ResyncCounts,
-    /// Further ways by which changes travel to other servers, beside the stream to replicas.
+    /// Replication links other than the stream to replicas, such as a log shared between the servers.
     pub added_links: Vec<Box<dyn ReplicationLink>>,
     /// While slots move to other nodes: the changes that `executor::cluster::moves` has not read yet.
     pub slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     ack_policy: Box<dyn AckPolicy>,
-    /// Whether the policy makes replies wait for replicas.
+    /// Whether `ack_policy` makes replies wait for the acknowledgements of replicas.
     policy_waits: bool,
     copies: u32,
     restriction: ReplicationRestriction,
@@ -176,7 +176,7 @@ pub struct Replication {
     log_to_stream_offset: u64,
 }
 
-/// The stream that replicas follow. Its bytes go to the backlog, from which each replica is served.
+/// The replication stream as a link: changes are appended to the backlog, from which each replica is served.
 impl ReplicationLink for Replication {
     fn name(&self) -> &'static str {
         "psync"
@@ -300,7 +300,7 @@ impl Replication {
         check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
     }
 
-    /// Whether this primary refuses commands, so that a server with more data is promoted instead.
+    /// Whether this restarted primary refuses commands, so that a replica with more data is promoted in its place.
     #[must_use]
     pub fn gives_way(&self) -> bool {
         let check = self.restart_check.as_ref();
@@ -344,7 +344,7 @@ impl Replication {
         self.policy_waits && self.primary.is_none()
     }
 
-    /// Whether replies wait for acknowledgements of replicas whenever this server is a primary.
+    /// Whether replies would wait for acknowledgements of replicas if this server were a primary.
     #[must_use]
     #[inline]
     pub const fn would_wait_for_acks(&self) -> bool {
@@ -460,8 +460,8 @@ impl Replication {
     pub fn acknowledge(&mut self, conn: ConnId, now: Micros, offset: u64, durable: Option<u64>) {
         let waits = self.waits_for_acks();
         if let Some(row) = self.replicas.get_mut(conn) {
-            // A replica cannot have more than it was sent. Else an acknowledgement before the full resync
-            // would release writes that the replica does not have.
+            // Cap the offset at what the replica was sent. Otherwise an ACK before the full resync would release the
+            // replies to writes that the replica does not have.
             let sent = row.sent_offset;
             row.last_heard = now;
             row.acked_offset = row.acked_offset.max(offset.min(sent));
@@ -471,7 +471,7 @@ impl Replication {
             if row.stage == Stage::Loading {
                 row.stage = Stage::Online;
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
-                // The replica sent this before it received the latest changes: ask it again.
+                // This first ACK predates the changes made during the sync, so request another one.
                 self.wants_acks |= waits;
             }
             if row.stage == Stage::Online && !conn.is_link() {
@@ -509,8 +509,8 @@ impl Replication {
         })
     }
 
-    /// The end of the stream, if the replica `conn` was sent all of it. Otherwise `None`, because what it was sent
-    /// may end in the middle of a change.
+    /// The end of the stream, if the replica `conn` has been sent everything up to there. Otherwise `None`, because
+    /// its output may stop in the middle of a change.
     #[must_use]
     pub fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
         let (offset, db) = (self.backlog.end(), self.db);
@@ -527,8 +527,7 @@ impl Replication {
         u64::try_from(there).unwrap_or(0)
     }
 
-    /// Aligns the offsets: the next recorded change, at offset `end`, continues the end of the
-    /// stream.
+    /// Maps `end`, the offset of the next recorded change, to the current end of the replication stream.
     pub fn align(&mut self, end: u64) {
         self.log_to_stream_offset = self.backlog.end().wrapping_sub(end);
     }
@@ -575,7 +574,8 @@ impl Replication {
         self.no_replicas_since = None;
     }
 
-    /// Replies to changes recorded before this offset need not wait for replicas any longer.
+    /// The offset of the recorded changes up to which enough replicas have acknowledged, so that replies may be
+    /// sent.
     #[must_use]
     pub fn released(&self) -> u64 {
         if self.primary.is_some() {
@@ -585,7 +585,7 @@ impl Replication {
             u64::MAX => u64::MAX,
             offset => {
                 let there = offset.wrapping_sub(self.log_to_stream_offset);
-                // An offset before the first recorded change has wrapped around.
+                // The subtraction wraps around if the acknowledged offset lies before the first recorded change.
                 if there > u64::MAX / 2 { 0 } else { there }
             }
         }
@@ -602,7 +602,7 @@ impl Replication {
         wanted.unwrap_or_else(|| self.backlog_sizer.backlog_bytes(self.backlog.end(), memory))
     }
 
-    /// Removes from the backlog what no replica needs and the configured size does not cover.
+    /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.
     pub fn trim(&mut self, config: &Config) {
         let kept = self
             .backlog
@@ -612,8 +612,8 @@ impl Replication {
         self.backlog.forget(kept.min(needed));
     }
 
-    /// Asserts what must be true between two turns. `is_open` tells whether a connection stays open: the
-    /// offsets of other replicas do not matter any more.
+    /// Asserts what must be true between two turns. The offsets of a replica are checked only if `is_open` says that
+    /// its connection stays open.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -1,4 +1,4 @@
-//! A replica's state of its primary and of the connection to it.
+//! What a replica knows about its primary, and the state of the connection to it.
 
 use super::handover::Promotion;
 use super::handshake::Handshake;
@@ -25,7 +25,7 @@ pub struct Receiving {
     pub place: Option<(ReplicationId, u64)>,
 }
 
-/// The file for a snapshot that replaces the dataset when it is complete.
+/// The temporary file for a snapshot from the primary. It is loaded once it is complete.
 #[derive(Debug)]
 pub struct ReceivedFile {
     /// The file.
@@ -92,7 +92,7 @@ const RETRY: Micros = Micros::from_secs(1);
 /// Why the connection to the primary has ended. The kind decides when the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The connection was lost, or a resync has failed. The next one may succeed.
+    /// The connection was lost, or a resync has failed. The next attempt may succeed.
     Transient,
     /// The primary has data or commands that this version does not support. That rarely changes soon, and each
     /// attempt costs the primary a snapshot.
@@ -121,7 +121,7 @@ pub struct SyncFailures {
 }
 
 impl SyncFailures {
-    /// Notes a failure. Returns the time until the next attempt, and whether the error is a new one.
+    /// Notes a failure. Returns the time until the next attempt, and whether the error differs from the last one.
     fn note(&mut self, kind: FailureKind, error: &str) -> (Micros, bool) {
         self.last_wait = Micros(RETRY.0 << self.count.min(kind.doublings_max()));
         self.count = self.count.saturating_add(1);
@@ -137,15 +137,15 @@ impl SyncFailures {
     }
 }
 
-/// This server has lost data, and is fetching them from one of its own replicas. Afterwards it becomes the primary
-/// again.
+/// The state of a primary that has lost data and temporarily replicates from one of its own replicas to get them
+/// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loan {
     /// The replication ID of the data.
     pub id: ReplicationId,
     /// The offset at which this server has all the lost data back.
     pub offset: u64,
-    /// When it has asked for them.
+    /// When this server asked the replica for the data.
     pub since: Micros,
 }
 
@@ -169,8 +169,8 @@ pub struct Primary {
     /// The changes after this replica's offset cannot be executed here, so the next attempt asks for a
     /// snapshot.
     pub needs_snapshot: bool,
-    /// Whether the dataset comes from this primary, since it was configured: the replica still has every
-    /// write that it acknowledged.
+    /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
+    /// every write that it has acknowledged.
     pub was_online: bool,
     /// In a cluster: when this replica last heard from its previous primary. Set only while it still has the data of
     /// that primary.
@@ -187,13 +187,13 @@ pub struct Primary {
     pub sacrifice: Sacrifice,
     /// The `run_id` of the primary process that this replica followed last.
     pub run_id: Option<Vec<u8>>,
-    /// Earlier histories of the data of the primary.
+    /// The earlier replication IDs of the primary's data.
     pub ancestors: Ancestors,
     /// Why this replica keeps its data and does not follow the primary.
     pub objection: Option<Objection>,
     /// A snapshot with fewer keys than this does not replace the data of this server.
     pub keys_min: u64,
-    /// Set if the primary is one of this server's own replicas, which gives back what this server has lost.
+    /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
     pub loan: Option<Loan>,
 }
 
@@ -225,7 +225,8 @@ impl Primary {
         }
     }
 
-    /// Whether the primary would lose nothing if it took over the data of this replica.
+    /// Whether this replica refuses to sync and can offer its data instead, because the primary would lose nothing
+    /// by taking them.
     #[must_use]
     pub fn needs_data(&self) -> bool {
         let objection = self.objection.as_ref();
@@ -259,7 +260,7 @@ impl Primary {
         self.port == port && (self.host.as_bytes()).eq_ignore_ascii_case(host.as_bytes())
     }
 
-    /// Whether the primary's address is that of `peer`, with `port` as its port.
+    /// Whether the primary has the IP address of `peer` and listens on `port`.
     #[must_use]
     pub fn is_served_by(&self, peer: &Endpoint, port: u16) -> bool {
         match (&self.peer, peer) {
@@ -281,15 +282,15 @@ impl Primary {
         std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
     }
 
-    /// Notes why the connection has ended, before [`Self::disconnect`]. Returns the time until the next
-    /// attempt, and whether the error is a new one.
+    /// Notes why the connection has ended; call it before [`Self::disconnect`]. Returns the time until the next
+    /// attempt, and whether the error differs from the last one.
     pub fn note_failure(&mut self, now: Micros, kind: FailureKind, error: &str) -> (Micros, bool) {
         debug_assert!(
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
         if self.is_online() {
-            // Reset the backoff if the replica stayed online for at least as long as its last wait.
+            // Reset the backoff if the replica stayed online for at least as long as the last backoff delay.
             if now.minus(self.online_since) >= self.failures.last_wait {
                 self.failures = SyncFailures::default();
             }
@@ -303,7 +304,7 @@ impl Primary {
         (RETRY, self.failures.note_error(error))
     }
 
-    /// Whether a connection or an attempt has failed since the replica was last online for a while.
+    /// Whether a connection or an attempt to connect has failed since the backoff was last reset.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         !self.failures.last_error.is_empty()

@@ -57,14 +57,14 @@ impl Stream {
         self.pending.len()
     }
 
-    /// Whether bytes were received since the last call of [`Self::pass_on`], or a change was postponed.
+    /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed.
     #[must_use]
     pub const fn has_news(&self) -> bool {
         self.has_news || self.postponed.is_some()
     }
 
-    /// Appends the executed bytes to `backlog`: those before offset `until`. The first pending byte is the
-    /// next one of the backlog.
+    /// Moves the executed bytes, those before offset `until`, to `backlog`. The backlog must end where the pending
+    /// bytes begin.
     pub fn pass_on(&mut self, until: u64, backlog: &mut Backlog) {
         self.has_news = false;
         let executed = until.saturating_sub(backlog.end());

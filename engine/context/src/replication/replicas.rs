@@ -17,9 +17,9 @@ pub enum Stage {
     SyncRequested,
     /// The replica needs a full resync. The snapshot has not begun.
     WaitingForSnapshot(SyncCommand),
-    /// The child with this number is writing its snapshot to a file.
+    /// The replica waits while the background save with this number writes the snapshot to a file.
     WaitingForFile(u64),
-    /// The child with this number is streaming the snapshot to it.
+    /// The background save with this number streams the snapshot to the replica (diskless sync).
     ReceivingSnapshot(u64),
     /// The snapshot is being sent from a file.
     ReceivingFile(FileTransfer),
@@ -67,8 +67,8 @@ pub struct FileTransfer {
 }
 
 impl Stage {
-    /// The name in INFO, as Redis has it: only copies from a file are `send_bulk`, and a replica counts as
-    /// online when it has received the snapshot. `None` before the replica has requested a sync.
+    /// The replica's `state` in INFO. As in Redis, only a transfer from a file is `send_bulk`, and a replica is
+    /// `online` once it has received the snapshot. `None` before the replica has requested a sync.
     #[must_use]
     pub const fn word(self) -> Option<&'static str> {
         match self {
@@ -122,7 +122,7 @@ pub struct Replica {
     pub wants_snapshot_only: bool,
     /// What the replica wants in the snapshot.
     pub parts: SnapshotParts,
-    /// Everything before this offset was given to its connection.
+    /// The stream up to this offset has been written to the output of the replica's connection.
     pub sent_offset: u64,
     /// This many bytes before `sent_offset` still wait in the buffers of its connection.
     pub unsent_bytes: u64,
@@ -209,13 +209,13 @@ impl Replicas {
         self.rows.iter_mut().find(|row| row.conn == conn)
     }
 
-    /// The replicas that have requested a sync, except for links, which ask for changes like a replica but are not
+    /// The replicas that have requested a sync, without the replication links, which have rows here but are not
     /// servers.
     pub fn servers(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|row| !row.conn.is_link())
     }
 
-    /// All that have requested a sync.
+    /// All replicas and replication links that have requested a sync.
     pub fn iter(&self) -> impl Iterator<Item = &Replica> {
         let is_replica = |row: &&Replica| row.stage != Stage::Handshaking;
         self.rows.iter().filter(is_replica)
@@ -233,7 +233,7 @@ impl Replicas {
         self.servers().count()
     }
 
-    /// Whether there is no row at all, not even one in the handshake.
+    /// Whether there is no replica at all, not even one in the handshake.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -256,7 +256,7 @@ impl Replicas {
         self.servers().filter(has).count()
     }
 
-    /// Asserts that the offsets of each replica are possible with this backlog.
+    /// Asserts that the offsets of each replica are consistent with the range of `backlog`.
     pub(super) fn check(&self, backlog: &Backlog, is_open: &dyn Fn(ConnId) -> bool) {
         for (index, row) in self.rows.iter().enumerate() {
             let conn = row.conn;
@@ -293,8 +293,8 @@ impl Replicas {
         }
     }
 
-    /// The backlog must keep everything after this offset for the slowest replica. This includes bytes still in a
-    /// connection's buffers: they share the backlog's memory, so they count once, and not as data.
+    /// The oldest offset that the backlog must keep for a replica. Bytes that still wait in a connection's output
+    /// count as needed: they share the backlog's memory, and would otherwise be counted as data.
     #[must_use]
     pub fn oldest_needed_offset(&self) -> Option<u64> {
         let needed = self.iter().filter_map(|row| {

@@ -1,14 +1,14 @@
 //! After a restart, a primary checks whether its former replicas have data that it has lost.
 //!
-//! Shape: the check begins at startup, and ends when enough replicas have connected, or after some seconds.
-//! Meanwhile a server that has such data offers them ([`RestartCheck::add_offer`]). Later offers are refused,
-//! because this server may have new data of its own by then.
+//! Shape: the check begins at startup, and ends when enough replicas have connected, or after some seconds. During
+//! the check, a replica that has such data offers them ([`RestartCheck::add_offer`]). Later offers are refused,
+//! because this server may have accepted new writes by then.
 
 use super::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_config::Text;
 
-/// The number of offers that are kept.
+/// The maximum number of offers kept from replicas that have data which this server has lost.
 const OFFERS_MAX: usize = 64;
 
 /// Another server's report that it has data which this server has lost.
@@ -24,7 +24,7 @@ pub struct Offer {
     pub port: u16,
 }
 
-/// The check of a restarted primary.
+/// The state of a restarted primary while it checks whether its replicas have data that it has lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestartCheck {
     /// When it began.
@@ -34,7 +34,7 @@ pub struct RestartCheck {
     /// Whether writes wait until the check is over. A server that started empty accepts writes, because it cannot
     /// know whether it ever had data.
     pub holds_writes: bool,
-    /// Since when this server refuses commands, so that another one becomes the primary.
+    /// Since when this server has refused commands, so that a replica with more data is promoted in its place.
     pub gives_way_since: Option<Micros>,
     offers: Vec<Offer>,
     first_offer_at: Option<Micros>,
@@ -70,14 +70,14 @@ impl RestartCheck {
         self.offers.len()
     }
 
-    /// Whether the server at `host` has made an offer.
+    /// Whether the server at `host` has reported that it has data which this server has lost.
     #[must_use]
     pub fn has_offer_of(&self, host: &str) -> bool {
         let mut offers = self.offers.iter();
         offers.any(|offer| offer.host.as_bytes() == host.as_bytes())
     }
 
-    /// When the first one has said so.
+    /// When another server first reported that it has data which this server has lost.
     #[must_use]
     pub const fn first_offer_at(&self) -> Option<Micros> {
         self.first_offer_at

@@ -52,7 +52,7 @@ pub struct SnapshotReceiver {
     ends: SnapshotEnd,
     /// Number of bytes received.
     pub received: u64,
-    /// The last bytes, which are held back.
+    /// The last bytes received. They are held back, because they may be the checksum or the end marker.
     tail: Vec<u8>,
     checksum: Crc64,
 }
@@ -78,7 +78,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Removes the snapshot's part from `bytes`, and passes it to `write` without the end marker.
+    /// Consumes the bytes at the start of `bytes` that belong to the snapshot, and passes them to `write` without
+    /// the end marker.
     ///
     /// # Errors
     /// Those of `write`.
@@ -130,8 +131,8 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Writes the first `old` bytes of the tail and the first `new` of `bytes`. The rest of `bytes` is
-    /// added to the tail.
+    /// Passes the first `old` bytes of `tail` and the first `new` bytes of `bytes` to `write`. Appends the rest of
+    /// `bytes` to `tail`.
     fn keep<E>(
         &mut self,
         old: usize,

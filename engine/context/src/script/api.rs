@@ -20,21 +20,23 @@ const REPL_AOF: i64 = 1;
 /// The bit of `redis.set_repl` for the replicas.
 const REPL_REPLICA: i64 = 2;
 
-/// Up to this depth of nested calls, a script is safely below Lua's limit of 200 C calls and needs no test.
+/// Below this stack depth, a script is far from Lua's limit of 200 nested C calls, so the remaining depth is not
+/// tested.
 const SHALLOW_LEVELS: usize = 100;
-/// How many more nested calls Lua must still allow before the memory limit is turned off.
+/// The memory limit is turned off for a Rust callback only if Lua still allows this many more nested calls.
 const SPARE_LEVELS: usize = 10;
 
 /// The state that the callbacks of one VM share.
 pub(super) struct Api<'a> {
     link: &'a EngineLink<'a>,
     pub(super) fields: FieldNames,
-    /// Set when an error has ended the script: whether the error statistics already include it.
+    /// `Some` after an error has ended the script. The value says whether the error statistics already count that
+    /// error.
     pub(super) failure: Cell<Option<bool>>,
     random: Random,
     /// A table that tests the remaining call depth: reading its field `n` makes `n` nested calls.
     nest: Table,
-    /// More calls may be nested than the stack shows: a script has made a coroutine, or has called `load`.
+    /// The script has used a coroutine or `load`, so its calls may be nested deeper than the Lua stack shows.
     hides_calls: Cell<bool>,
     /// The settings of `cjson`.
     pub(super) json: Rc<Cell<JsonSettings>>,
@@ -64,7 +66,8 @@ impl<'a> Api<'a> {
         })
     }
 
-    /// Resets what earlier scripts have set.
+    /// Resets the state that an earlier script may have changed: protocol, `redis.set_repl`, `cjson` settings and
+    /// random seed.
     pub(super) fn begin(&self, link: &EngineLink<'_>, restarts_random: bool) {
         link.buffers.protocol.set(Protocol::Resp2);
         link.buffers.change_targets.set(ChangeTargets::ALL);
@@ -112,10 +115,10 @@ impl<'a> Api<'a> {
         Ok(())
     }
 
-    /// Turns the memory limit off for Rust code that a script has called.
+    /// Turns the Lua memory limit off before Rust code runs for a script.
     ///
-    /// A Lua error would skip the rest of that code, including its destructors. Without the limit, only a stack
-    /// overflow can still raise one, because any allocation may call a finalizer. So this returns an error if the
+    /// A Lua error would jump out of that code and skip its destructors. Without the limit, the only such error left
+    /// is a stack overflow, when an allocation runs a finalizer. To rule that out, this returns an error if the
     /// script is close to Lua's limit of nested calls.
     pub(super) fn remove_memory_limit(&self, lua: &Lua) -> mlua::Result<()> {
         if self.hides_calls.get() || lua.inspect_stack(SHALLOW_LEVELS, |_| ()).is_some() {
@@ -270,7 +273,8 @@ impl<'a> Api<'a> {
     }
 }
 
-/// Turns the error of a call into its result if the script has used `redis.pcall`.
+/// For `redis.pcall`, turns an error reply into an error table that the call returns. Otherwise returns `answer`
+/// unchanged.
 pub(super) fn settle(
     lua: &Lua,
     answer: mlua::Result<Value>,
@@ -354,7 +358,8 @@ fn sha1hex(lua: &Lua, args: &MultiValue) -> mlua::Result<Value> {
     Ok(Value::String(lua.create_string(text)?))
 }
 
-/// The part of the `redis` table that both scripts and loading libraries get: logging and the version.
+/// The entries of the `redis` table for logging and the version. Scripts get them, and so do libraries during
+/// FUNCTION LOAD.
 pub(super) fn log_and_version<'s, 'e>(
     lua: &Lua,
     scope: &'s Scope<'s, 'e>,
@@ -405,7 +410,7 @@ pub(super) fn redis<'s, 'e>(
     if environment == Environment::Scripts {
         let replicate = lua.create_function(|_, ()| Ok(true))?;
         table.raw_set("replicate_commands", replicate)?;
-        // The debugger replaces these functions, which do nothing without it.
+        // `redis.breakpoint` and `redis.debug` do nothing here. The debugger replaces them with working versions.
         let breakpoint = lua.create_function(|_, ()| Ok(false))?;
         table.raw_set("breakpoint", breakpoint)?;
         table.raw_set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)?;

@@ -1,4 +1,5 @@
-//! The script cache: sources, their SHA1 names, and the Lua VM with the compiled scripts. It also knows what runs.
+//! The script cache: sources, their SHA1 names, the Lua VM with the compiled scripts, and the state of the running
+//! script.
 
 use super::debugger::{Debugged, OpenLua};
 use super::exchange::{Resume, Yield};
@@ -45,7 +46,7 @@ pub struct Scripts {
     evaluated: usize,
     uses: u64,
     seed: u64,
-    /// The VM that runs them; created with the first script.
+    /// The Lua VM that runs the cached scripts; created with the first script.
     pub vm: Option<Box<LuaVm>>,
     /// The libraries of functions, which have a VM of their own.
     pub functions: Functions,
@@ -53,16 +54,16 @@ pub struct Scripts {
     pub next: Option<ScriptRun>,
     /// A script is running or suspended.
     pub is_running: bool,
-    /// Scripts may call DEBUG: DEBUG SET-DISABLE-DENY-SCRIPTS.
+    /// Whether scripts may call DEBUG. DEBUG SET-DISABLE-DENY-SCRIPTS sets this.
     pub may_call_debug: bool,
-    /// An unknown command that a script from the log or the primary has called. That script cannot have repeated its
-    /// original changes.
+    /// An unknown command that a script from the log or the primary has called. If set, replaying that script has
+    /// not reproduced its original changes.
     pub unknown_command: Option<Box<[u8]>>,
     /// The slow script that blocks the server, if any.
     pub busy: Option<BusyScript>,
     /// How many scripts of EVAL were evicted.
     pub evicted: u64,
-    /// Makes the VMs of the debugger. `None`: scripts cannot be debugged.
+    /// The function that opens a Lua state for SCRIPT DEBUG. `None` if scripts cannot be debugged.
     open_for_debugger: Option<OpenLua>,
 }
 
@@ -89,7 +90,7 @@ impl Scripts {
         }
     }
 
-    /// Sets how the VMs of the debugger are opened.
+    /// Sets the function that opens a Lua state for SCRIPT DEBUG.
     #[must_use]
     pub fn with_debugger(self, open: Option<OpenLua>) -> Self {
         Self {
@@ -305,7 +306,8 @@ impl Scripts {
         );
     }
 
-    /// Sets what to run next. Its words must be in the shared buffers of its VM.
+    /// Sets the script or function that the executor runs next. Its keys and arguments must be in the shared buffers
+    /// of its VM.
     pub fn set_next(&mut self, run: ScriptRun) {
         debug_assert!(
             self.next.is_none() && !self.is_running,
@@ -359,7 +361,7 @@ impl Scripts {
     pub fn forget_failed_vm(&mut self, callee: &Callee) {
         match callee {
             Callee::Script(_) => self.flush(),
-            // The libraries are a part of the dataset, so only their code is lost.
+            // Keep the sources of the libraries, which belong to the dataset. Only their compiled code is lost.
             Callee::Function(_) => self.functions.vm = None,
         }
     }

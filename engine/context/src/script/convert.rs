@@ -15,8 +15,8 @@ const VALUES_HELD_MAX: usize = 7900;
 const PAIR_VALUES: usize = 4;
 /// How many values the reply of a script may have.
 const REPLY_VALUES_MAX: usize = 1 << 25;
-/// A value that is nested too deeply counts as this many values. A table can contain itself several times, and
-/// would otherwise keep the server busy for minutes.
+/// A value that is nested too deeply counts as this many values toward `REPLY_VALUES_MAX`. Otherwise a table that
+/// contains itself several times would keep the server busy for minutes.
 const TOO_DEEP_VALUES: usize = 1 << 15;
 /// How long the reply of a script may be, in bytes. The last string may exceed it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -141,7 +141,7 @@ fn integer(text: &[u8]) -> i64 {
 pub(super) fn from_reply(lua: &Lua, fields: &FieldNames, bytes: &[u8]) -> mlua::Result<Value> {
     let mut wire = Wire { rest: bytes };
     let value = read(lua, fields, &mut wire)?;
-    // A script does not see pushes.
+    // Replies to a script never contain RESP3 push messages.
     debug_assert!(
         wire.rest.is_empty() || wire.rest.starts_with(b">"),
         "the script would not see the end of the reply: {}",
@@ -289,13 +289,14 @@ struct Writer<'a, 'r> {
     seen: Protocol,
     fields: &'a FieldNames,
     reply: &'a mut Reply<'r>,
-    /// How many more values may be written. A table that contains itself would never end.
+    /// How many more values may be written. Without this limit, a table that contains itself would be written
+    /// forever.
     left: usize,
     nested: NestedErrors,
 }
 
 impl Writer<'_, '_> {
-    /// Writes a value. `held` is how many values the conversion refers to already.
+    /// Writes a Lua value. `held` is the number of references to Lua values that the enclosing tables already hold.
     fn write(&mut self, value: &Value, held: usize) {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;

@@ -14,23 +14,24 @@ use std::cell::{Cell, RefCell};
 pub enum Yield {
     /// The VM is idle and waits for work.
     Ready,
-    /// Run the command in `words`, and write its reply to `reply`.
+    /// Asks the executor to run the command in the shared buffer `words`, and to write its reply to the buffer
+    /// `reply`.
     Call,
     /// The script has run a number of instructions or steps: the executor may suspend it here.
     Tick,
-    /// Write a line to the log.
+    /// Asks the executor to write a line to the server's log.
     Log {
         /// The level that the script has chosen.
         level: LogLevel,
         /// The line.
         line: String,
     },
-    /// The script that is debugged has stopped at a line, and `transcript` says where: wait for a command of the
-    /// client.
+    /// The debugged script has stopped at a line, and waits for a debugger command. The buffer `transcript` has the
+    /// output.
     Stopped,
     /// Check whether the user may run the command in `words`.
     AclCheck,
-    /// Return the time used, for `os.clock`.
+    /// Asks the executor for the time used, for `os.clock`.
     Clock,
     /// Whether the source was compiled; if not, the error is in `text`.
     Compiled(bool),
@@ -41,14 +42,14 @@ pub enum Yield {
 /// How a script has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptOutcome {
-    /// The reply of the script is in `result`.
+    /// The script has returned a reply, which is in the shared buffer `result`.
     Replied,
-    /// The reply of the script is in `result` and is an error.
+    /// The script has returned an error reply, which is in the shared buffer `result`.
     RepliedError {
         /// Whether the error statistics already include the error, because a command failed with it.
         counted: bool,
     },
-    /// An error ended it; the error line is in `text`.
+    /// An uncaught error has ended the script. The message is in the shared buffer `text`.
     Failed {
         /// Whether the error statistics already include the error, because a command failed with it.
         counted: bool,
@@ -68,11 +69,11 @@ pub struct NestedErrors {
 /// What the executor resumes the VM with: the answer to a [`Yield`], or work for an idle VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resume {
-    /// The reply of the call is in `reply`.
+    /// The command that the script called has run. Its reply is in the shared buffer `reply`.
     Reply,
     /// Continue.
     Continue,
-    /// Continue, and yield the next tick soon: this one came late.
+    /// Continue, and yield more often: the script ran too long before the last `Yield::Tick`.
     Hurry,
     /// Whether the command is allowed; `None` if there is no such command.
     Permission(Option<bool>),
@@ -80,7 +81,7 @@ pub enum Resume {
     Clock(u64),
     /// End the script with an error that it cannot catch.
     Kill(KillReason),
-    /// Run the command for the debugger that is in `words`.
+    /// Run the debugger command that is in the shared buffer `words`.
     Command,
     /// Run to the end without the debugger, because its client has gone.
     Detach,
@@ -93,10 +94,10 @@ pub enum Resume {
     },
     /// Compile the library in `text` and run it, so that it registers its functions in `registered`.
     Load {
-        /// The number of the first function of the library; the others follow.
+        /// The id that the library's first function gets. Its other functions get the following ids.
         first_id: usize,
     },
-    /// Forget a script or a function.
+    /// Drop the compiled code of a script or a function.
     Forget {
         /// The position of the script in the cache, or the number of the function.
         id: usize,
@@ -111,7 +112,7 @@ pub enum Resume {
         may_keep_arguments: bool,
         /// The protocol of the client.
         protocol: Protocol,
-        /// Whether `math.random` begins anew, as it does for each script in Redis 6 and older.
+        /// Whether `math.random` is reset to its initial seed, as it is for each script in Redis 6 and older.
         restarts_random: bool,
     },
     /// End the VM.
@@ -126,7 +127,7 @@ pub enum KillReason {
     ByUser,
     /// The command `abort` of the debugger.
     Aborted,
-    /// The client of the debugger has sent something that is no command.
+    /// The client of the debugger has sent input that is not a valid request.
     BadInput,
 }
 
@@ -147,12 +148,12 @@ impl KillReason {
 pub struct Registration {
     /// The name of the function.
     pub name: Vec<u8>,
-    /// What the function does, for people.
+    /// The description that the library has given for the function.
     pub description: Option<Vec<u8>>,
     /// The flags of the function.
     pub flags: Declared,
-    /// The function uses variables of its library, and may store its tables of keys and arguments in them. So these
-    /// tables cannot be reused for the next call.
+    /// The function uses variables of its library, so it may keep references to its tables of keys and arguments. If
+    /// so, these tables must not be reused for the next call.
     pub may_keep_arguments: bool,
 }
 
@@ -192,7 +193,7 @@ const _: () = assert!(
     WORDS_BYTES_MAX <= u32::MAX as usize,
     "a position would not fit in a span"
 );
-/// Larger buffers are freed after use.
+/// A buffer up to this size is kept for reuse; a larger one is freed after use.
 const KEPT_BYTES: usize = 64 * 1024;
 
 impl Words {
@@ -258,7 +259,7 @@ pub struct SharedBuffers {
     pub reply: RefCell<ReplyBuf>,
     /// The reply of the script.
     pub result: RefCell<ReplyBuf>,
-    /// Errors inside `result`.
+    /// The errors nested inside the script's reply, such as elements of an array.
     pub nested: RefCell<NestedErrors>,
     /// The source to compile, or the error line after a failure.
     pub text: RefCell<Vec<u8>>,
@@ -274,7 +275,7 @@ pub struct SharedBuffers {
     pub memory: Cell<usize>,
     /// The executor has refused the last command that the script called. Only the debugger clears this.
     pub is_refused: Cell<bool>,
-    /// What the client of the debugger reads next.
+    /// The output of the debugger that has not been sent to the client yet.
     pub transcript: RefCell<Transcript>,
 }
 

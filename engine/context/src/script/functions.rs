@@ -1,9 +1,9 @@
-//! Libraries of functions: what FUNCTION manages and FCALL calls.
+//! Libraries of functions, which FUNCTION manages and FCALL calls.
 //!
-//! Shape: a library is Lua code that registers functions when it is loaded, in a VM of their own. The dataset keeps its
-//! source, so the log, snapshots and replicas need nothing else.
-//! Invariants: 1. a library that cannot be loaded changes nothing, and neither does a payload with one; 2. no two
-//! libraries have functions whose names differ only in case; 3. to load a source again registers the same functions.
+//! Shape: a library is Lua code that registers functions when it is loaded. All libraries share one VM; scripts have
+//! another. The log, snapshots and replicas get only the source.
+//! Invariants: 1. if a library fails to load, its FUNCTION LOAD or RESTORE changes nothing; 2. no two libraries have
+//! functions whose names differ only in case; 3. loading a source again registers the same functions.
 
 #[cfg(test)]
 mod tests;
@@ -17,11 +17,11 @@ use dovetail_seam::log_event::LogLevel;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How many ticks a library of a client may run while it is loaded: about half a second. The count is the same on
-/// every machine.
+/// How long the code of a library may run during FUNCTION LOAD, in ticks of the VM: about half a second. Unlike
+/// time, ticks are the same on every machine.
 const LOAD_TICKS_MAX: u64 = 5_000;
-/// The limit for a library that was loaded before, perhaps by another server with another limit. A damaged file must
-/// not stop the server forever.
+/// The limit in ticks for loading a library from a snapshot, the log or the primary. It is high because another
+/// server may have allowed more; it exists so that a damaged file cannot hang the server.
 const REPLAY_TICKS_MAX: u64 = 1_000_000;
 
 /// A function of a library.
@@ -31,7 +31,7 @@ pub struct Function {
     pub(super) id: usize,
     /// The name of the function, as the library has written it. FCALL ignores case.
     pub name: Bytes,
-    /// What the function does, for people.
+    /// The description that the library has given for the function.
     pub description: Option<Bytes>,
     /// The flags of the function.
     pub flags: Declared,
@@ -46,7 +46,7 @@ pub struct Function {
 pub struct Library {
     /// The name of the library.
     pub name: Bytes,
-    /// The source of the library, with the first line.
+    /// The source of the library, including its `#!lua` line.
     pub source: Bytes,
     /// The functions of the library, in the order of their numbers.
     pub functions: Vec<Rc<Function>>,
@@ -55,15 +55,15 @@ pub struct Library {
 /// What happens to the existing libraries when others are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePolicy {
-    /// The existing libraries stay. A new one may not have the name of one of them.
+    /// APPEND: the existing libraries stay, and a new library with the name of an existing one is an error.
     Append,
     /// A new library replaces the existing one with its name.
     Replace,
-    /// All are removed.
+    /// FLUSH: all existing libraries are removed.
     Flush,
 }
 
-/// The circumstances under which the server loads a library.
+/// The context for loading a library: where it comes from, and where its log lines go.
 pub struct Loader<'l> {
     /// The library comes from a snapshot, the log or the primary, so another server has loaded it before.
     pub is_replay: bool,
@@ -79,7 +79,7 @@ impl std::fmt::Debug for Loader<'_> {
     }
 }
 
-/// The error line.
+/// The result of loading a library. The error is the text of the error reply.
 type LoadResult<T> = Result<T, Vec<u8>>;
 
 /// The error line when there is no VM.
@@ -88,19 +88,20 @@ const NO_VM: &[u8] = b"ERR not enough memory for a Lua VM";
 /// The functions of a server.
 #[derive(Debug)]
 pub struct Functions {
-    /// Sorted, so that equal servers list and save them in the same order.
+    /// The libraries by name. They are sorted, so that all servers list and save them in the same order.
     libraries: BTreeMap<Bytes, Library>,
     /// The functions by their names in lower case.
     by_name: Map<Box<[u8]>, Rc<Function>>,
-    /// The number of the next function.
+    /// The id that the next registered function gets.
     next_id: usize,
     seed: u64,
-    /// The VM that has their code; created with the first library. While a function runs, the executor has it.
+    /// The VM with the code of all libraries; created with the first library. The executor takes it while a function
+    /// runs.
     pub(super) vm: Option<Box<LuaVm>>,
 }
 
 impl Functions {
-    /// No functions; `seed` is for the hash table.
+    /// Creates an empty set of libraries; `seed` is for the hash table.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -117,7 +118,7 @@ impl Functions {
         self.libraries.values()
     }
 
-    /// An empty set of libraries that can replace this one.
+    /// Creates an empty set of libraries with the same hash seed, to replace this set.
     #[must_use]
     pub fn successor(&self) -> Self {
         Self::new(self.seed)
@@ -204,7 +205,8 @@ impl Functions {
         self.add(libraries, policy)
     }
 
-    /// Adds libraries whose code is in the VM, if their names are free.
+    /// Adds libraries that are already compiled in the VM. If their names conflict under `policy`, discards them
+    /// instead.
     fn add(
         &mut self,
         libraries: BTreeMap<Bytes, Library>,
@@ -294,7 +296,7 @@ impl Functions {
         }
     }
 
-    /// Runs the code of a library after its first line, and returns the library with the functions that it has
+    /// Runs the code of a library, without its `#!lua` line. Returns the library with the functions that it has
     /// registered.
     fn run(
         &mut self,
@@ -339,7 +341,7 @@ impl Functions {
         let mut vm = Box::new(LuaVm::new(Environment::Functions).ok_or(NO_VM)?);
         let mut loader = Loader {
             is_replay: true,
-            // The library has logged its lines when it was loaded first.
+            // Discard the log lines: the library already logged them when it was first loaded.
             log: &mut |_, _| {},
         };
         for library in self.libraries.values() {

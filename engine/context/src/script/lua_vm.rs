@@ -28,7 +28,7 @@ use std::rc::Rc;
 const STACK_BYTES: usize = 16 << 20;
 /// The memory limit for all scripts together, in bytes.
 pub const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// The memory that a hook may use beyond what is in use.
+/// How many bytes a Lua function that a hook calls may allocate beyond the memory already in use.
 const SPARE_BYTES: usize = 1 << 20;
 
 /// Whether a VM runs scripts or functions. Scripts find their keys and arguments in global variables; functions get
@@ -111,13 +111,15 @@ impl Drop for LuaVm {
     }
 }
 
-/// Lets callbacks suspend the VM, and knows whether the script was killed.
+/// The VM's connection to the executor: callbacks use it to suspend the VM, and to check whether the script was
+/// killed.
 pub(super) struct EngineLink<'a> {
     yielder: &'a Yielder<Resume, Yield>,
     pub(super) buffers: &'a SharedBuffers,
     killed: Rc<Cell<bool>>,
     kill_reason: Cell<KillReason>,
-    /// How many instructions run between two ticks. `None` in the debugger, which has a hook of its own.
+    /// How many instructions run between two yields to the executor (ticks). `None` in the debugger, which has its
+    /// own hook.
     interval: Cell<Option<u32>>,
 }
 
@@ -146,12 +148,12 @@ impl EngineLink<'_> {
         self.killed.get()
     }
 
-    /// Lets Lua code run again. The caller must install a hook.
+    /// Clears the killed flag, so that Lua code can run again. The caller must reinstall a hook.
     pub(super) fn forget_kill(&self) {
         self.killed.set(false);
     }
 
-    /// Yields a tick, and decides when the next one comes.
+    /// Yields to the executor (a tick), and sets after how many instructions the next tick comes.
     fn tick(&self, lua: &Lua, is_slow: bool) -> mlua::Result<()> {
         if self.suspend(lua, Yield::Tick)? == Resume::Hurry || is_slow {
             return self.hurry(lua);
@@ -164,7 +166,7 @@ impl EngineLink<'_> {
         }
     }
 
-    /// The next instructions may be slow.
+    /// Makes the VM yield as often as possible, because the next instructions may be slow.
     pub(super) fn hurry(&self, lua: &Lua) -> mlua::Result<()> {
         match self.interval.get() {
             Some(_) => self.tick_every(lua, pace::INSTRUCTIONS_MIN),
@@ -177,7 +179,7 @@ impl EngineLink<'_> {
         install_hook(lua, &self.killed, instructions)
     }
 
-    /// Yields while no script runs.
+    /// Yields `step` to the executor while no script runs, and returns the executor's next request.
     fn wait_for_work(&self, step: Yield) -> Resume {
         self.yielder.suspend(step)
     }
@@ -205,8 +207,8 @@ fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<
     })
 }
 
-/// Calls a function in the Lua registry from a hook. The memory limit stays on, so that errors cannot skip the
-/// hook's code, but is set to leave spare memory for the call.
+/// Calls the function `name` of the Lua registry from a hook. The memory limit stays on, so that a Lua error cannot
+/// jump out of the hook, but it is set to leave some spare memory for the call.
 pub(super) fn call_from_hook(lua: &Lua, name: &str, args: impl IntoLuaMulti) -> mlua::Result<()> {
     lua.set_memory_limit(lua.used_memory() + SPARE_BYTES)?;
     let function = lua.named_registry_value::<Function>(name);
@@ -215,7 +217,7 @@ pub(super) fn call_from_hook(lua: &Lua, name: &str, args: impl IntoLuaMulti) -> 
     done
 }
 
-/// The global variables, before the prelude protects them.
+/// Creates the table of global variables for scripts. prelude.lua protects it afterwards.
 fn globals<'s, 'e>(
     lua: &Lua,
     scope: &'s Scope<'s, 'e>,
@@ -234,7 +236,8 @@ fn globals<'s, 'e>(
     Ok(globals)
 }
 
-/// The functions that the prelude uses, except for the one that waits for the next script.
+/// Creates the table of Rust functions that prelude.lua calls, except for the function that waits for the next
+/// script.
 fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     let note_failure = scope.create_function(move |lua, value: Value| {
@@ -330,8 +333,9 @@ fn run_vm(
     })
 }
 
-/// The next work for the loop of the prelude: the function, the tables of its keys and arguments, and whether it is
-/// a library to load. Without a function, the VM ends. Without tables, the previous ones were refilled.
+/// The next job for the loop in prelude.lua: the function, its tables of keys and arguments, and whether it is a
+/// library to load. No function means that the VM ends. No tables means that the previous tables were refilled and
+/// are reused.
 type NextScript = (Option<Function>, Option<Table>, Option<Table>, bool);
 
 /// Bytes in a form that mlua can push to Lua's stack; UTF-8 text is pushed without an extra copy.
@@ -347,11 +351,12 @@ pub(super) struct CompiledScripts {
     /// The scripts, by their position in the cache, or the functions, by their number; counted from 1. They are in
     /// a Lua table because Rust can hold only about 8000 references to Lua values at a time.
     functions: Table,
-    /// The number of the first function of the library that is being loaded.
+    /// While a library is being loaded: the id that its first function gets.
     loading: Cell<Option<usize>>,
     /// The tables KEYS and ARGV of the last script, with their lengths.
     tables: RefCell<Option<[(Table, usize); 2]>>,
-    /// Whether the next script can use these tables again: the last one did not change them.
+    /// Whether the tables KEYS and ARGV can be reused for the next script, because the last script did not change
+    /// them.
     reusable: Cell<bool>,
     running: Cell<bool>,
     protocol: Cell<dovetail_resp::Protocol>,
@@ -422,7 +427,8 @@ impl CompiledScripts {
         };
         drop(value);
         if lua.used_memory() > MEMORY_BYTES_MAX / 4 {
-            // The garbage collector only starts when memory has doubled, which may be beyond the limit.
+            // Collect garbage now: Lua's collector waits until memory use has doubled, which may exceed the memory
+            // limit.
             lua.gc_collect()?;
         }
         self.wait_for_run(lua, link, step, api)

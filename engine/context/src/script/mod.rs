@@ -45,10 +45,10 @@ pub struct BusyScript {
     pub has_written: bool,
     /// SCRIPT KILL was called; the script ends at the next opportunity.
     pub is_killed: bool,
-    /// A client debugs the script: the other clients wait until that is over.
+    /// The script runs in the debugger: other clients wait until the debugging session ends.
     pub is_debugged: bool,
-    /// The current time. Only TIME returns it, because a script may wait for the clock to advance. The script's
-    /// other commands see a frozen time.
+    /// The real current time, which only TIME returns, so that a script can wait for the clock to advance. The
+    /// script's other commands see a frozen time.
     pub now: Now,
     /// What FUNCTION STATS shows. `None` for a script.
     pub function: Option<BusyFunction>,
@@ -66,7 +66,7 @@ pub struct BusyFunction {
 }
 
 impl BusyScript {
-    /// The error for commands that must wait until the script has ended.
+    /// The BUSY error that other clients get while the script runs.
     #[must_use]
     pub const fn error(&self) -> &'static str {
         match self.function {
@@ -80,7 +80,7 @@ impl BusyScript {
     }
 }
 
-/// What a client has called.
+/// The script or function that a client has called.
 #[derive(Clone, Debug)]
 pub enum Callee {
     /// A script of the cache.
@@ -92,7 +92,7 @@ pub enum Callee {
 /// A script or a function that is ready to run. Its keys and arguments are in [`SharedBuffers::words`].
 #[derive(Clone, Debug)]
 pub struct ScriptRun {
-    /// What runs.
+    /// The script or function to run.
     pub callee: Callee,
     /// How many of the words are keys; the others are arguments.
     pub keys: usize,
@@ -111,7 +111,7 @@ impl ScriptRun {
     #[must_use]
     pub fn begin(&self, protocol: Protocol, restarts_random: bool) -> Resume {
         let (id, may_keep_arguments) = match &self.callee {
-            // A script has no variables that outlive it.
+            // An EVAL script cannot keep its KEYS and ARGV tables, because none of its variables outlives the call.
             Callee::Script(id) => (*id, false),
             Callee::Function(function) => (function.id, function.may_keep_arguments),
         };

@@ -1,28 +1,29 @@
 //! How often a script yields a [`Yield::Tick`](super::Yield::Tick), at which the server can answer other clients or
 //! kill it.
 //!
-//! Lua code yields after a number of instructions. An instruction that works on a long string takes long, so this
-//! number shrinks when the script gets such a string, and when the executor has waited long for a tick. Functions that
-//! are written in Rust count their own [`Steps`].
+//! Lua code yields after a certain number of instructions. Instructions on long strings are slow, so this number
+//! shrinks when the script gets a long string, or when a tick comes late. Library functions that are written in Rust
+//! count their own [`Steps`].
 
 use super::lua_vm::call_from_hook;
 use mlua::Lua;
 
-/// How many instructions run between two ticks at most.
+/// The maximum number of Lua instructions between two ticks (yields to the executor).
 pub(super) const INSTRUCTIONS_MAX: u32 = 10_000;
-/// How many instructions run between two ticks while they are slow. The number doubles with each tick that comes soon.
+/// The number of Lua instructions between two ticks while instructions are slow. It doubles after each tick that is
+/// on time.
 pub(super) const INSTRUCTIONS_MIN: u32 = 20;
-/// From this length on, a string makes instructions slow.
+/// A script that gets a string of at least this length yields more often, because instructions on it may be slow.
 pub(super) const LONG_BYTES: usize = 128 * 1024;
-/// Each new coroutine counts its instructions from zero, so there is also a tick after so many new ones.
+/// A script also yields after creating this many coroutines, because each new one counts its instructions from zero.
 pub(super) const COROUTINES: u32 = 32;
-/// How many steps a function makes between two ticks.
+/// How many steps a library function written in Rust makes between two ticks (yields to the executor).
 const STEPS: usize = 16 * 1024;
 /// The registry name of the function that yields a tick. Its argument says whether the next one must come soon.
 pub(super) const TICK: &str = "tick";
 
-/// The work of one call of a function. A step takes about as long as an instruction: a byte that is matched, read or
-/// written.
+/// Counts the work of one call of a Rust library function, so that it yields regularly. A step is one byte matched,
+/// read or written, and takes about as long as a Lua instruction.
 pub(super) struct Steps<'a> {
     lua: &'a Lua,
     next_tick: usize,

@@ -11,14 +11,14 @@ use std::fmt;
 const LEVELS_MAX: usize = 64;
 /// The chunk name of prelude.lua, whose functions are not part of the script.
 pub(super) const PRELUDE: &str = "=prelude";
-/// The chunk name of the function in prelude.lua that calls what a script has passed to `pcall`. In Redis a C
-/// function does that, so errors have no position there.
+/// The chunk name of the function in prelude.lua that calls the argument of `pcall`. In Redis that caller is a C
+/// function, so error messages must not show a position in this chunk.
 const PCALL: &str = "=(pcall)";
 
 /// An error that is raised in a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ScriptError {
-    /// A string; it begins with the position if there is one.
+    /// An error string. It begins with the position `name:line: ` if that is known.
     Text(Vec<u8>),
     /// An error reply; Lua sees a table with the line in `err`.
     Reply {
@@ -49,7 +49,7 @@ impl From<ScriptError> for mlua::Error {
     }
 }
 
-/// An error reply as `redis.call` raises it, not in the error statistics yet.
+/// Creates an error reply as `redis.call` raises it, marked as not yet counted in the error statistics.
 pub(super) fn reply(line: &str) -> mlua::Error {
     debug_assert!(
         line.starts_with("ERR "),
@@ -62,7 +62,7 @@ pub(super) fn reply(line: &str) -> mlua::Error {
     .into()
 }
 
-/// A message with the position of the calling function in front, as in errors of Lua's C functions.
+/// Creates an error from `message`, prefixed with the caller's position, as Lua's C functions do.
 pub(super) fn text(lua: &Lua, message: &str) -> mlua::Error {
     let mut line = place_of_caller(lua);
     line.push_str(message);
@@ -83,7 +83,7 @@ pub(super) fn bad_argument(
         None if place_of_caller(lua).is_empty() => "?".to_owned(),
         None => function.to_owned(),
     };
-    // The value before the colon of `text:rep(3)` is not counted.
+    // In a method call such as `text:rep(3)`, Lua does not count `text` when it numbers the arguments.
     let is_method = lua.inspect_stack(called, |debug| debug.names().name_what == Some("method"));
     let message = match (is_method == Some(true), position) {
         (true, ..=1) => format!("calling '{function}' on bad self ({complaint})"),
@@ -122,7 +122,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Whether a chunk belongs to the script, and not to the functions around it.
+/// Whether `chunk` names code of the user's script, and not of prelude.lua or other built-in code.
 fn is_of_script(chunk: &str) -> bool {
     chunk != PRELUDE && chunk != PCALL
 }
@@ -226,15 +226,16 @@ fn without_position<'a>(text: &'a [u8], chunk: &str) -> Option<&'a [u8]> {
     rest[digits..].strip_prefix(b": ")
 }
 
-/// The level of the stack that called the prelude, after the prelude has called a C function that failed.
+/// After a C function called by prelude.lua has failed: the stack level of the code that called prelude.lua.
 fn caller_of_prelude(lua: &Lua) -> Option<usize> {
     let is_c = |level: &usize| lua.inspect_stack(*level, |debug| debug.source().what == "C");
-    // Level 0 handles the error. The `xpcall` of the prelude may stand between it and the function that failed.
+    // Level 0 is the error handler. The failed C function is at level 1, or at level 2 if the prelude's `xpcall` is
+    // in between.
     let failed = (1..=2).find(|level| is_c(level) == Some(true))?;
     Some(failed + 2)
 }
 
-/// Whether the function at this level has ended with a call, and its position is lost.
+/// Whether the function at this stack level has made a tail call, so that Lua no longer knows its position.
 fn is_tail_call(lua: &Lua, level: usize) -> bool {
     let is_tail = lua.inspect_stack(level, |debug| debug.source().what == "tail");
     is_tail.unwrap_or(false)

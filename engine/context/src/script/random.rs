@@ -8,7 +8,7 @@ use std::cell::Cell;
 #[derive(Debug)]
 pub(super) struct Random {
     state: Cell<u64>,
-    /// The state before the script has called `math.randomseed`.
+    /// The state from before the script's `math.randomseed`. It is restored for the next script.
     shared: Cell<Option<u64>>,
 }
 

@@ -7,8 +7,8 @@ use super::raise;
 use super::shebang::{Declared, INVALID_NAME, is_valid_name};
 use mlua::{Function, Lua, MultiValue, Scope, Table, Value};
 
-/// The `redis` table of a library that is being loaded. It has no commands: a library must do the same wherever it
-/// is loaded.
+/// Creates the `redis` table for a library that is being loaded. It cannot call commands, because loading must have
+/// the same result on every server.
 pub(super) fn redis_while_loading<'s, 'e>(
     lua: &Lua,
     scope: &'s Scope<'s, 'e>,

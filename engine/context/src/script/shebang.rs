@@ -1,5 +1,4 @@
-//! Parses the first line of a script with its flags (`#!lua flags=no-writes,allow-stale`), and that of a library
-//! with its name (`#!lua name=mylib`).
+//! Parses the shebang line of a script (`#!lua flags=no-writes,allow-stale`) or of a library (`#!lua name=mylib`).
 
 use dovetail_resp::words;
 
@@ -98,7 +97,8 @@ pub(super) fn is_valid_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(is_allowed)
 }
 
-/// Parses the name of the library `source`. Also returns the length of the line, as [`read`] does.
+/// Parses the library name from the shebang line of `source`. Also returns the length of that line, as [`read`]
+/// does.
 ///
 /// # Errors
 /// The error line.

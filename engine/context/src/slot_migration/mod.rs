@@ -32,20 +32,20 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
 use std::collections::VecDeque;
 
-/// How long the target's permission to take over the slots is valid, counted from when it asked.
+/// How long FAILOVER-GRANTED permits the target to take over the slots, counted from its REQUEST-FAILOVER.
 pub const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
 
-/// What this node does in a job.
+/// Whether this node is the source or the target of a slot move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// It gives the slots away.
+    /// This node is the source: it gives the slots away.
     Export,
-    /// It gets them.
+    /// This node is the target: it receives the slots.
     Import,
 }
 
 impl Operation {
-    /// The name in the list of jobs.
+    /// The name of the operation in CLUSTER GETSLOTMIGRATIONS.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -55,26 +55,26 @@ impl Operation {
     }
 }
 
-/// How far a job has come.
+/// The progress of a slot move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The source must still be asked for the slots, or has not begun yet.
     Requested,
-    /// The connection is not ready.
+    /// The connection from the source to the target is being set up.
     Connecting,
-    /// Keys and their changes are on the way.
+    /// The source is sending the keys, and the changes of keys that it has sent.
     Copying,
     /// The target has all keys, and gets their changes.
     Following,
-    /// Writes to the slots are held back.
+    /// The source postpones writes to the slots.
     Paused,
-    /// The target may take over.
+    /// The source has permitted the target to take over the slots.
     Granted,
     /// The target owns the slots.
     Succeeded,
-    /// The slots stay where they were, because something went wrong.
+    /// The move has failed, and the source keeps the slots.
     Failed,
-    /// The slots stay where they were, because a client has asked for that.
+    /// A client has cancelled the move, and the source keeps the slots.
     Cancelled,
 }
 
@@ -85,7 +85,7 @@ impl Stage {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
 
-    /// The name that Valkey uses.
+    /// The name of the stage as Valkey reports it, which differs between source and target.
     #[must_use]
     pub const fn name(self, operation: Operation) -> &'static str {
         match (self, operation) {
@@ -112,25 +112,25 @@ impl Stage {
 pub struct Job {
     /// The id by which clients of this node refer to the job.
     pub id: NodeId,
-    /// The name that both nodes use.
+    /// The name by which the source and the target identify the move to each other.
     pub name: NodeId,
-    /// What this node does.
+    /// Whether this node exports or imports the slots.
     pub operation: Operation,
     /// The slots.
     pub slots: SlotSet,
-    /// The node that owns them.
+    /// The node that gives the slots away.
     pub source: NodeId,
-    /// The node that will own them.
+    /// The node that receives the slots.
     pub target: NodeId,
-    /// How far it has come.
+    /// The progress of the move.
     pub stage: Stage,
-    /// Why it has failed; else empty.
+    /// Why the move has failed; empty otherwise.
     pub message: String,
     /// When it was requested, in unix milliseconds.
     pub created_ms: u64,
-    /// When `stage` has changed.
+    /// When `stage` last changed, in unix milliseconds.
     pub updated_ms: u64,
-    /// When the other node was last heard of.
+    /// When this node last heard from the other node, in unix milliseconds.
     pub acked_ms: u64,
     /// The changes that the source has not sent yet, in bytes.
     pub unsent_bytes: u64,
@@ -171,12 +171,13 @@ impl Job {
         }
     }
 
-    /// Whether keys may have arrived here. They come only after the source has connected.
+    /// Whether this node may have received keys of this move: it imports, and the source has connected or the job is
+    /// inherited.
     const fn has_keys(&self) -> bool {
         matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
     }
 
-    /// Notes the next stage.
+    /// Sets the stage of the move, and the time of that change.
     pub fn enter(&mut self, stage: Stage, unix_ms: u64) {
         debug_assert!(!self.stage.is_over(), "a job ends only once");
         (self.stage, self.updated_ms) = (stage, unix_ms);
@@ -189,10 +190,10 @@ pub struct SlotMigrations {
     jobs: VecDeque<Job>,
     /// The number of jobs that have not ended.
     running: usize,
-    /// A command has added or ended jobs: the executor must look at them.
+    /// Whether jobs were added or ended since the executor last processed them.
     pub has_news: bool,
-    /// The replicas were told that this node is about to own a slot, but that did not happen. The open imports must
-    /// be announced to them again.
+    /// Whether the replicas were told that this node takes over a slot, but the takeover failed. The running imports
+    /// must then be announced to them again.
     pub has_misled_replicas: bool,
     /// For each slot, the state of the keys that moves have left on this node.
     pub slots: SlotTable,
@@ -217,7 +218,7 @@ impl SlotMigrations {
         self.jobs.iter().filter(|job| !job.stage.is_over())
     }
 
-    /// The same, to change them.
+    /// The jobs that have not ended, for modification.
     pub fn running_mut(&mut self) -> impl Iterator<Item = &mut Job> {
         self.jobs.iter_mut().filter(|job| !job.stage.is_over())
     }
@@ -233,7 +234,7 @@ impl SlotMigrations {
         self.jobs.iter().find(|job| job.name == name)
     }
 
-    /// Whether keys of other nodes are here. Their sources decide when they expire.
+    /// Whether this node holds keys of a running import. The source node decides when those keys expire.
     #[must_use]
     pub fn has_arriving_keys(&self) -> bool {
         let mut running = self.running();
@@ -247,7 +248,7 @@ impl SlotMigrations {
         running.find(|job| job.slots.iter().any(|slot| slots.has(slot)))
     }
 
-    /// Adds a job, and forgets the oldest ones that have ended if there are more than `most`.
+    /// Adds a job. Of the jobs that have ended, keeps only the latest `most`.
     pub fn add(&mut self, job: Job, most: u64) {
         debug_assert!(!job.stage.is_over(), "a new job has not ended");
         self.running += 1;
@@ -271,7 +272,8 @@ impl SlotMigrations {
         }
     }
 
-    /// Forgets what the former primary has said about arriving slots: this node has got all keys anew, in a full resync.
+    /// Ends the imports that this replica has inherited from its former primary, because a full resync has replaced
+    /// all keys.
     pub fn forget_inherited(&mut self, unix_ms: u64) {
         let copied = self.running().filter(|job| job.is_inherited);
         for name in copied.map(|job| job.name).collect::<Vec<_>>() {
@@ -281,9 +283,9 @@ impl SlotMigrations {
         self.has_news = true;
     }
 
-    /// Ends all imports because this node now follows another primary, which decides about the keys that have
-    /// arrived. The keys are kept: the former primary may have taken the slots over, so this node may have the only
-    /// copy if it is promoted first.
+    /// Ends all imports because this node now follows another primary. Keeps the imported keys until that primary
+    /// decides about them: the former primary may have taken the slots over, and then this node may have the only
+    /// copy.
     pub fn leave_imports(&mut self, unix_ms: u64) {
         let arriving = self.running().filter(|job| job.has_keys());
         let arriving: SlotSet = arriving.flat_map(|job| job.slots.iter()).collect();

@@ -12,8 +12,8 @@ pub enum SlotState {
     Settled,
     /// The keys belong to another node, and are being deleted.
     Emptying,
-    /// The keys were arriving at a former primary of this node. They stay until the owner of the slot shows that it has them,
-    /// because the former primary may have taken the slot over before it failed.
+    /// This node's former primary was importing the keys when it was replaced. It may have taken the slot over just
+    /// before, so the keys stay until the slot's owner shows that it has them.
     Orphaned,
     /// This node has taken the slot over, but `nodes.conf` does not say so yet.
     Adopted,
@@ -26,18 +26,18 @@ pub enum SlotEvent {
     Lost,
     /// The primary that received the keys was replaced during the move.
     Interrupted,
-    /// The owner of the slot has all keys: it has claimed the slot again, or begins to send the keys.
+    /// The slot's owner has shown that it has all keys: it has claimed the slot again, or begins to send the keys.
     Superseded,
     /// The source of a move has given the slot to this node.
     Granted,
     /// The saved view of the cluster gives the slot to this node or to its primary.
     Owned,
-    /// The keys of other nodes are gone.
+    /// The keys that this node stored for another node's slot have been deleted.
     Emptied,
 }
 
 impl SlotState {
-    /// All transitions.
+    /// The state that follows this one after `event`.
     #[must_use]
     pub const fn after(self, event: SlotEvent) -> Self {
         match (self, event) {
@@ -115,7 +115,7 @@ impl SlotTable {
         has_changed
     }
 
-    /// Resets the slots whose keys belong to other nodes, because the primary announces them again.
+    /// Resets the `Emptying` and `Orphaned` slots to `Settled`, because the primary will announce their state again.
     pub fn forget_foreign(&mut self) {
         let foreign: Vec<u16> = self.emptying.iter().chain(self.orphaned.iter()).collect();
         self.apply(SlotEvent::Emptied, foreign);

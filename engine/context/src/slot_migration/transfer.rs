@@ -32,7 +32,7 @@ pub struct Place {
 pub struct ChangedKey<'a> {
     /// Its name.
     pub name: &'a [u8],
-    /// Where it is read.
+    /// The position at which the scan reads this key.
     pub place: Place,
 }
 
@@ -43,7 +43,7 @@ enum Presence {
     Foreign,
     /// The scan has not reached the key yet.
     Unread,
-    /// It was read, and must be sent.
+    /// The scan has passed the key, but it still has to be sent.
     Missing,
     /// The target has the key, and all its changes.
     Sent,
@@ -54,24 +54,24 @@ enum Presence {
 pub enum Step {
     /// Send the keys from this scan position on, then call [`Transfer::advance`].
     Read(Place),
-    /// Send this key as it is now.
+    /// Send this key with its current value.
     Send {
         /// The key.
         key: KeyName,
-        /// Where the next part of it begins.
+        /// Where the next part of the value begins.
         from: PartStart,
-        /// Whether the target may have an older value of it, which must be removed first.
+        /// Whether the target may have an older value of the key, which must be removed first.
         is_old: bool,
     },
     /// The target has everything.
     Nothing,
 }
 
-/// The keys of some slots on their way to another node.
+/// The source's progress in sending the keys of some slots to the target node.
 #[derive(Debug)]
 pub struct Transfer {
     slots: SlotSet,
-    /// The slots that were not read completely, the next one last.
+    /// The slots that the scan has not finished, in reverse order: the last one is scanned next.
     unread: Vec<u16>,
     /// The database and the cursor at which the scan of the current slot continues.
     next: (DbIndex, u64),
@@ -162,7 +162,7 @@ impl Transfer {
         self.begun = Some((key, from));
     }
 
-    /// Whether the target must get a change of these keys.
+    /// Whether a command that has changed `keys` must be forwarded to the target.
     pub fn needs_change(&mut self, keys: &[ChangedKey<'_>]) -> bool {
         let is_begun = |((db, name), _): &(KeyName, PartStart)| {
             let mut keys = keys.iter();

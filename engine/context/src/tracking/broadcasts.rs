@@ -1,14 +1,14 @@
-//! Prefixes of keys, and the clients that want to know every change of a key with such a prefix.
+//! CLIENT TRACKING BCAST: the key prefixes, and the clients that get an invalidation for each change under a prefix.
 //!
 //! The changes of a turn are collected, so that a client gets one message for each of its prefixes.
 
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeMap;
 
-/// Changed keys by database, each with its writer.
+/// The changed keys of each database, each with the client that changed it.
 pub type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
 
-/// The client that has changed a key in this turn.
+/// Who has changed a key in this turn, for NOLOOP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// Only this client.
@@ -17,10 +17,10 @@ pub enum Writer {
     Several,
 }
 
-/// The clients of one prefix.
+/// The clients that track one prefix, and the changed keys with that prefix.
 #[derive(Debug, Default)]
 struct Audience {
-    /// By CLIENT ID.
+    /// The clients that track the prefix, by CLIENT ID.
     clients: BTreeMap<u64, ConnId>,
     /// The keys that have changed in this turn.
     changed: ChangedKeys,
@@ -35,7 +35,7 @@ pub struct Broadcast {
     pub changed: ChangedKeys,
 }
 
-/// All prefixes.
+/// All prefixes that clients track with BCAST.
 #[derive(Debug, Default)]
 pub struct Broadcasts {
     audiences: BTreeMap<Box<[u8]>, Audience>,
@@ -109,7 +109,7 @@ impl Broadcasts {
         }
     }
 
-    /// The changes since the last call, by prefix.
+    /// Removes and returns the changes collected since the last call, one entry for each prefix.
     pub fn take(&mut self) -> Vec<Broadcast> {
         self.has_changes = false;
         let audiences = self.audiences.values_mut();
@@ -121,7 +121,7 @@ impl Broadcasts {
         broadcasts.collect()
     }
 
-    /// Asserts that nothing is left of the turn, and that each prefix is found by its length.
+    /// Asserts that no changed keys are left over from the turn, and that `lengths` matches the prefixes.
     pub(super) fn check(&self) {
         let mut lengths = BTreeMap::new();
         for (prefix, audience) in &self.audiences {

@@ -1,9 +1,9 @@
-//! Client-side caching: which clients cache keys, and of which ones.
+//! Client-side caching (CLIENT TRACKING): which clients cache which keys.
 //!
-//! Shape: by default the server remembers the keys that a client reads ([`ReadKeys`]), and tells it once when such a
-//! key changes. In broadcast mode a client names prefixes instead, and is told of every change of a key with one of
-//! them ([`Broadcasts`]). The executor reads the changes of keys, asks this module whom to tell, and writes the
-//! messages.
+//! Shape: by default the server remembers the keys that a client reads ([`ReadKeys`]), and sends it one invalidation
+//! when such a key changes. In broadcast mode a client names prefixes instead, and gets an invalidation for every
+//! change of a matching key ([`Broadcasts`]). The executor reads the changes of keys, asks this module whom to tell,
+//! and writes the messages.
 //! Invariant: a client that has read a key is told of the next change, whoever makes it.
 //! Cost: nothing while no client uses CLIENT TRACKING; all of its state is here, none in the connection.
 
@@ -20,13 +20,14 @@ use dovetail_memory::PageSource;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The channel of messages for RESP2 connections.
+/// The pub/sub channel on which RESP2 connections get invalidation messages.
 pub const CHANNEL: &str = "__redis__:invalidate";
 
-/// The memory of a prefix besides the two copies of its text: its entries in two trees, and the tree of its clients.
+/// The memory overhead of one BCAST prefix in bytes, besides the two copies of its text: its entries in two trees,
+/// and the tree of its clients.
 const PREFIX_BYTES: usize = 320;
 
-/// Of which keys a client is told.
+/// The tracking mode: for which keys a client gets invalidation messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// The keys that the client has read.
@@ -42,9 +43,9 @@ pub enum Mode {
 /// The options of CLIENT TRACKING ON, except for the prefixes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Of which keys the client is told.
+    /// For which keys the client gets invalidation messages.
     pub mode: Mode,
-    /// NOLOOP: the client is not told of its own changes.
+    /// NOLOOP: the client gets no invalidations for its own changes.
     pub no_loop: bool,
     /// REDIRECT: the CLIENT ID of the connection that gets the messages.
     pub redirect: Option<u64>,
@@ -55,9 +56,9 @@ pub struct Options {
 pub enum Exception {
     /// No.
     None,
-    /// The keys of the next request are an exception.
+    /// CLIENT CACHING applies to the next request.
     Next,
-    /// The keys of the present request or transaction are an exception.
+    /// CLIENT CACHING applies to the current request or transaction.
     Now,
 }
 
@@ -66,7 +67,7 @@ pub enum Exception {
 pub struct CachingClient {
     /// The options of CLIENT TRACKING.
     pub options: Options,
-    /// What CLIENT CACHING has asked for.
+    /// Whether a CLIENT CACHING applies, and to which request.
     pub exception: Exception,
     client_id: u64,
     number: ReaderNumber,
@@ -97,7 +98,7 @@ impl CachingClient {
         self.exception != Exception::None
     }
 
-    /// Whether the keys that it reads now are remembered.
+    /// Whether the server must remember the keys that the client reads in its current request.
     #[must_use]
     pub fn is_reading(&self) -> bool {
         match self.options.mode {
@@ -108,8 +109,8 @@ impl CachingClient {
         }
     }
 
-    /// Call at the begin of each request outside of MULTI. `is_about_client`: it is a subcommand of CLIENT, which
-    /// does not count as the next request.
+    /// Applies a preceding CLIENT CACHING to this request, or lets an older one lapse. Call it before each request
+    /// outside MULTI. `is_about_client`: the request is a CLIENT subcommand, which does not use CLIENT CACHING up.
     pub fn begin_request(&mut self, is_about_client: bool) {
         self.exception = match self.exception {
             Exception::Next if is_about_client => Exception::Next,
@@ -130,7 +131,7 @@ impl CachingClient {
 #[derive(Debug)]
 pub struct Tracking {
     clients: Map<ConnId, CachingClient>,
-    /// The clients by their numbers in `read_keys`.
+    /// Maps each reader number in `read_keys` to its client.
     by_number: Map<ReaderNumber, ConnId>,
     /// The keys that clients have read.
     pub read_keys: ReadKeys,
@@ -150,7 +151,7 @@ impl Tracking {
         }
     }
 
-    /// Whether any client keeps copies.
+    /// Whether any client uses CLIENT TRACKING.
     #[must_use]
     pub fn is_on(&self) -> bool {
         !self.clients.is_empty()
@@ -183,8 +184,8 @@ impl Tracking {
         })
     }
 
-    /// CLIENT TRACKING ON: begins to track a client, or replaces its options. Its prefixes are added to those that it
-    /// has. Returns the memory of the new ones in bytes.
+    /// CLIENT TRACKING ON: begins to track a client, or replaces its options. Adds the given prefixes to the
+    /// client's existing ones, and returns the memory of the added prefixes in bytes.
     pub fn start(
         &mut self,
         conn: ConnId,
@@ -217,8 +218,8 @@ impl Tracking {
         memory
     }
 
-    /// Ends tracking for a client. The keys that it has read stay in the table until they change, unless it was the
-    /// last client.
+    /// Ends tracking for a client. The keys that it has read stay in the table until they change; when the last
+    /// client stops, the table is cleared.
     pub fn stop(&mut self, conn: ConnId) {
         let Some(client) = self.clients.remove(&conn) else {
             return;
@@ -245,8 +246,8 @@ impl Tracking {
         self.read_keys.add(db, key, client.number, &is_connected);
     }
 
-    /// Forgets that clients have read a key, and returns these clients. `by` is the client that has changed the key:
-    /// with NOLOOP, it is not returned and its copy stays.
+    /// Removes and returns the clients that have read `key`. `by` is the client that has changed the key: if it uses
+    /// NOLOOP, it stays a reader and is not returned.
     pub fn take_readers(&mut self, db: DbIndex, key: &Key<'_>, by: Option<ConnId>) -> Vec<ConnId> {
         let by = by.and_then(|conn| self.clients.get(&conn));
         let staying = by.filter(|client| client.options.no_loop);
@@ -276,7 +277,7 @@ impl Tracking {
         concerned.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// Asserts that the tables agree, and that nothing is left of the turn.
+    /// Asserts that the tables agree, and that no invalidations are left over from the turn.
     ///
     /// # Panics
     /// When an invariant is broken.

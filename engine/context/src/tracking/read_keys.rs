@@ -11,25 +11,25 @@ use std::convert::Infallible;
 use std::fmt;
 use std::rc::Rc;
 
-/// Stands for a client in the table: the lower half of its CLIENT ID.
+/// A short id for a tracking client: usually the lower 32 bits of its CLIENT ID.
 pub type ReaderNumber = u32;
 
 const NUMBER_BYTES: usize = size_of::<ReaderNumber>();
 /// Once a key has this many readers, disconnected ones are removed each time its list has doubled.
 const READERS_CHECKED_MIN: usize = 16;
-/// [`ReadKeys::check`] looks at every key only up to this number: tests call it after each turn.
+/// [`ReadKeys::check`] inspects each key only if there are at most this many, because tests call it after each turn.
 const CHECKED_KEYS_MAX: usize = 256;
 
-/// The read keys of one database.
+/// The keys of one database that tracking clients have read.
 struct DbKeys {
     store: Store<()>,
     /// The number of pairs of a key and a reader.
     pairs: usize,
 }
 
-/// The table of read keys.
+/// The tracking table: the keys that clients have read, and the readers of each.
 pub struct ReadKeys {
-    /// By database. `None`: no key of it was read.
+    /// The tracked keys, indexed by database. `None` if no key of that database was read.
     dbs: Vec<Option<DbKeys>>,
     pages: Rc<dyn PageSource>,
 }
@@ -198,7 +198,7 @@ impl ReadKeys {
         self.dbs.clear();
     }
 
-    /// Asserts that each key has a reader, and that the numbers of pairs are right, if there are few keys.
+    /// Asserts that each key has a reader and that the counts of pairs are right. Skips this if there are many keys.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -1,30 +1,30 @@
-//! When and how often each key was used: 16 bits of access clock for every key, and 16 bits of mark that
-//! the eviction policy defines.
+//! Tracks when and how often each key was used. Every key has a 16-bit access clock and a 16-bit mark. The eviction
+//! policy defines what the mark holds, such as the LFU counter.
 //!
 //! The clock counts seconds for keys used within the last [`RECENT_SECS`], and hours for all others.
-//! [`refreshed_clock`] converts seconds to hours; it runs often enough that no clock wraps around. The
-//! clocks use monotonic time, so setting the wall clock does not change the age of a key.
+//! [`refreshed_clock`] converts seconds to hours; it runs often enough that no clock wraps around.
+//! The clocks use monotonic time, so setting the wall clock does not change the age of a key.
 
 use crate::rdb::Usage;
 use dovetail_memory::{AccessBits, EntryRef};
 use dovetail_seam::eviction::Touch;
 use std::cell::Cell;
 
-/// This bit is set if the clock counts hours.
+/// This bit of a key's access clock is set if the clock counts hours instead of seconds.
 const HOURS: u16 = 1 << 15;
 const MASK: u64 = HOURS as u64 - 1;
 const SECS_PER_HOUR: u64 = 3600;
-/// A clock that has been idle for longer than this is converted to hours.
+/// The access clock of a key that has been idle for longer than this is converted from seconds to hours.
 pub(super) const RECENT_SECS: u64 = 4 * SECS_PER_HOUR;
-/// The number of bits for fractions of a second, in times that are finer than seconds.
+/// Access times are fixed-point numbers of seconds, with this many bits for the fraction.
 const FRACTION_BITS: u32 = 16;
 /// The initial LFU counter, as in Redis: it protects a new key from immediate eviction.
 const FREQUENCY_INITIAL: u16 = 5;
 const COUNTER_MASK: u16 = 0xff;
-/// The low bits of a mark that count hits, under policies that also store an age. The other bits of the mark add
-/// fractions of a second to the access clock.
+/// Under `Touch::Age`, these low bits of a key's mark (its 16 bits of eviction data) count hits. The other bits hold
+/// the fraction of the second in which the key was created.
 const HITS_MASK: u16 = 0x3f;
-/// The hit counter rises by this many steps when the number of hits doubles.
+/// The hit counter is logarithmic: it rises by this much each time the number of hits doubles.
 const STEPS_PER_DOUBLING: f64 = 4.0;
 
 const _: () = assert!(
@@ -55,8 +55,8 @@ pub(super) fn idle_secs(clock: u16, now_secs: u64) -> u64 {
     }
 }
 
-/// The time of the key's last use, in seconds. The result does not change with `now_secs` until [`refreshed_clock`]
-/// converts the clock to hours.
+/// The time in seconds at which a key with this access clock was last used. The result is the same for any
+/// `now_secs`, until [`refreshed_clock`] converts the clock to hours.
 fn last_used_secs(clock: u16, now_secs: u64) -> u64 {
     let idle = idle_secs(clock, now_secs);
     let now = match clock & HOURS {
@@ -88,15 +88,16 @@ pub fn refreshed_clock(clock: u16, now_secs: u64) -> u16 {
     }
 }
 
-/// Something with an access clock and a mark: a record, or an entry of a simulated cache.
+/// Access to the eviction data of a key: its access clock, and its mark, whose meaning the eviction policy defines.
+/// Implemented by records and by the entries of a simulated cache.
 pub trait AccessFields {
     /// The access clock.
     fn clock(&self) -> u16;
     /// Sets the access clock.
     fn set_clock(&self, clock: u16);
-    /// The mark. 0 if marks are off.
+    /// The 16 bits that the eviction policy keeps for the key. 0 if the policy uses no marks.
     fn mark(&self) -> u16;
-    /// Sets the mark. Does nothing if marks are off.
+    /// Sets the 16 bits that the eviction policy keeps for the key. Does nothing if the policy uses no marks.
     fn set_mark(&self, mark: u16);
 }
 
@@ -122,7 +123,7 @@ impl<T> AccessFields for EntryRef<'_, T> {
     }
 }
 
-/// Updates clocks and marks on every access, as the eviction policy requires.
+/// Updates a key's eviction data (access clock and mark) on every access, as the eviction policy requires.
 #[derive(Debug)]
 pub struct AccessTracker {
     /// Monotonic time in units of 1/65,536 s.
@@ -138,7 +139,7 @@ pub struct AccessTracker {
 }
 
 impl AccessTracker {
-    /// A tracker at time 0. `seed` decides all random choices.
+    /// Creates a tracker at time 0. `seed` seeds its random numbers.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -175,7 +176,7 @@ impl AccessTracker {
         self.now.get() >> FRACTION_BITS
     }
 
-    /// Sets what an access updates, and the parameters of the LFU counter.
+    /// Sets how an access updates a key's eviction data, and the values of `lfu-log-factor` and `lfu-decay-time`.
     pub fn set_touch(&self, touch: Touch, log_factor: u32, decay_minutes: u32) {
         if let Touch::Count { most } = touch {
             debug_assert!(
@@ -188,7 +189,7 @@ impl AccessTracker {
         self.decay_minutes.set(decay_minutes);
     }
 
-    /// The access bits of a new key.
+    /// The access clock and the mark (eviction data) that a new key starts with.
     #[inline]
     #[must_use]
     pub fn initial_bits(&self) -> AccessBits {
@@ -212,7 +213,7 @@ impl AccessTracker {
         }
     }
 
-    /// The access bits of a new key, restored from `usage` if it fits the current policy.
+    /// The eviction data of a new key. It takes the idle time or LFU counter in `usage` if the policy tracks that.
     pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {
         let mut access_bits = self.initial_bits();
         let counts = self.touch.get() == Touch::Frequency;
@@ -228,8 +229,8 @@ impl AccessTracker {
         access_bits
     }
 
-    /// Restores the recorded usage of a key. Does nothing if the current policy does not track this kind of
-    /// usage.
+    /// Sets a key's idle time or LFU counter to `usage`. Does nothing if the current eviction policy does not track
+    /// this kind of usage.
     pub(super) fn restore_access<T>(&self, entry: &EntryRef<'_, T>, usage: Usage) {
         let counts = self.touch.get() == Touch::Frequency;
         match usage {
@@ -243,7 +244,7 @@ impl AccessTracker {
         }
     }
 
-    /// Updates the clock and the mark after a write.
+    /// Updates the key's eviction data (access clock and mark) after a write.
     #[inline]
     pub fn touch_written(&self, entry: &impl AccessFields) {
         match self.touch.get() {
@@ -258,7 +259,7 @@ impl AccessTracker {
         entry.set_mark(low_u16(self.now.get()));
     }
 
-    /// Updates the clock and the mark after a read.
+    /// Updates the key's eviction data (access clock and mark) after a read.
     #[inline]
     pub fn touch(&self, entry: &impl AccessFields) {
         match self.touch.get() {
@@ -282,12 +283,12 @@ impl AccessTracker {
         }
     }
 
-    /// Whether the clock shows the last use of a key. Under [`Touch::Age`] it shows the creation.
+    /// Whether a key's access clock holds the time of its last use. Under [`Touch::Age`] it holds its creation time.
     pub(super) fn tracks_idle_time(&self) -> bool {
         self.touch.get() != Touch::Age
     }
 
-    /// The LFU counter of Redis, with its decay until now.
+    /// The key's LFU counter, reduced for the time since its last use (`lfu-decay-time`).
     pub(super) fn frequency(&self, entry: &impl AccessFields) -> u16 {
         let minutes = idle_secs(entry.clock(), self.now_secs()) / 60;
         let falls = minutes.checked_div(u64::from(self.decay_minutes.get()));

@@ -1,8 +1,8 @@
 //! Captures the whole dataset as it is at one instant, while commands go on changing it.
 //!
-//! Shape: the store of each database passes its records to the receiver in steps, or just before they change
-//! (`dovetail_memory::Capture`). The contents of a flushed database stay until they are captured. Swapped databases
-//! keep the numbers that they had when the capture began.
+//! Shape: each database passes its records to a `DatasetCapture` in steps; a record that is about to change is
+//! passed at once (`dovetail_memory::Capture`). The contents of a flushed database are kept until they are captured.
+//! After SWAPDB, databases are captured under the numbers that they had when the capture began.
 //! Invariant: across all databases, at most one value is partly captured at a time.
 
 use super::Entry;
@@ -12,12 +12,12 @@ use dovetail_base::DbIndex;
 use dovetail_memory::{Body, Capture};
 use std::rc::Rc;
 
-/// The receiver of a capture: it gets each record of all databases once.
+/// Receives a point-in-time copy of the dataset (a capture): each record of each database, exactly once.
 pub trait DatasetCapture {
-    /// Takes a record that the database `db` had when the capture began, even an expired one.
+    /// Receives a record that the database `db` had when the capture began, even if it has expired.
     fn take(&self, db: DbIndex, entry: Entry<'_>);
-    /// Takes the next part of a record with a long value, and returns whether it was the last one. Until then, `take` may get
-    /// other records.
+    /// Captures the next part of the long value in `entry`. Returns true after the last part. Between two parts,
+    /// `take` may be called with other records.
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
 }
 
@@ -26,7 +26,7 @@ pub(super) struct DbCapture {
     db: DbIndex,
     to: Rc<dyn DatasetCapture>,
     common: Rc<Common>,
-    /// When the capture began, in unix milliseconds. Data that expires later is still captured.
+    /// When the capture began, in unix milliseconds. Data that expires after this time is still captured.
     at_ms: u64,
 }
 

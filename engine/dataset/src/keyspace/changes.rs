@@ -1,11 +1,10 @@
-//! The record of changed keys. The databases write it. The executor reads it after each command, to serve WATCH,
+//! Collects changes of keys. The databases add them. The executor reads them after each command, to serve WATCH,
 //! blocked clients, client-side caching, keyspace notifications, the log and the replicas.
 //!
-//! Shape: a database tells its [`Observers`] about each change. If there are any, they note in [`Changes`]
-//! what a reader needs: a reader that is switched off costs nothing. After a command, the executor
-//! tests one flag. If it is set, the executor takes all changes and passes each to its reader.
-//! A new reader adds a variant to [`Change`], itself to [`Observers::any`], and what it needs to
-//! [`Observers::note_change`].
+//! Shape: a database tells its [`Observers`] about each change. They add to [`Changes`] only what a feature in use
+//! needs, so an unused feature costs nothing. After a command, the executor tests one flag. If it is set, the
+//! executor takes all changes and passes each to its feature. To add such a feature, add a variant to [`Change`] and
+//! extend [`Observers::any`] and [`Observers::note_change`].
 //! Source: the public page on keyspace notifications; the class letters are parsed in `config`.
 
 use super::common::Common;
@@ -32,7 +31,8 @@ pub enum Change {
     Event(KeyEvent),
     /// Expired elements that the log and the replicas must remove as well.
     ElementsExpired(ExpiredElements),
-    /// The server itself has removed a key together with its hash slot. The log and the replicas must remove it as well.
+    /// The server has removed this key while emptying its hash slot. The log and the replicas must remove the key as
+    /// well.
     Dropped(KeyName),
     /// A key has changed that a client may have cached (client-side caching).
     Changed(KeyName),
@@ -40,7 +40,7 @@ pub enum Change {
     Replaced(DbIndex),
 }
 
-/// An event of a key.
+/// A keyspace event, such as `set` or `expired`, with the key that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyEvent {
     /// The class, which `notify-keyspace-events` enables or disables.
@@ -54,32 +54,32 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
-    /// Whether the server itself has removed the key. No recorded command causes that removal, so the log and the
-    /// replicas need a DEL.
+    /// Whether the server removed the key by itself (expiry or eviction). No command in the log causes that removal,
+    /// so the log and the replicas need a DEL.
     #[must_use]
     pub fn is_removal(&self) -> bool {
         self.class == EventClasses::EXPIRED || self.class == EventClasses::EVICTED
     }
 }
 
-/// The changes of all databases that were not read yet.
+/// The changes of keys in all databases that the executor has not processed yet.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// Whether any of the other fields has an element.
+    /// Whether any other field of this struct holds a change that the executor must process.
     is_unread: Cell<bool>,
     list: RefCell<Vec<Change>>,
     /// Expired keys that lookups found. A lookup cannot change the store: the keyspace removes them when
     /// the executor reads the changes.
     expired_found: RefCell<Vec<KeyName>>,
-    /// Changed keys that blocked clients wait for, each with a number that orders them by first change. The executor
-    /// reads them later than the other changes: when the whole transaction or script has ended.
+    /// Changed keys that blocked clients wait for, numbered in the order of their first change. The executor reads
+    /// them only when the whole transaction or script has ended, not after each of its commands.
     ready: RefCell<BTreeMap<KeyName, usize>>,
     /// See [`super::Keyspace::collect_until_end_of_turn`].
     is_collecting: Cell<bool>,
 }
 
 impl Changes {
-    /// Whether there is anything to read.
+    /// Whether the executor has changes to process.
     #[inline]
     pub(super) fn is_unread(&self) -> bool {
         self.is_unread.get()
@@ -135,8 +135,8 @@ impl Changes {
         self.update_flag();
     }
 
-    /// Asserts that the changes were passed on. Blocked clients may still have to be served: the next
-    /// command does that.
+    /// Asserts that the executor has processed all changes. Keys that are ready for blocked clients may remain:
+    /// those clients are served with the next command.
     pub(super) fn check(&self) {
         let list = self.list.borrow();
         assert!(list.is_empty(), "their readers do not know of {list:?}");
@@ -178,13 +178,13 @@ impl Observers {
         }
     }
 
-    /// Whether a client watches a key, waits for one, or caches keys.
+    /// Whether any client watches a key (WATCH), is blocked on a key, or uses client-side caching.
     #[inline]
     pub(super) fn has_any(&self) -> bool {
         self.any
     }
 
-    /// Recomputes the flag `any`. Call it whenever a client begins or stops to watch, wait or cache.
+    /// Recomputes the flag `any`. Call it whenever WATCH, blocking or client-side caching starts or ends.
     pub(super) fn note_clients(&mut self) {
         self.any = self.watch.len() + self.waiters.len() > 0 || self.has_copies;
     }
@@ -202,7 +202,7 @@ impl Observers {
         }
     }
 
-    /// Notes that a command has given `key` a deadline. Only a writable replica keeps such notes.
+    /// On a writable replica, records that a command has given `key` a deadline. Does nothing on other servers.
     #[inline]
     pub(super) fn deadline_set(&self, key: &[u8], at: u64) {
         self.common.note_deadline(self.db, key, at);
@@ -254,8 +254,8 @@ impl Observers {
         }
     }
 
-    /// Notes that expired elements of `key` were removed; the last of them expired at `latest`. Clients that began
-    /// to watch the key after that see no difference, so their EXEC does not fail.
+    /// Notes that expired fields or members of `key` were removed; the last one expired at `latest`. A client that
+    /// ran WATCH after that time sees no difference, so its EXEC does not fail.
     pub(super) fn elements_expired(&self, key: &[u8], latest: u64) {
         for conn in self.watch.watchers_before(key, latest) {
             self.common.changes.add(Change::Watched(conn));
@@ -265,7 +265,7 @@ impl Observers {
         }
     }
 
-    /// Notes a change of each watched or awaited key for which `has_changed` returns true.
+    /// Notes a change of each key that clients watch or are blocked on, if `has_changed` returns true for it.
     pub(super) fn keys_changed(&self, has_changed: &dyn Fn(&[u8]) -> bool) {
         for conn in self.watch.watchers_where(has_changed) {
             self.common.changes.add(Change::Watched(conn));
@@ -287,7 +287,7 @@ impl Observers {
         changes.is_unread.set(true);
     }
 
-    /// Asserts that every queue of a key has at least one client.
+    /// Asserts that the lists of watching and blocked clients are consistent, and that the flag `any` matches them.
     pub(super) fn check(&self) {
         self.watch.check();
         self.waiters.check();

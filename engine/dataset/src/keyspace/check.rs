@@ -4,14 +4,14 @@ use super::{Db, Keyspace, Watched};
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeSet;
 
-/// A blocked client in the queue of a key.
+/// One pair of a blocked client and a key that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiter<'a> {
     /// The database.
     pub db: DbIndex,
     /// The key.
     pub key: &'a [u8],
-    /// The position of the client in all queues.
+    /// Orders the blocked clients of a key: the lowest ticket is served first.
     pub ticket: u64,
     /// The client.
     pub conn: ConnId,
@@ -28,8 +28,8 @@ impl Keyspace {
         }
     }
 
-    /// Asserts that no command has left unfinished work, and that the databases list the same watching and blocked
-    /// clients as `watched` and `waiters`, which come from the clients' own state.
+    /// Asserts that no command has left unfinished work, and that the databases know exactly the watching clients in
+    /// `watched` and the blocked clients in `waiters`. The caller collects both from the clients.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -1,4 +1,4 @@
-//! State that all databases share: the time, the changes that were not read yet, and discarded values.
+//! State that all databases share: the time, unprocessed changes of keys, and values that wait to be freed.
 
 use super::access::AccessTracker;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
@@ -8,15 +8,15 @@ use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// Values with more allocations than this are destroyed in slices.
+/// A value with more allocations than this is freed over several turns, not at once.
 const ALLOCATIONS_AT_ONCE: usize = 64;
 
-/// The longest times that destroying the value of an expired key and of an evicted key took, in nanoseconds.
+/// The longest time that freeing one value has taken, for expired and for evicted keys, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlowestRemovals {
-    /// Of the keys that have expired.
+    /// The longest time for the value of an expired key.
     pub expired_ns: u64,
-    /// Of the keys that were evicted.
+    /// The longest time for the value of an evicted key.
     pub evicted_ns: u64,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Common {
     pub(super) clock: Rc<Cell<u64>>,
     /// See [`super::Keyspace::has_expired_elements`].
     pub(super) has_expired_elements: Cell<bool>,
-    /// Updates clocks and marks on every access.
+    /// Updates the eviction data of a key on every access.
     pub(super) access: AccessTracker,
     /// The changes that the databases have noted, and that the executor has not read yet.
     pub(super) changes: Changes,
@@ -37,9 +37,9 @@ pub(super) struct Common {
     pub(super) change_count: Cell<u64>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
-    /// The event classes that are enabled, for events that only a database sees.
+    /// The classes that `notify-keyspace-events` enables, for events that a database raises by itself.
     pub(super) notify: Cell<EventClasses>,
-    /// Large values without a key, waiting to be destroyed.
+    /// Large values that were deleted or overwritten, and wait to be freed.
     discarded: RefCell<Vec<Value>>,
     /// See [`super::Keyspace::time_removals`].
     pub(super) stopwatch: Cell<Option<fn() -> u64>>,
@@ -103,7 +103,7 @@ impl Common {
         }));
     }
 
-    /// Notes that a command has given `key` a deadline, if this server is a writable replica.
+    /// On a writable replica, records that a command has given `key` a deadline. Does nothing on other servers.
     #[inline]
     pub(super) fn note_deadline(&self, db: DbIndex, key: &[u8], at: u64) {
         if let Some(noted) = &mut *self.own_deadlines.borrow_mut()
@@ -113,7 +113,7 @@ impl Common {
         }
     }
 
-    /// Destroys a value that has no key any more. Large ones are destroyed later, in slices.
+    /// Frees a value that was deleted or overwritten. A large one is queued and freed over several turns.
     #[inline]
     pub(super) fn discard(&self, object: Option<Box<Value>>) {
         if let Some(object) = object
@@ -173,7 +173,7 @@ impl Common {
         gone
     }
 
-    /// Hands discarded values of more than `allocations` allocations to `take`. Returns their number.
+    /// Passes each queued value with more than `allocations` allocations to `take`. Returns how many it passed.
     pub(super) fn offload_objects(
         &self,
         allocations: usize,

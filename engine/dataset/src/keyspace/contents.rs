@@ -1,4 +1,4 @@
-//! A record without its key, for RENAME, MOVE and COPY.
+//! The value and deadline of a key, detached from its name, for RENAME, MOVE and COPY.
 
 use super::{Db, Deadline, Entry, Key, Stored};
 use crate::value::Value;

@@ -24,7 +24,7 @@ use std::rc::Rc;
 /// [`Db::check_data`] looks at every key of a database only up to this size: tests call it after each turn.
 const CHECKED_KEYS_MAX: usize = 256;
 
-/// The assertion message for a new key whose hash is wrong.
+/// The assertion message for a new key that was hashed with the wrong hasher.
 const LOST: &str = "no command would find the key again: its hash comes from another hasher";
 
 /// A key's record, read-only.
@@ -62,7 +62,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     store
 }
 
-/// Whether clients see the key of `entry`.
+/// Whether the key of `entry` exists for clients, that is, has not expired.
 fn is_alive(entry: Entry<'_>, now_ms: u64) -> bool {
     entry.deadline().is_none_or(|deadline| deadline > now_ms) && !is_hollow(entry)
 }
@@ -73,7 +73,7 @@ pub struct Db {
     store: Store<Value>,
     hasher: KeyHasher,
     common: Rc<Common>,
-    /// The clients that are told about changes.
+    /// The clients that watch, are blocked on, or cache keys of this database.
     pub(super) observers: Observers,
     hits: Cell<u64>,
     misses: Cell<u64>,
@@ -104,7 +104,7 @@ impl Db {
         }
     }
 
-    /// The fields that eviction borrows at the same time.
+    /// Borrows the store, the eviction policy and the shared state together, because eviction needs all three.
     pub(super) fn eviction_parts(&mut self) -> (&mut Store<Value>, Option<&mut Evictor>, &Common) {
         (&mut self.store, self.evictor.as_mut(), &self.common)
     }
@@ -179,8 +179,8 @@ impl Db {
         self.store.prefetch_record(hash);
     }
 
-    /// The value of `key` if it is boxed. For prefetching: does not count the lookup, touch the key or
-    /// check its deadline.
+    /// The value of `key` if it is stored outside its record. For prefetching only: it counts no hit or miss, does
+    /// not update the access clock, and ignores the deadline.
     #[must_use]
     #[inline]
     pub fn large(&self, key: &Key<'_>) -> Option<&Value> {
@@ -249,7 +249,7 @@ impl Db {
                 self.observers.expired_found(key.bytes);
                 None
             }
-            // All elements have expired, so the key counts as missing. Active expiry removes it soon.
+            // All fields or members have expired, so the key counts as missing. Active expiry removes it soon.
             _ if is_hollow(entry) => None,
             _ => Some(entry),
         }
@@ -263,8 +263,8 @@ impl Db {
             .is_some()
     }
 
-    /// Whether OBJECT IDLETIME has an answer: the policy's access clock shows the last use of a key, not
-    /// its creation.
+    /// Whether OBJECT IDLETIME works: under some eviction policies, keys store their creation time, not their last
+    /// use.
     #[must_use]
     pub fn tracks_idle_time(&self) -> bool {
         self.common.access.tracks_idle_time()
@@ -276,13 +276,13 @@ impl Db {
         access::idle_secs(entry.access_clock(), self.common.access.now_secs())
     }
 
-    /// The access frequency for OBJECT FREQ, with its decay until now. Only meaningful under an LFU policy.
+    /// The LFU counter for OBJECT FREQ, reduced by `lfu-decay-time`. Only meaningful under an LFU policy.
     #[must_use]
     pub fn frequency(&self, entry: Entry<'_>) -> u16 {
         self.common.access.frequency(&entry)
     }
 
-    /// The access bits of a new key, restored from `usage` if a snapshot recorded it.
+    /// The eviction data of a new key, with the idle time or LFU counter in `usage` if a snapshot recorded one.
     pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {
         self.common.access.initial_bits_for(usage)
     }
@@ -304,7 +304,7 @@ impl Db {
         });
         if expired {
             self.observers.expired_found(key.bytes);
-            // The key must be gone before the write. `take_changes` adds the event.
+            // Remove the expired key before the write. `take_changes` adds its `expired` event later.
             let object = self.remove_uncounted(key);
             self.common.discard_expired(object);
         }
@@ -325,7 +325,7 @@ impl Db {
         if entry.deadline().is_some_and(|deadline| deadline <= now_ms) {
             let object = entry.remove();
             self.common.discard_expired(object);
-            // `take_changes` adds the event.
+            // The key has expired. `take_changes` adds its `expired` event later.
             self.observers.expired_found(key.bytes);
             self.observers.key_changed(key.bytes);
             return None;
@@ -363,8 +363,8 @@ impl Db {
         }
     }
 
-    /// Lets `create` insert a key that does not exist. Returns false if it exists. The caller reports a change with
-    /// [`Self::changed`].
+    /// If `key` does not exist, calls `create` to insert it. Returns false if the key exists already. The caller
+    /// reports a change with [`Self::changed`].
     pub fn create(&mut self, key: &Key<'_>, create: impl FnOnce(VacantEntry<'_, Value>)) -> bool {
         match self.entry(key) {
             Lookup::Vacant(place) => {
@@ -458,8 +458,8 @@ impl Db {
         stored
     }
 
-    /// Adds `key` to the index of element deadlines. Call it after storing a whole value whose elements have
-    /// deadlines.
+    /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
+    /// elements have deadlines.
     #[cold]
     fn note_elements(&mut self, key: &Key<'_>) {
         if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
@@ -562,8 +562,8 @@ impl Db {
         self.observers.watch.len()
     }
 
-    /// Queues the blocked client `conn` for `key`. The client with the lowest ticket is served first.
-    /// `watches_removal`: the removal of the key ends its wait, too.
+    /// Adds the blocked client `conn` to the queue of `key`. The client with the lowest ticket is served first. With
+    /// `watches_removal`, deleting the key also unblocks the client.
     pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
         self.observers
             .waiters
@@ -577,7 +577,8 @@ impl Db {
         self.observers.note_clients();
     }
 
-    /// The next blocked client in the queue of `key`, beginning at ticket `from`.
+    /// The first client blocked on `key` whose ticket (its position in the queue) is at least `from`, with that
+    /// ticket.
     #[must_use]
     pub fn next_waiter(&self, key: &[u8], from: u64) -> Option<(u64, ConnId)> {
         self.observers.waiters.next(key, from)
@@ -589,7 +590,7 @@ impl Db {
         self.observers.waiters.len()
     }
 
-    /// The number of keys whose removal ends the wait of a blocked client.
+    /// The number of keys whose deletion would unblock a client.
     #[must_use]
     pub fn keys_watched_for_removal(&self) -> usize {
         self.observers.waiters.watching_removal()
@@ -609,7 +610,7 @@ impl Db {
         );
     }
 
-    /// Asserts that all keys and values are consistent, if there are few.
+    /// Asserts that all keys and values are consistent. Skips large databases.
     pub(super) fn check_data(&self) {
         if self.len() <= CHECKED_KEYS_MAX {
             self.store.check();
@@ -622,12 +623,13 @@ impl Db {
         }
     }
 
-    /// Hits and misses since the last call.
+    /// Returns the numbers of keyspace hits and misses, and resets them.
     pub fn take_lookups(&mut self) -> (u64, u64) {
         (self.hits.take(), self.misses.take())
     }
 
-    /// Swaps the keys with those of `other`, and signals the change to clients that watch keys of either.
+    /// Swaps the contents with those of `other` (SWAPDB), and signals clients that watch a key that exists in
+    /// either.
     pub(super) fn swap_contents(&mut self, other: &mut Self) {
         debug_assert!(
             Rc::ptr_eq(&self.common, &other.common),

@@ -13,17 +13,17 @@ use dovetail_seam::eviction::{
 };
 use std::rc::Rc;
 
-/// Each turn registers at least 1/128 of the queued new keys with the policy, so that the queue cannot grow without
-/// end.
+/// In each turn, the eviction policy is told about at least 1/128 of the queued new keys, so that the queue cannot
+/// grow without end.
 const NEWCOMERS_SHARE: usize = 128;
 
-/// A replaced policy with more bytes than this is not destroyed at once.
+/// When the eviction policy is replaced, its state is freed later instead of at once if it has more bytes than this.
 const POLICY_LARGE_BYTES: usize = 256 << 10;
 
 /// The eviction policy in force, with its settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// The policy's row in the table.
+    /// The entry of this policy in the table of available eviction policies.
     pub entry: &'static PolicyEntry,
     /// Whether the policy evicts any key or only keys with a deadline.
     pub scope: Scope,
@@ -34,14 +34,14 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Whether this policy is the same as `other`, so that its state remains valid under the new settings.
+    /// Whether a change between this policy and `other` can keep the policy's state, because it is the same policy.
     fn can_continue(&self, other: &Self) -> bool {
         std::ptr::eq(self.entry, other.entry)
             && self.scope == other.scope
             && (self.entry.enters || self.settings == other.settings)
     }
 
-    /// Whether this policy can use the marks written under `other` as they are, and needs no other marks.
+    /// Whether the per-key eviction data (marks) written under `other` is valid for this policy as it is.
     fn can_reuse_marks(&self, other: &Self) -> bool {
         self.entry.touch == other.entry.touch && !self.entry.enters && !other.entry.enters
     }
@@ -52,7 +52,7 @@ impl Policy {
 pub enum Evicted {
     /// A key of this database was evicted.
     Key(DbIndex),
-    /// The budget of steps ran out before a key was chosen.
+    /// The allowed amount of work was used up before a key was chosen.
     OutOfSteps,
     /// There is no key that may be evicted.
     Nothing,
@@ -81,12 +81,12 @@ pub(super) struct Eviction {
     evicted_key: Vec<u8>,
     /// Some existing keys are not registered with the eviction policy yet.
     has_unregistered_keys: bool,
-    /// The database and the position in it where the next `refresh_clocks` begins.
+    /// Where the next call of `refresh_clocks` continues: a database, and a position in its table of keys.
     refresh_cursor: (usize, u32),
-    /// The database that the next eviction tries first. `next_tidy_db` is the one that `tidy` tries first.
+    /// The database that the next eviction tries first. `next_tidy_db` is the same for `tidy`.
     next_evict_db: usize,
     next_tidy_db: usize,
-    /// Large policies that were replaced, waiting to be destroyed.
+    /// The large states of replaced eviction policies, waiting to be freed.
     retired: Vec<Box<dyn EvictionPolicy>>,
 }
 
@@ -176,12 +176,12 @@ impl Eviction {
         dbs.for_each(|db| self.open_policy(db));
     }
 
-    /// Starts the present policy with empty state for one database.
+    /// Gives `db` a new, empty instance of the current eviction policy.
     pub(super) fn open_policy(&mut self, db: &mut Db) {
         self.retire(db.set_policy(self.policy));
     }
 
-    /// Ends the policy of a database that is discarded.
+    /// Removes the eviction policy from a database that is being discarded.
     pub(super) fn close_policy(&mut self, db: &mut Db) {
         self.retire(db.set_policy(None));
     }
@@ -192,7 +192,7 @@ impl Eviction {
         self.retired.extend(large);
     }
 
-    /// Takes a large policy that was replaced. The caller destroys it.
+    /// Takes the large state of one replaced eviction policy out of the queue. The caller frees it.
     pub(super) fn take_retired(&mut self) -> Option<Box<dyn EvictionPolicy>> {
         self.retired.pop()
     }
@@ -201,13 +201,13 @@ impl Eviction {
         self.retired.len()
     }
 
-    /// Notes that loaded databases have replaced the old ones: their policies may not know all keys yet.
+    /// Notes that loaded databases have replaced the old ones, so some keys may not be registered for eviction yet.
     pub(super) fn note_loaded_keys(&mut self) {
         self.has_unregistered_keys = true;
     }
 
-    /// Registers the unregistered keys of `dbs` with their policies. Returns whether keys that are older than the
-    /// policy still have to be registered.
+    /// Tells the eviction policies of `dbs` about keys that they do not know yet. Returns true while keys from
+    /// before the last change of policy remain to be registered.
     #[inline]
     pub(super) fn register_keys<'a>(
         &mut self,
@@ -226,7 +226,7 @@ impl Eviction {
         self.has_unregistered_keys
     }
 
-    /// Makes the policies forget removed keys, within about `steps` steps.
+    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps of work.
     pub(super) fn tidy(&mut self, dbs: &mut [Db], mut steps: u32) {
         let Some(policy) = self.policy else {
             return;
@@ -241,7 +241,8 @@ impl Eviction {
         self.has_unregistered_keys
     }
 
-    /// Converts the access clocks of idle keys from seconds to hours, in the next 1/`parts` of the databases.
+    /// Converts the access clocks of idle keys from seconds to hours. One call covers the next 1/`parts` of all
+    /// keys.
     pub(super) fn refresh_clocks(&mut self, dbs: &[Db], parts: u32) {
         let now_secs = self.common.access.now_secs();
         let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
@@ -290,8 +291,7 @@ impl Eviction {
                 _ => {}
             }
         }
-        // Begin with another database next time: the first one uses most steps, and wins if candidates are
-        // equal.
+        // Rotate the database that is tried first: it gets most of the steps, and it wins ties between candidates.
         self.next_evict_db = first.map_or(0, |first| (first + 1) % dbs.len());
         let Some((index, victim)) = best else {
             return if is_short {
@@ -304,13 +304,13 @@ impl Eviction {
         if dbs[index].evict_at(victim.key, policy.scope, &mut self.evicted_key) {
             on_evicted(db, &self.evicted_key);
         }
-        // Choose the next candidate now, so that its record is prefetched when it is evicted.
+        // Choose the next candidate now, so that its record is in the CPU cache by the time it is evicted.
         dbs[index].candidate(policy, steps);
         Evicted::Key(db)
     }
 
-    /// Asserts that each database has the policy in force, and that all unregistered keys will be registered in
-    /// later turns.
+    /// Asserts that each database uses the current eviction policy, and that keys which the policy does not know yet
+    /// will be registered in later turns.
     pub(super) fn check(&self, dbs: &[Db]) {
         let count = dbs.len();
         assert!(

@@ -11,10 +11,10 @@ use dovetail_seam::eviction::{
 };
 use std::cell::Cell;
 
-/// Steps that a policy may spend on forgetting removed keys, for each new key.
+/// For each new key, the eviction policy may spend this many steps on dropping its entries for deleted keys.
 const TIDY_STEPS: u32 = 8;
 
-/// New keys that are registered with the policy at a time.
+/// The number of new keys that are registered with the eviction policy in one batch.
 pub(super) const NEWCOMERS_AT_ONCE: usize = 256;
 
 /// The maximum number of keys with a deadline that are sampled for one eviction, whatever `maxmemory-samples` says.
@@ -27,14 +27,14 @@ pub(super) struct Evictor {
     candidate: Option<(Victim, Resident)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
     next_samples: [Cell<u64>; 2],
-    /// Some existing keys are not registered with the policy, or still have old marks.
+    /// Some keys are not registered with this eviction policy yet, or still have data of the previous policy.
     has_unregistered_keys: bool,
     enters: bool,
     weighs: bool,
 }
 
 impl Evictor {
-    /// Whether some existing keys are not registered with the policy, or still have old marks.
+    /// Whether some keys are not registered with this eviction policy yet, or have data of the previous policy.
     pub(super) fn has_unregistered_keys(&self) -> bool {
         self.has_unregistered_keys
     }
@@ -177,7 +177,7 @@ impl Db {
             _ => Newcomers::Unnamed,
         };
         self.store_mut().set_marks(marks, newcomers);
-        // An empty store gives marks to its records as they are created.
+        // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
         let evictor = policy.map(|policy| Evictor {
             policy: (policy.entry.open)(policy.settings),
@@ -190,7 +190,7 @@ impl Db {
         self.replace_evictor(evictor).map(|old| old.policy)
     }
 
-    /// Replaces the policy but keeps the marks.
+    /// Replaces the eviction policy, but keeps the eviction data (the mark) of each key.
     pub(super) fn reopen_policy(&mut self, policy: Policy) {
         debug_assert!(self.evictor().is_some(), "there are no marks to keep");
         if let (_, Some(evictor), _) = self.eviction_parts() {
@@ -200,8 +200,8 @@ impl Db {
         }
     }
 
-    /// Registers existing keys with a new policy, and up to `newcomers` new keys. Returns whether keys are
-    /// left to register.
+    /// Tells the eviction policy about up to `newcomers` new keys and, after a change of policy, about existing
+    /// keys. Returns whether keys are left to register.
     pub(super) fn register_keys(
         &mut self,
         policy: Option<Policy>,
@@ -210,7 +210,7 @@ impl Db {
     ) -> bool {
         let (store, evictor, common) = self.eviction_parts();
         let Some(evictor) = evictor else {
-            // There is no policy any more, so only the marks have to be removed.
+            // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
         let scope = policy.map_or(Scope::AllKeys, |policy| policy.scope);
@@ -249,7 +249,7 @@ impl Db {
         has_unregistered_keys || self.store().newcomers() > 0
     }
 
-    /// Makes the policy forget removed keys.
+    /// Makes the eviction policy drop its entries for deleted keys.
     pub(super) fn tidy(&mut self, scope: Scope, steps: &mut u32) {
         let hasher = self.hasher().state().clone();
         let (store, evictor, common) = self.eviction_parts();
@@ -295,7 +295,7 @@ impl Db {
             evictor.candidate = None;
         }
         if evictor.has_unregistered_keys {
-            // The new policy does not know all keys yet: evict a random one until it does.
+            // The new policy does not know all keys yet. Until it does, evict random keys.
             return match keys.sample() {
                 Some(resident) => Pick::Victim(Victim {
                     key: resident.key,

@@ -19,12 +19,12 @@ pub enum Sampled {
     Expired,
 }
 
-/// Expired keys that are still stored.
+/// Statistics about the keys that have expired but have not been removed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Overdue {
-    /// The approximate number of these keys.
+    /// The approximate number of expired keys that are still stored.
     pub keys: usize,
-    /// How long ago the oldest one expired, in milliseconds.
+    /// How long ago the oldest of the expired keys expired, in milliseconds.
     pub overdue_ms: u64,
 }
 
@@ -53,7 +53,8 @@ impl Keyspace {
         self.needs_removals(EventClasses::EXPIRED) || self.dbs[index.index()].observers.has_any()
     }
 
-    /// Finishes the removal of an expired key. `key` is its name if [`Self::needs_expired_keys`].
+    /// Frees the value of a removed expired key, and counts and reports the expiry. `key` is `Some` exactly if
+    /// [`Self::needs_expired_keys`] is true.
     fn finish_expiry(
         &mut self,
         index: DbIndex,
@@ -94,8 +95,8 @@ impl Keyspace {
         }
     }
 
-    /// Turns the noting of deadlines that commands set on or off. A writable replica turns it on. Deadlines from the
-    /// primary's commands are never noted, because those commands run while expiry is suspended.
+    /// Sets whether deadlines that clients set are recorded, so that a writable replica can expire those keys
+    /// itself. Deadlines from the primary are never recorded, because its commands run while expiry is suspended.
     pub fn note_own_deadlines(&mut self, is_on: bool) {
         let noted = &mut *self.common.own_deadlines.borrow_mut();
         if is_on != noted.is_some() {
@@ -149,7 +150,7 @@ impl Keyspace {
         earliest.any(|earliest| earliest <= db.now_ms())
     }
 
-    /// Expired keys of all databases that are still stored.
+    /// Statistics about the expired keys in all databases that have not been removed yet.
     #[must_use]
     pub fn overdue(&self) -> Overdue {
         let mut overdue = Overdue::default();
@@ -185,7 +186,7 @@ impl Keyspace {
     }
 }
 
-/// The name of an expired key that is about to be removed, if `is_needed`.
+/// Copies the name of an expired key that is about to be removed. Returns `None` unless `is_needed`.
 fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box<[u8]>> {
     debug_assert!(
         entry.deadline().is_some_and(|at| at <= now_ms),

@@ -1,9 +1,9 @@
 //! Removes expired elements from values: fields of hashes and members of sets.
 //!
-//! Expired elements are hidden from readers (`value::expiring`). They are removed in the order of their deadlines
-//! and in small steps, like expired keys. Some commands cannot wait for that, because a replica, or a server that
-//! loads the log, repeats them without hiding anything. So an expired element that would change the result is
-//! removed, and its removal recorded, before the command runs.
+//! Expired elements are hidden from readers (`value::expiring`). Like expired keys, they are removed in small steps,
+//! in the order of their deadlines. But a replica, or a server that loads the log, replays commands without hiding
+//! anything. So if an expired element would change the result of a command, the server removes it and records the
+//! removal before the command runs.
 
 use super::{Change, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::rdb::Format;
@@ -13,13 +13,13 @@ use crate::value::expiring::{
 use crate::value::{Kind, kind_of};
 use dovetail_memory::DueInside;
 
-/// The cost of removing one element, in steps.
+/// How many steps of the work budget the removal of one expired field or member uses.
 const STEPS_PER_ELEMENT: u32 = 16;
-/// If all elements of a value have expired and there are more than this, the key is removed as a whole.
+/// If a hash or set has more elements than this and all have expired, the key is deleted without listing them.
 const NAMED_MAX: usize = 64;
-/// At most this many expired elements of a key are removed before a command. If there are more, only those that the
-/// command names are removed. A command that reads the whole value as a source then records its result instead of
-/// itself.
+/// Before a command runs, all expired elements of its key are removed if there are at most this many. If there are
+/// more, only those named in the request are removed, and a command that reads the whole value, such as SINTERSTORE,
+/// is propagated as its result.
 const REMOVED_BEFORE_MAX: usize = 256;
 
 /// Expired elements that the server itself has removed from a value.
@@ -38,7 +38,7 @@ pub struct ExpiredElements {
 /// Which elements of a key a command uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementUse {
-    /// The command uses only elements that are words of the request.
+    /// The command uses only the fields or members that its arguments name.
     Named,
     /// The command may use any element, as SINTERSTORE does with its sources.
     Any,
@@ -46,9 +46,9 @@ pub enum ElementUse {
 
 /// Which expired elements of a value to remove.
 enum Wanted<'w, 'a> {
-    /// At most this many expired ones, the earliest first.
+    /// Up to this many expired elements, the earliest deadline first.
     Earliest(usize),
-    /// The expired elements among these words.
+    /// The expired elements that these arguments of a request name.
     Words(&'w mut dyn Iterator<Item = &'a [u8]>),
 }
 
@@ -90,7 +90,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether an element of any value has expired and is still stored. May return true when there is none.
+    /// Whether any hash or set still stores an expired element. May return true when none does.
     #[must_use]
     #[inline]
     pub fn has_expired_elements(&self) -> bool {
@@ -127,7 +127,7 @@ impl Keyspace {
             has_removed |= removed > 0;
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
-            // `due_inside` has taken this value out of the index by deadline, so add it again.
+            // `due_inside` has removed this key from the index of element deadlines, so add it again.
             let hashed = Key::new(&key, &self.hasher);
             let store = self.dbs[index.index()].store_mut();
             if let Some(mut entry) = store.find_mut(hashed.hash, &key) {
@@ -140,8 +140,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether expired elements of `key` are still stored. A command that stores what it has read from such a key must
-    /// record its result. A replica that repeated the command itself would read the expired elements as well.
+    /// Whether `key` still stores expired fields or members. If so, a command that stores what it reads from `key`
+    /// must be propagated as its result: a replica that ran the command itself would also read the expired elements.
     #[must_use]
     pub fn hides_elements(&self, index: DbIndex, key: &Key<'_>) -> bool {
         self.has_expired_elements() && {
@@ -150,12 +150,11 @@ impl Keyspace {
         }
     }
 
-    /// Before a command runs, removes the expired elements of `key` that could affect it. `words` are the words of
-    /// its request. Nothing is removed from a source key with many expired elements; see [`Self::hides_elements`].
+    /// Before a command runs, removes the expired elements of `key` that could affect it. `words` is the request.
     ///
-    /// While the server keeps expired keys, as a replica does, source keys stay unchanged too. Other keys lose only
-    /// the expired elements that the command names, or all elements if all have expired, so that the command finds
-    /// no key.
+    /// If very many have expired, or the server keeps expired keys (as a replica does), it removes less. With
+    /// `ElementUse::Any` it removes nothing; see [`Self::hides_elements`]. With `ElementUse::Named` it removes only
+    /// the elements in `words`, or all elements if all have expired, so that the command finds no key.
     pub fn expire_elements_before(
         &mut self,
         index: DbIndex,

@@ -1,7 +1,7 @@
-//! The contents of flushed databases, until they are destroyed.
+//! The contents of flushed databases, until they are freed.
 //!
-//! A running snapshot may still need them. Then they do not count towards `maxmemory`: evicting other keys would not free
-//! this memory sooner.
+//! A running snapshot may still need these contents. While it does, they do not count towards `maxmemory`: evicting
+//! other keys would not free this memory sooner.
 
 use crate::value::Value;
 use dovetail_memory::{Body, Store};
@@ -11,7 +11,7 @@ struct Flushed {
     store: Store<Value>,
     /// Bytes of the large values measured so far. The store's own memory count does not include them.
     weighed_bytes: u64,
-    /// The cursor at which measuring continues. `None` if no large value is left to measure.
+    /// The scan cursor at which measuring the memory of large values continues. `None` if all are measured.
     next: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ impl Flushed {
     }
 }
 
-/// The former contents of flushed databases, which wait to be freed. Each store still holds records.
+/// The former contents of flushed databases, which wait to be freed. None of these stores is empty.
 #[derive(Default)]
 pub(super) struct FlushedStores(Vec<Flushed>);
 
@@ -56,7 +56,7 @@ impl FlushedStores {
         self.0.iter_mut().map(|flushed| &mut flushed.store)
     }
 
-    /// Bytes of the stores that a running snapshot needs.
+    /// The bytes of flushed data that cannot be freed yet, because a running snapshot needs it.
     pub(super) fn needed_memory(&self) -> u64 {
         let needed = self.0.iter().filter(|flushed| flushed.is_needed());
         let bytes = |flushed: &Flushed| flushed.store.total_memory() as u64 + flushed.weighed_bytes;
@@ -71,7 +71,7 @@ impl FlushedStores {
         found.map(|flushed| flushed.weigh(steps)).is_some()
     }
 
-    /// The number of records in the stores that no snapshot needs.
+    /// The number of flushed records that can be freed, because no snapshot needs them.
     pub(super) fn unneeded_records(&self) -> usize {
         let unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
         unneeded.map(|flushed| flushed.store.len()).sum()

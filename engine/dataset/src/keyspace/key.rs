@@ -5,7 +5,7 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_base::map::hasher;
 use dovetail_memory::{group_in, hash_with_group, place_in_group};
 
-/// Computes the hashes of keys. In a cluster, the hash of a key has its hash slot in bits that the table does not need.
+/// Computes the hashes of keys. In a cluster, it puts the key's hash slot into bits that lookups do not use.
 #[derive(Clone, Debug)]
 pub struct KeyHasher {
     state: RandomState,
@@ -33,7 +33,7 @@ impl KeyHasher {
         }
     }
 
-    /// The hasher without slots, for maps and for the elements of values.
+    /// The plain hasher, which adds no hash slot. For maps, and for fields and members.
     #[must_use]
     pub fn state(&self) -> &RandomState {
         &self.state
@@ -76,15 +76,15 @@ impl<'a> Key<'a> {
         Self::slot_in(self.hash)
     }
 
-    /// The hash slot in the hash of a key. Only for keys of a node in a cluster.
+    /// Extracts the hash slot from the hash of a key. Valid only on a cluster node.
     #[must_use]
     #[inline]
     pub fn slot_in(hash: u64) -> u16 {
         group_in(hash)
     }
 
-    /// The key's position in the order in which [`super::Db::scan_slot`] visits its slot. The scan has visited the
-    /// key once it returns a higher cursor.
+    /// The key's position in a scan of its hash slot with [`super::Db::scan_slot`]. Once the scan returns a cursor
+    /// above this position, it has visited the key.
     #[must_use]
     pub fn place_in_slot(&self) -> u64 {
         place_in_group(self.hash)

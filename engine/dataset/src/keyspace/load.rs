@@ -16,13 +16,11 @@ const KEY_BYTES_MIN: u64 = 3;
 /// How to treat keys in a snapshot that have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// Skip them: on a primary.
+    /// Skip expired keys. A primary does this.
     Dropped,
-    /// Skip them, and return their names in [`LoadCounts::announced`]: on a primary whose replicas may still have
-    /// them.
+    /// Skip expired keys, but list them in [`LoadCounts::announced`]. For a primary whose replicas may have them.
     Announced,
-    /// Load them: on a replica, which waits for its primary's DEL, and if an append-only file follows the
-    /// snapshot.
+    /// Load expired keys. For a replica, which waits for its primary's DEL, and when the log is replayed afterwards.
     Kept,
 }
 
@@ -127,8 +125,8 @@ impl Keyspace {
             }
         }
         if has_deadlines_inside && self.common.now_ms.get() > 0 {
-            // Some elements may have expired since the snapshot was written. While expiry is suspended, none counts
-            // as expired.
+            // Some fields or members may have expired since the snapshot was written. (While expiry is suspended,
+            // none counts as expired.)
             self.common.has_expired_elements.set(true);
         }
         debug_assert_eq!(
@@ -187,7 +185,7 @@ impl Keyspace {
         self.eviction.close_policy(&mut db);
     }
 
-    /// The database that receives loaded keys.
+    /// The database into which the keys of database `index` are loaded: a separate one during an asynchronous load.
     fn load_target(&mut self, index: DbIndex) -> &mut Db {
         debug_assert!(
             self.async_load.is_empty() || self.async_load.len() == self.dbs.len(),

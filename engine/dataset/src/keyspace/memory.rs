@@ -31,8 +31,8 @@ impl Keyspace {
         self.eviction.is_available(memory)
     }
 
-    /// Changes the eviction policy. Existing keys are registered with the new policy in slices, unless it
-    /// can use the marks of the old one.
+    /// Changes the eviction policy. Unless the new policy can use the per-key data of the old one, existing keys are
+    /// registered with it over several turns.
     pub fn set_policy(&mut self, policy: Option<Policy>) {
         self.eviction
             .change_policy(policy, self.dbs.iter_mut().chain(&mut self.async_load));
@@ -44,16 +44,16 @@ impl Keyspace {
         self.eviction.policy().is_some()
     }
 
-    /// Registers existing keys with a new policy, and new keys with the current one. Runs once a turn.
-    /// Returns whether existing keys are left.
+    /// Tells the eviction policy about new keys and, after a change of policy, about existing keys. Runs once a
+    /// turn. Returns whether existing keys remain to be registered.
     #[inline]
     pub fn register_keys(&mut self, steps: u32) -> bool {
         self.eviction
             .register_keys(self.dbs.iter_mut().chain(&mut self.async_load), steps)
     }
 
-    /// Registers new keys of a database if many are waiting. Runs before each command that may add keys, so
-    /// that a turn with many commands does not leave a long queue.
+    /// Tells the eviction policy about the queued new keys of a database, if there are many. Runs before each
+    /// command that may add keys, so that a turn with many commands does not leave a long queue.
     #[inline]
     pub fn register_new_keys(&mut self, index: DbIndex) {
         let db = &mut self.dbs[index.index()];
@@ -68,13 +68,13 @@ impl Keyspace {
         self.eviction.has_unregistered_keys()
     }
 
-    /// Makes the policies forget removed keys, within about `steps` steps. Runs periodically, because
-    /// without new keys nothing else triggers it.
+    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps. Runs periodically,
+    /// because otherwise only adding keys triggers this cleanup.
     pub fn tidy_policies(&mut self, steps: u32) {
         self.eviction.tidy(&mut self.dbs, steps);
     }
 
-    /// Converts the access clocks of idle keys before they wrap around. `parts` calls cover all keys.
+    /// Converts idle keys' access clocks to hours before they wrap around. Each call covers 1/`parts` of all keys.
     pub fn refresh_clocks(&mut self, parts: u32) {
         self.eviction.refresh_clocks(&self.dbs, parts);
     }
@@ -91,7 +91,7 @@ impl Keyspace {
         })
     }
 
-    /// Bytes of the policies' own data, without the marks.
+    /// The memory that the eviction policies use, not counting the 16-bit mark of each key.
     #[must_use]
     pub fn policy_memory(&self) -> PolicyMemory {
         let mut sum = PolicyMemory::default();
@@ -104,14 +104,14 @@ impl Keyspace {
         sum
     }
 
-    /// Whether snapshots record the usage of keys under `policy`.
+    /// Whether snapshots store the idle time or LFU counter of each key under `policy`.
     #[must_use]
     pub fn records_usage(policy: MaxmemoryPolicy) -> bool {
         let counts_recency = || parse_policy(policy).is_some_and(|(_, name)| name.ends_with("lru"));
         policy.counts_frequency() || counts_recency()
     }
 
-    /// Returns a function that reads the usage of a key, as snapshots record it under `policy`.
+    /// Returns a function that reads a key's idle time or LFU counter, whichever snapshots store under `policy`.
     pub fn usage_reader(
         &self,
         policy: MaxmemoryPolicy,
@@ -128,16 +128,16 @@ impl Keyspace {
         }
     }
 
-    /// Bytes that the databases hold but do not use, such as the space of removed records. Cost: a few
-    /// loads for each database.
+    /// Bytes that the databases hold but do not use, such as the space of removed records.
+    /// Cost: a few memory reads for each database.
     #[must_use]
     pub fn idle_memory(&self) -> u64 {
         let idle: usize = self.dbs.iter().map(|db| db.store().idle_memory()).sum();
         idle as u64
     }
 
-    /// Bytes of flushed databases that stay only because a running snapshot needs them. Large values count as soon as
-    /// [`Self::weigh_flushed`] has seen them.
+    /// Bytes of flushed databases that are kept only because a running snapshot needs them. A large value is
+    /// included once [`Self::weigh_flushed`] has measured it.
     #[must_use]
     pub fn flushed_memory(&self) -> u64 {
         self.flushed.needed_memory()
@@ -149,7 +149,7 @@ impl Keyspace {
         self.flushed.weigh_needed(steps)
     }
 
-    /// The number of values that wait to be destroyed, and that no capture needs any longer.
+    /// The number of values that wait to be freed, not counting those that a running snapshot still needs.
     #[must_use]
     pub fn pending_free(&self) -> usize {
         self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired_len()
@@ -167,8 +167,8 @@ impl Keyspace {
         self.pending_free() > 0
     }
 
-    /// Hands discarded values of more than `allocations` allocations, and replaced policies, to `take`:
-    /// another thread destroys them.
+    /// Passes garbage to `take`, so that another thread frees it: removed values with more than `allocations`
+    /// allocations, and the state of replaced eviction policies.
     pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
         while let Some(policy) = self.eviction.take_retired() {
             take(Box::new(policy));
@@ -179,8 +179,8 @@ impl Keyspace {
         self.stats.lazily_freed += given;
     }
 
-    /// Measures with `stopwatch`, which counts nanoseconds, how long it takes to destroy the values of expired
-    /// and evicted keys; with `None` nothing is measured. Returns the longest times since the last call.
+    /// Sets the clock (in nanoseconds) that times the freeing of expired and evicted values; `None` turns timing
+    /// off. Returns the longest times measured since the last call.
     pub fn time_removals(&self, stopwatch: Option<fn() -> u64>) -> SlowestRemovals {
         self.common.stopwatch.set(stopwatch);
         self.common.slowest_removals.take()
@@ -191,7 +191,7 @@ impl Keyspace {
         self.has_pages_to_return = self.pages.return_pages(bytes);
     }
 
-    /// Whether the last [`Self::return_pages`] left memory to return.
+    /// Whether unused memory remained after the last call of [`Self::return_pages`].
     #[must_use]
     pub fn has_pages_to_return(&self) -> bool {
         self.has_pages_to_return

@@ -84,7 +84,7 @@ pub struct Keyspace {
     now: Now,
     hasher: KeyHasher,
     pages: Rc<dyn PageSource>,
-    /// Whether `return_pages` left some work for the next call.
+    /// Whether unused memory remained after the last call of `return_pages`.
     has_pages_to_return: bool,
     /// Counters for INFO. Each [`Db`] counts its own lookups.
     pub stats: KeyspaceStats,
@@ -96,10 +96,10 @@ pub struct Keyspace {
     is_expiry_suspended: bool,
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
-    /// The contents of flushed databases, destroyed in slices.
+    /// The contents of flushed databases, which are freed over several turns.
     flushed: FlushedStores,
-    /// Whether keys and elements that the server itself removes must be noted: for the log, replicas or client-side
-    /// caching.
+    /// Whether the log, replicas or client-side caching must be told about keys and elements that the server removes
+    /// by itself, such as expired ones.
     pub records_removed: bool,
     eviction: Eviction,
     hidden_slots: HiddenSlots,
@@ -120,7 +120,7 @@ impl Keyspace {
         Self::build(count, (seed, false), pages)
     }
 
-    /// Like [`Self::new`], for a node of a cluster: it knows the keys of each hash slot.
+    /// Like [`Self::new`], for a cluster node: the databases also index their keys by hash slot.
     #[must_use]
     pub fn with_slots(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
         Self::build(count, (seed, true), pages)
@@ -185,8 +185,8 @@ impl Keyspace {
         self.dbs.iter()
     }
 
-    /// Calls `visit` with every record of one database, expired ones included, until `visit` fails. The
-    /// order is not defined, and the access clocks are 0.
+    /// Calls `visit` with every record of one database, expired ones included, until `visit` fails. The order is not
+    /// defined. The records come without their time of last use: their access clocks read as 0.
     ///
     /// # Errors
     /// The first error of `visit`.
@@ -206,7 +206,7 @@ impl Keyspace {
         }
     }
 
-    /// Like [`Self::walk`], with the access clocks. It is slower.
+    /// Like [`Self::walk`], but slower, because the records come with their access clocks.
     ///
     /// # Errors
     /// The first error of `visit`.
@@ -221,7 +221,7 @@ impl Keyspace {
         self.peek_db(index).store().each_in_table_order(visit)
     }
 
-    /// `key` with its hash.
+    /// Hashes `bytes` and returns them as a key for lookups.
     #[inline]
     #[must_use]
     pub fn key<'a>(&self, bytes: &'a [u8]) -> Key<'a> {
@@ -247,7 +247,7 @@ impl Keyspace {
 
     /// Sets the current time. The executor calls this at the first event of a turn.
     ///
-    /// DEBUG SLEEP may have moved the time forward within a turn; it is never moved back.
+    /// An earlier time than the current one is ignored: DEBUG SLEEP may have moved the time forward within a turn.
     pub fn set_now(&mut self, now: Now) {
         if now.monotonic >= self.now.monotonic {
             let before_ms = self.common.now_ms.get();
@@ -262,9 +262,8 @@ impl Keyspace {
         }
     }
 
-    /// Stops or resumes expiry. While an append-only file is loaded, no key expires, so that each command
-    /// finds the keys that it found when it was recorded. Keys that have expired since are removed by the
-    /// file itself or after loading.
+    /// Stops or resumes expiry. While the log is loaded, no key expires, so that each command finds the same keys as
+    /// when it first ran. Keys that have expired since are removed by later commands in the log, or after loading.
     pub fn suspend_expiry(&mut self, is_suspended: bool) {
         self.is_expiry_suspended = is_suspended;
         self.set_now(self.now);
@@ -315,8 +314,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether keys that the server itself removes must be noted: removals are being recorded, or notifications of
-    /// `class` are enabled.
+    /// Whether the names of keys that the server removes by itself are needed: for the log, replicas or client-side
+    /// caching, or for notifications of `class`.
     fn needs_removals(&self, class: EventClasses) -> bool {
         self.records_removed || self.notify.contains(class)
     }
@@ -368,8 +367,8 @@ impl Keyspace {
         db.watch(key, conn)
     }
 
-    /// Whether there are changes to pass on: [`Self::take_changes`] or [`Self::take_ready`] would return something,
-    /// or [`Self::collect_until_end_of_turn`] is on. The executor tests this after each command.
+    /// Whether the executor has changes to process: [`Self::take_changes`] or [`Self::take_ready`] would return
+    /// something. Always true while [`Self::collect_until_end_of_turn`] is on. Tested after each command.
     #[inline]
     #[must_use]
     pub fn has_changes(&self) -> bool {
@@ -390,8 +389,8 @@ impl Keyspace {
         }
     }
 
-    /// Makes [`Self::has_changes`] return true until this is called with false. Code that collects changes during a
-    /// turn uses this to be called again when the turn ends.
+    /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Code that batches changes during a
+    /// turn sets it, so that the executor calls that code again when the turn ends.
     pub fn collect_until_end_of_turn(&self, is_collecting: bool) {
         self.common.changes.set_collecting(is_collecting);
     }
@@ -431,8 +430,7 @@ impl Keyspace {
         self.common.count_changes(1);
     }
 
-    /// Empties one database. [`Self::free_some`] destroys the contents in slices. Returns the number of
-    /// keys.
+    /// Empties one database and returns how many keys it had. [`Self::free_some`] frees them over several turns.
     pub fn flush(&mut self, index: DbIndex) -> usize {
         let (removed, store) = self.dbs[index.index()].take_contents(Rc::clone(&self.pages));
         self.common.count_changes(removed as u64);
@@ -445,7 +443,7 @@ impl Keyspace {
         removed
     }
 
-    /// Begins to capture the dataset as it is now. `to` receives the records.
+    /// Starts a point-in-time copy (a capture) of the dataset as it is now. `to` receives the records.
     pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
         self.end_capture();
         for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
@@ -454,7 +452,7 @@ impl Keyspace {
         }
     }
 
-    /// Captures more records, as long as `goes_on` returns true. Returns whether some are left.
+    /// Passes more records to the running capture while `goes_on` returns true. Returns whether records remain.
     pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
         let mut stores = self.stores();
         if let Some(store) = stores.find(|store| store.is_capturing_record()) {
@@ -486,33 +484,33 @@ impl Keyspace {
             .chain(self.dbs.iter_mut().map(Db::store_mut))
     }
 
-    /// Hides the keys of these slots, and of no others, from commands that list or count keys. Slot `s` is bit `s % 8` of
-    /// byte `s / 8`.
+    /// Sets the hash slots whose keys are hidden from commands that list or count keys; `None` hides none. Slot `s`
+    /// is bit `s % 8` of byte `s / 8`.
     pub fn hide_slots(&mut self, slots: Option<&[u8; SLOTS as usize / 8]>) {
         self.hidden_slots = HiddenSlots::new(slots);
     }
 
-    /// Whether a key is hidden.
+    /// Whether `key` is in a hash slot that is hidden from commands that list or count keys.
     #[must_use]
     #[inline]
     pub fn is_hidden(&self, key: &[u8]) -> bool {
         self.hidden_slots.has_key(key)
     }
 
-    /// The number of hidden keys in a database.
+    /// The number of keys of a database in hash slots that are hidden from commands that list or count keys.
     #[must_use]
     pub fn hidden_keys(&self, db: DbIndex) -> usize {
         self.hidden_slots.count_keys(self.peek_db(db))
     }
 
-    /// Removes up to `most` keys of a hash slot that this node has lost, or that a command empties. Returns their number,
-    /// which is 0 when the slot is empty. The log and the replicas get a DEL for each key.
+    /// Removes up to `most` keys of a hash slot that this node no longer owns, or that a command empties. Returns
+    /// how many it removed: 0 once the slot is empty. The log and the replicas get a DEL for each key.
     pub fn remove_in_slot(&mut self, index: DbIndex, slot: u16, most: usize) -> usize {
         let names = self.peek_db(index).keys_in_slot(slot, most);
         let count = names.len();
         for name in names {
             let key = self.key(&name);
-            // A key that had already expired is noted as expired, not as dropped.
+            // A key that had already expired is reported as expired, not as `Change::Dropped`.
             if self.db(index).remove(&key) {
                 self.notify(EventClasses::GENERIC, "del", index, &name);
                 if self.records_removed {

@@ -1,18 +1,17 @@
 //! Deadlines that clients set on a writable replica.
 //!
-//! A replica keeps expired keys until its primary deletes them. The primary knows nothing of the keys that
-//! clients write here, so the replica itself removes those when they expire.
-//! Invariant: only a key that still has the noted deadline is removed. The primary may have replaced it.
+//! A replica keeps expired keys until its primary deletes them. But the primary does not know the keys that clients
+//! write to the replica, so the replica records their deadlines and removes these keys itself.
+//! Invariant: a key is removed only if it still has the recorded deadline: the primary may have overwritten it.
 
 use dovetail_base::DbIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Notes of keys that no longer exist are dropped when there are this many more notes than keys with a
-/// deadline.
+/// Stale recorded deadlines are dropped when the recorded ones outnumber the keys with a deadline by this many.
 const STALE_NOTES_MAX: usize = 1024;
 
-/// The noted deadlines, in unix milliseconds.
+/// The deadlines that clients have set on a writable replica, in unix milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct OwnDeadlines {
     by_key: BTreeMap<(DbIndex, Rc<[u8]>), u64>,
@@ -31,7 +30,7 @@ impl OwnDeadlines {
         self.check();
     }
 
-    /// Asserts that each key has one note.
+    /// Asserts that each key has exactly one recorded deadline.
     pub(super) fn check(&self) {
         debug_assert_eq!(
             self.by_key.len(),
@@ -40,7 +39,7 @@ impl OwnDeadlines {
         );
     }
 
-    /// Removes and returns the earliest note whose deadline has passed.
+    /// Removes and returns the earliest recorded deadline with its database and key, if it has passed.
     pub(super) fn take_due(&mut self, now_ms: u64) -> Option<(u64, DbIndex, Rc<[u8]>)> {
         let due = self.by_time.first().filter(|(at, ..)| *at <= now_ms)?;
         let due = due.clone();
@@ -50,8 +49,8 @@ impl OwnDeadlines {
         Some(due)
     }
 
-    /// Drops the notes for which `is_current` is false, if there are many more notes than `keys`, the number of keys
-    /// with a deadline. Stale notes pile up when clients delete keys long before their deadline.
+    /// Drops the recorded deadlines for which `is_current` is false, but only if they far outnumber `keys`, the
+    /// number of keys with a deadline. Stale ones pile up when clients delete keys long before their deadline.
     pub(super) fn forget_stale(
         &mut self,
         keys: usize,

@@ -32,11 +32,11 @@ impl Db {
         keys
     }
 
-    /// Calls `visit` for the next keys of a hash slot, for `most` of them or a few more. Returns the cursor for the next
-    /// call; 0 at the end. Keys that have expired are shown as well.
+    /// Calls `visit` for about `most` further keys of a hash slot (possibly a few more), including expired ones.
+    /// Returns the cursor for the next call; 0 at the end.
     ///
-    /// `cursor`: 0 to start, then the result of the last call. Every key that is in the slot from the first call to the
-    /// last is visited exactly once, whatever clients write meanwhile.
+    /// `cursor`: 0 to start, then the result of the last call. Every key that is in the slot from the first call to
+    /// the last is visited exactly once, whatever clients write meanwhile.
     pub fn scan_slot(
         &self,
         slot: u16,
@@ -66,7 +66,7 @@ impl HiddenSlots {
             .is_some_and(|bits| has_slot(bits, slot_of(key)))
     }
 
-    /// The number of hidden keys in `db`.
+    /// The number of keys of `db` that are in the hidden hash slots.
     pub(super) fn count_keys(&self, db: &Db) -> usize {
         let Some(bits) = &self.0 else { return 0 };
         let slots = (0..SLOTS).filter(|slot| has_slot(bits, *slot));

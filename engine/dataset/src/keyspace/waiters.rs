@@ -1,4 +1,4 @@
-//! Queues of blocked clients, one for each key that they wait for, in the order of their tickets.
+//! One queue of blocked clients for each key that they wait for, ordered by ticket: the lowest is served first.
 
 use ahash::RandomState;
 use dovetail_base::ConnId;
@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(super) struct Waiters {
     queues: Map<Box<[u8]>, Queue>,
-    /// How many queues have a client that also waits for the removal of the key.
+    /// The number of keys whose deletion would unblock a client.
     watching_removal: usize,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The clients by ticket, and whether the removal of the key ends their wait.
+    /// The blocked clients by ticket (queue position), each with whether deleting the key unblocks it.
     clients: BTreeMap<u64, (ConnId, bool)>,
     watching_removal: usize,
 }
@@ -51,7 +51,7 @@ impl Waiters {
         self.queues.values().map(|queue| queue.clients.len()).sum()
     }
 
-    /// The number of keys whose removal ends the wait of a client.
+    /// The number of keys whose deletion would unblock a client.
     pub(super) const fn watching_removal(&self) -> usize {
         self.watching_removal
     }
@@ -91,7 +91,8 @@ impl Waiters {
         );
     }
 
-    /// The next client that waits for `key`, beginning at ticket `from`.
+    /// The first client blocked on `key` whose ticket (its position in the queue) is at least `from`, with that
+    /// ticket.
     pub(super) fn next(&self, key: &[u8], from: u64) -> Option<(u64, ConnId)> {
         let (ticket, (conn, _)) = self.queues.get(key)?.clients.range(from..).next()?;
         Some((*ticket, *conn))

@@ -4,7 +4,7 @@ use ahash::RandomState;
 use dovetail_base::map::Map;
 use dovetail_base::{ConnId, DbIndex};
 
-/// A watched key, as its client stores it.
+/// A key that a client watches with WATCH, as stored in the client's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
     /// The database.
@@ -19,8 +19,8 @@ pub struct Watched {
 #[derive(Clone, Copy, Debug)]
 struct Watcher {
     conn: ConnId,
-    /// When the client began to watch, in unix milliseconds. Removing elements that had expired by then is no change
-    /// for this client.
+    /// When the client ran WATCH, in unix milliseconds. Removing fields or members that had already expired by then
+    /// does not abort its transaction.
     since_ms: u64,
 }
 
@@ -106,7 +106,7 @@ impl Watch {
             .flat_map(|(_, watchers)| watchers)
             .map(|it| it.conn)
             .collect();
-        // The order of the keys in the table is not defined.
+        // Sort the clients, because the table returns the keys in no defined order.
         watchers.sort_unstable();
         watchers
     }

@@ -1,6 +1,6 @@
-//! Reads hashes and sets whose elements have deadlines, in the forms of Redis and of Valkey.
+//! Reads hashes and sets whose elements have deadlines, in the RDB encodings of Redis and of Valkey.
 //!
-//! Redis stores the earliest deadline first. In its hash tables, the other deadlines are relative to it.
+//! Redis writes the earliest deadline first. In the hash table encoding, the other deadlines are relative to it.
 
 use super::error::{RdbErrorKind, StepResult};
 use super::input::{Input, Source};

@@ -25,7 +25,7 @@ const FOOTER_BYTES: usize = 10;
 const CHECKSUM_BYTES: usize = size_of::<u64>();
 /// Bytes of the type at the beginning of a payload.
 const TYPE_BYTES: usize = 1;
-/// Bytes of the type and the length of a very long string.
+/// Bytes that precede a very long string in a DUMP payload: its type byte and its encoded length.
 const LONG_HEAD_BYTES: usize = TYPE_BYTES + 1 + size_of::<u64>();
 /// One step of a [`PartialDump`] writes about this many bytes.
 const STEP_BYTES: u64 = 64 << 10;
@@ -71,7 +71,7 @@ pub struct PartialDump {
 }
 
 impl PartialDump {
-    /// A payload without any data.
+    /// Starts an empty DUMP payload.
     #[must_use]
     pub fn new(compression: Compression) -> Self {
         let options = WriteOptions {
@@ -105,7 +105,7 @@ impl PartialDump {
     }
 }
 
-/// The payload for libraries with these sources.
+/// The FUNCTION DUMP payload for the libraries with this source code.
 #[must_use]
 pub fn dump_functions<'s>(
     sources: impl Iterator<Item = &'s [u8]>,
@@ -176,7 +176,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Calls `put` with the tag and the body of the record that stores the value.
+    /// Calls `put` with the type tag and the body of a record for the restored value.
     pub fn put<R>(self, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
         let body = match self.made.body {
             BuiltBody::Int(number) => NewBody::Int(number),
@@ -264,8 +264,8 @@ impl PartialRestore {
         })
     }
 
-    /// Does one step: adds about `bytes` bytes to the checksum, or decodes some elements. Returns whether it was the
-    /// last step.
+    /// Does the next step: either checksums about `bytes` more bytes, or decodes some elements. Returns true after
+    /// the last step.
     pub fn advance(&mut self, bytes: usize) -> bool {
         let (summed, stored) = self.payload.split_at(self.payload.len() - CHECKSUM_BYTES);
         if self.summed < summed.len() {
@@ -284,7 +284,7 @@ impl PartialRestore {
         self.result.is_some()
     }
 
-    /// The value, when [`Self::advance`] has done all steps.
+    /// Returns the decoded value. Call it after [`Self::advance`] has returned true.
     ///
     /// # Errors
     /// When the payload or its value is invalid.
@@ -294,7 +294,7 @@ impl PartialRestore {
     }
 }
 
-/// The long string in a payload, if it is not compressed. It shares the memory of the payload.
+/// If the payload holds a long uncompressed string, returns that string without copying it.
 fn plain_string(payload: &Bytes) -> Option<Bytes> {
     let content = &payload[..payload.len() - FOOTER_BYTES];
     let (len, start) = match *content.get(..LONG_HEAD_BYTES)? {
@@ -342,7 +342,8 @@ pub fn restore_functions(
     Ok(sources)
 }
 
-/// The content of a payload and the server family that wrote it, if the version is supported and the checksum fits.
+/// Strips the version and checksum from a payload. Returns the rest, and whether Redis or Valkey wrote it; `None` if
+/// the version is unsupported or the checksum is wrong.
 fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)> {
     let (content, footer) = payload
         .len()
@@ -364,7 +365,7 @@ struct ValueReader<S> {
     /// The length of the data.
     len: usize,
     context: DecodeContext,
-    /// A value in a compact encoding, which the record of its key will store.
+    /// The buffer for a value that is small enough to be stored in the record of its key.
     bytes: Vec<u8>,
     kind: Option<u8>,
     partial: Option<PartialValue>,

@@ -13,7 +13,7 @@ const KEY_SHOWN_MAX: usize = 128;
 pub enum RdbErrorKind {
     /// The data does not begin with the magic bytes of a snapshot.
     NotRdb,
-    /// An unsupported version; the first bytes of the file, such as `REDIS0013`.
+    /// An unsupported RDB version. Holds the first bytes of the file, such as `REDIS0013`.
     Version(Box<str>),
     /// The data ends before the end of the snapshot.
     Truncated,
@@ -31,16 +31,16 @@ pub enum RdbErrorKind {
     Container(u64),
     /// A byte is neither a known type nor a known opcode.
     UnknownOpcode(u8),
-    /// Data that only other servers have.
+    /// Data of a kind that only other servers write, and that this server cannot read.
     Foreign {
         /// The kind of the unknown data.
         what: &'static str,
-        /// How the other data can be loaded.
+        /// Advice for the operator on how to load the rest of the snapshot.
         remedy: &'static str,
     },
     /// A feature that this server does not support.
     Unsupported(&'static str),
-    /// A value or data of a module; the name of the module's data type.
+    /// A value or auxiliary data of a module. Holds the name of the module's data type.
     Module(Box<str>),
     /// Bytes follow the end of a value.
     TrailingBytes,

@@ -1,5 +1,5 @@
-//! Types and opcodes that only other servers write. Their errors say what they mean, and how the rest of the data
-//! can still be loaded.
+//! Errors for RDB types and opcodes that only other servers write. Each error says what the data is, and how the
+//! rest of the snapshot can still be loaded.
 
 use super::error::RdbErrorKind;
 use super::opcodes;
@@ -7,7 +7,7 @@ use super::values::Dialect;
 
 const REMOVE: &str = "remove these keys on the server that wrote the file, and save again";
 
-/// The error for a byte that introduces something which this server cannot read.
+/// The error for a type byte or opcode that this server cannot read.
 pub(super) const fn unreadable(byte: u8, dialect: Dialect) -> RdbErrorKind {
     let (what, remedy) = match (dialect, byte) {
         (Dialect::Redis, 22 | 23) => (

@@ -12,7 +12,7 @@ use dovetail_memory::{Body, EntryRef};
 /// The RDB version of Redis 5.0 to 6.2.
 const VERSION_REDIS_6: u16 = 9;
 
-/// A format, named after the oldest server that loads it.
+/// A snapshot format, named after the Redis or Valkey release that it is meant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Redis 5.0 to 6.2: no functions, and streams without counters.
@@ -21,7 +21,7 @@ pub enum Format {
     Redis7,
     /// Redis 7.4 and later: fields of hashes can have deadlines.
     Redis8,
-    /// Redis 8.6 and later: streams can remember idempotent ids. Only payloads of DUMP have this format.
+    /// Redis 8.6 and later: streams can store the ids of idempotent XADDs. Only DUMP payloads use this format.
     Redis86,
     /// Redis 8.12 and later: members of sets can have deadlines, too.
     Redis812,
@@ -51,7 +51,7 @@ impl Format {
         }
     }
 
-    /// The oldest format of Redis that can store everything in `entry`, except what has expired.
+    /// The oldest Redis format that can store the whole value of `entry`, ignoring data that has expired.
     pub(super) fn for_value(entry: EntryRef<'_, Value>) -> Self {
         if with_producers(entry).is_some() {
             return Self::Redis86;
@@ -84,7 +84,7 @@ impl Format {
         }
     }
 
-    /// Whether the elements of a collection of this kind can have deadlines.
+    /// Whether this format can store deadlines for the fields or members of a value of type `kind`.
     #[must_use]
     pub const fn has_deadlines(self, kind: Kind) -> bool {
         match self {
@@ -94,17 +94,17 @@ impl Format {
         }
     }
 
-    /// Whether streams keep the time when a consumer last got an entry.
+    /// Whether this format stores when a stream consumer last got an entry (its active time).
     pub(super) const fn has_consumer_activity(self) -> bool {
         !matches!(self, Self::Redis6 | Self::Redis7)
     }
 
-    /// Whether streams can store the idempotent ids that they remember.
+    /// Whether this format stores the ids with which a stream detects repeated XADDs (idempotent ids).
     pub(super) const fn has_idempotent_ids(self) -> bool {
         matches!(self, Self::Redis86)
     }
 
-    /// Whether streams keep how many entries were added, deleted and read.
+    /// Whether this format stores how many stream entries were added, deleted and read.
     pub(super) const fn has_stream_counters(self) -> bool {
         !matches!(self, Self::Redis6)
     }
@@ -127,8 +127,8 @@ impl Format {
             }
             let groups = stream.groups().iter();
             let consumers = groups.flat_map(|(_, group)| group.consumers());
-            // If a snapshot lacks the active time, a reader uses the seen time. So data is lost only where the two
-            // differ.
+            // When a snapshot lacks a consumer's active time, the loader uses its seen time instead. So data is lost
+            // only if the two differ.
             let changed = consumers.filter(|(_, it)| it.active_ms != Some(it.seen_ms));
             let changed = changed.count() as u64;
             let is_left_out = changed > 0 && !self.has_consumer_activity();
@@ -153,13 +153,13 @@ impl Format {
 /// A part of a dataset that a format cannot store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
-    /// The deadlines of hash fields: the fields stay for ever.
+    /// The deadlines of hash fields. Without them, the fields never expire.
     FieldDeadlines,
-    /// The deadlines of set members: the members stay for ever.
+    /// The deadlines of set members. Without them, the members never expire.
     MemberDeadlines,
     /// Function libraries.
     Functions,
-    /// The idempotent ids that a stream remembers. Only Dovetail finds them in a snapshot.
+    /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot.
     IdempotentIds,
     /// The times when consumers of streams last got an entry.
     ConsumerActivity,

@@ -1,7 +1,7 @@
 //! Reads numbers, lengths and strings from a source through a buffer, and computes the checksum.
 //!
-//! Invariant: the allocated memory is proportional to the bytes that have arrived. The buffer of a long
-//! string grows with its bytes, and the decompressed length is limited by the compressed length.
+//! Invariant: a false length in the input cannot cause a huge allocation. The buffer of a long string grows only as
+//! its bytes arrive, and the decompressed length is limited by the compressed length.
 
 use super::error::{RdbErrorKind, StepError, StepResult};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Source for Bytes {
 
 /// Size of the input buffer. Strings up to this length are read in place, without a copy.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Size of the buffer for very short data.
+/// The minimum size of the input buffer, used when the whole input is very short.
 const BUFFER_BYTES_MIN: usize = 16;
 /// The size of the first allocation for a long string. An unused scratch buffer keeps at most this much memory.
 const ROOM_BYTES: usize = 1 << 20;
@@ -57,14 +57,14 @@ const _: () = assert!(
     "a string that does not fit into the buffer needs at least as much memory"
 );
 
-/// The beginning of a string or number: its length, or a special encoding.
+/// The prefix of a string or number in a snapshot: either a length, or the code of a special encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LengthOrEncoding {
     Length(u64),
     Encoding(u8),
 }
 
-/// Where the bytes of the last string are. Valid until the next read.
+/// Where the bytes of the string that was just read are stored. Valid until the next read.
 #[derive(Clone, Debug)]
 pub(crate) enum StringLocation {
     Int(Digits),
@@ -79,9 +79,9 @@ pub(crate) struct Input<S> {
     buffer: Box<[u8]>,
     /// Position of the next byte in the buffer.
     at: usize,
-    /// End of the bytes in the buffer that have arrived.
+    /// The position in the buffer up to which it is filled.
     end: usize,
-    /// End of the bytes in the buffer that the checksum includes.
+    /// The position in the buffer up to which the bytes have been added to the checksum.
     checksummed: usize,
     /// Offset of the buffer's first byte in the source.
     base: u64,
@@ -379,7 +379,7 @@ impl<S: Source> Input<S> {
         }
     }
 
-    /// Takes the scratch buffer with the last string, to keep it without a copy.
+    /// Takes the scratch buffer that holds the string just read, so that the caller can keep it without a copy.
     pub(super) fn take_scratch(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.scratch)
     }

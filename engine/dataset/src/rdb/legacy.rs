@@ -9,11 +9,11 @@ use dovetail_memory::listpack::{EMPTY, Encoded, Listpack, push};
 
 /// Bytes of the header of a ziplist: total length, offset of the last element, number of elements.
 const ZIPLIST_HEAD: usize = 10;
-/// The element count of a ziplist with too many elements for the header.
+/// The count in the header of a ziplist whose real number of elements does not fit there.
 const ZIPLIST_COUNT_UNKNOWN: u16 = u16::MAX;
 /// The last byte of a ziplist or zipmap.
 const END_MARK: u8 = 0xff;
-/// The byte before a length of four bytes.
+/// In a ziplist or zipmap, this byte says that a four-byte length follows.
 const LONG_LENGTH: u8 = 0xfe;
 
 const DAMAGED: RdbErrorKind = RdbErrorKind::LegacyEncoding("a ziplist is damaged");
@@ -53,7 +53,7 @@ pub(super) fn ziplist(
     }
 }
 
-/// Reads a length, such as that of the previous element. Returns it and the rest of the bytes.
+/// Reads a length of a ziplist or zipmap (one or five bytes). Returns it and the rest of the bytes.
 fn read_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     match bytes.split_first()? {
         (&LONG_LENGTH, after) => {
@@ -65,7 +65,7 @@ fn read_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// Reads an element after the length of the previous one. Returns it and the rest of the bytes.
+/// Decodes a ziplist element; `bytes` begins after its previous-length field. Returns it and the rest of the bytes.
 fn ziplist_item(bytes: &[u8]) -> Option<(Item<'_>, &[u8])> {
     let (&head, after) = bytes.split_first()?;
     let (len, after) = match head {

@@ -45,7 +45,7 @@ pub const VERSION: u16 = 10;
 pub const VERSION_FIELD_DEADLINES: u16 = 12;
 /// The RDB version of snapshots with members of sets that have deadlines.
 pub const VERSION_MEMBER_DEADLINES: u16 = 17;
-/// The RDB version of DUMP payloads of streams that remember idempotent ids.
+/// The RDB version of the DUMP payload of a stream that stores the ids of idempotent XADDs.
 pub const VERSION_PRODUCERS: u16 = 13;
 /// The latest RDB version of Redis that this server reads.
 pub const VERSION_MAX: u16 = 17;
@@ -54,8 +54,8 @@ pub const VALKEY_VERSION: u16 = *VALKEY_VERSIONS.start();
 /// The RDB versions of Valkey that this server reads.
 pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
-/// The name of the auxiliary field that precedes a stream and holds its idempotent ids. Other servers skip fields
-/// that they do not know.
+/// The name of the auxiliary field that precedes a stream and holds the ids of its idempotent XADDs. Other servers
+/// skip the field, because they do not know it.
 const PRODUCERS_FIELD: &[u8] = b"stream-idmp";
 
 const _: () = assert!(
@@ -113,7 +113,7 @@ pub mod value_types {
     pub const SET_LISTPACK: u8 = 20;
     /// A stream whose consumers have the time of their last activity.
     pub const STREAM_3: u8 = 21;
-    /// A stream that remembers idempotent ids.
+    /// A stream that also stores the ids of idempotent XADDs.
     pub const STREAM_4: u8 = 26;
     /// A stream that may also have pending entries released with XNACK.
     pub const STREAM_5: u8 = 27;
@@ -201,7 +201,7 @@ pub mod value_types {
     }
 }
 
-/// The bytes that introduce anything else than a value (`RDB_OPCODE_*` in Redis).
+/// The bytes that introduce data other than a value (`RDB_OPCODE_*` in Redis).
 pub mod opcodes {
     /// A function in the format of the release candidates of Redis 7.0.
     pub const FUNCTION_OLD: u8 = 246;

@@ -12,14 +12,14 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
-/// Stack size of the coroutine. The reader does not recurse, so the input cannot exceed it.
+/// Stack size of the coroutine. The reader does not recurse, so no input can overflow this stack.
 const STACK_BYTES: usize = 1 << 20;
 
 /// The input with which the caller resumes the coroutine.
 enum ResumeValue {
     /// The next bytes; empty at the end of the data.
     Bytes(Bytes),
-    /// The batch of the last event, to reuse its memory.
+    /// The batch of keys from the last event, handed back so that the reader can reuse its memory.
     Batch(Batch),
     /// Nothing.
     Leave,
@@ -39,7 +39,7 @@ enum YieldedValue {
     Failed(String),
 }
 
-/// The source of the reader: it yields to the caller when it has no bytes.
+/// The reader's source of bytes. When it runs out, it suspends the coroutine until the caller pushes more.
 struct ChunkSource<'y> {
     yielder: &'y Yielder<ResumeValue, YieldedValue>,
     piece: Bytes,
@@ -65,7 +65,7 @@ impl Source for ChunkSource<'_> {
     }
 }
 
-/// The data of the last event, lent to the caller until the next one.
+/// Owns the data of the event that was returned last. The caller borrows it until the next event.
 #[derive(Debug, Default)]
 struct LastEvent {
     batch: Batch,
@@ -95,7 +95,7 @@ impl std::fmt::Debug for PushReader {
 }
 
 impl PushReader {
-    /// A reader without data. `None` if the system cannot allocate its stack.
+    /// Creates a reader that has no input yet. `None` if the system cannot allocate the coroutine's stack.
     #[must_use]
     pub fn new(options: ReadOptions) -> Option<Self> {
         Self::with(move |source| Reader::new(source, options))

@@ -18,9 +18,9 @@ use std::ops::Range;
 
 /// In the data of a module, the marker that says that a number follows.
 const MODULE_NUMBER: u64 = 2;
-/// The reader returns a batch with this many bytes even if it has few keys.
+/// The reader returns a batch of keys once it has this many bytes, even if it has few keys.
 const BATCH_BYTES: usize = 64 << 10;
-/// The maximum memory that the buffer of an emptied batch keeps.
+/// When a batch is cleared for reuse, its buffer keeps at most this many bytes of capacity.
 const ROOM_BYTES: usize = 1 << 20;
 /// The first RDB version with a checksum.
 const VERSION_CHECKSUM: u16 = 5;
@@ -72,7 +72,7 @@ pub enum Usage {
     Frequency(u8),
 }
 
-/// An element of a snapshot. The reader returns them in the order of the file.
+/// An item that the reader has found in a snapshot. Items come in the order of the file.
 #[derive(Debug)]
 pub enum Event<'r> {
     /// Information about the file, such as the version of the server that wrote it.
@@ -88,12 +88,12 @@ pub enum Event<'r> {
     Select(u64),
     /// The number of keys of the database. It is a hint and may be wrong.
     Resize {
-        /// All keys.
+        /// The number of all keys.
         keys: u64,
-        /// Keys with a deadline.
+        /// The number of keys with a deadline.
         with_deadline: u64,
     },
-    /// Keys of the database of the last [`Event::Select`]; of database 0 before the first.
+    /// A batch of keys. They belong to the database of the last [`Event::Select`], or to database 0 without one.
     Keys(&'r mut Batch),
     /// The reader has read a part of a large value. The caller can do other work before it continues.
     Progress,
@@ -106,9 +106,9 @@ pub enum Event<'r> {
 pub struct LoadedKey<'r> {
     /// The key.
     pub key: &'r [u8],
-    /// The tag of the record to store.
+    /// The type tag for the key's record.
     pub tag: u8,
-    /// The body of the record to store.
+    /// The value, in the form in which the key's record stores it.
     pub body: NewBody<'r, Value>,
     /// The deadline in unix milliseconds.
     pub deadline: Option<u64>,
@@ -171,17 +171,17 @@ impl Batch {
         self.keys.is_empty()
     }
 
-    /// Key number `index`. With it the caller can prefetch memory before it takes the key.
+    /// The name of the key at `index`, so that the caller can prefetch memory before it takes the key.
     ///
     /// # Panics
-    /// When `index` is out of range, here and below.
+    /// When `index` is out of range. This also applies to the other methods that take an index.
     #[must_use]
     #[inline]
     pub fn key(&self, index: usize) -> &[u8] {
         &self.bytes[self.keys[index].key.clone()]
     }
 
-    /// The type in the file of the value of key number `index`; see [`value_types`].
+    /// The RDB type byte of the value of the key at `index`; see [`value_types`].
     #[must_use]
     pub fn kind(&self, index: usize) -> u8 {
         self.keys[index].kind
@@ -260,13 +260,13 @@ pub struct Reader<S> {
     start: Option<u64>,
     deadline: Option<u64>,
     usage: Option<Usage>,
-    /// The idempotent ids that the next key remembers, if it is a stream.
+    /// The ids of idempotent XADDs from the last auxiliary field. They belong to the next key, if it is a stream.
     producers: Option<Box<Producers>>,
     current_key: Option<CurrentKey>,
     /// The value of the current key, as far as it has been read.
     partial: Option<PartialValue>,
     skipped: SkippedKeys,
-    /// The name and the value that the last event lent to the caller.
+    /// `name` and `value` own the bytes that the last event lent to the caller.
     name: Vec<u8>,
     value: Vec<u8>,
 }
@@ -277,9 +277,9 @@ const SKIPPED_NAMES_MAX: usize = 64;
 /// Keys that were left out because their collections were empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkippedKeys {
-    /// How many there are.
+    /// The number of skipped keys.
     pub count: u64,
-    /// The names of the first ones.
+    /// The names of the first skipped keys.
     pub names: Vec<Box<[u8]>>,
 }
 
@@ -439,10 +439,10 @@ impl<S: Source> Reader<S> {
         }
     }
 
-    /// Reads magic and version.
+    /// Reads the header of the file: the magic bytes and the RDB version.
     fn read_header(&mut self) -> StepResult<(), S::Error> {
         let magic: [u8; 9] = match self.input.array() {
-            // A file shorter than the header is not a truncated snapshot, but something else.
+            // Report a file that is shorter than the header as "not a snapshot", not as truncated.
             Err(StepError::Format(_)) => return Err(RdbErrorKind::NotRdb.into()),
             magic => magic?,
         };
@@ -580,7 +580,7 @@ impl<S: Source> Reader<S> {
         });
     }
 
-    /// Gives a stream the idempotent ids from the auxiliary field that preceded it.
+    /// If `made` is a stream, gives it the ids of idempotent XADDs from the auxiliary field before its key.
     #[cold]
     fn give_producers(&mut self, made: &mut BuiltValue) {
         let producers = self.producers.take();
@@ -691,7 +691,7 @@ fn skip_empty_module_data<S: Source>(input: &mut Input<S>) -> StepResult<(), S::
     Err(RdbErrorKind::Module(name.into()).into())
 }
 
-/// Reads the field with the idempotent ids of a stream.
+/// Decodes the auxiliary field that holds the ids of a stream's idempotent XADDs.
 fn read_producers(field: &[u8]) -> Result<Option<Box<Producers>>, RdbErrorKind> {
     let mut input = Input::new(field, None, Some(field.len()));
     match producers(&mut input) {

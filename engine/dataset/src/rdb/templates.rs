@@ -16,14 +16,14 @@ use std::sync::Arc;
 /// The names of the fields of a hash.
 type Names = Arc<[Box<[u8]>]>;
 
-/// The lists of names in a file, by number.
+/// The templates of a snapshot by number. A template is a list of field names that several hashes share.
 #[derive(Debug, Default)]
 pub(crate) struct Templates {
     by_number: BTreeMap<u64, Names>,
 }
 
 impl Templates {
-    /// Reads a list with its number.
+    /// Reads and stores one template: its number, then its field names.
     pub(super) fn add<S: Source>(&mut self, input: &mut Input<S>) -> StepResult<(), S::Error> {
         let number = input.length()?;
         let names = read_names(input)?;
@@ -45,7 +45,7 @@ pub(super) const fn is_template_hash(kind: u8) -> bool {
     )
 }
 
-/// Reads a hash of such a type.
+/// Reads a hash whose field names come from a template (a shared list of names).
 pub(super) fn read_hash<S: Source>(
     kind: u8,
     input: &mut Input<S>,
@@ -65,7 +65,8 @@ pub(super) fn read_hash<S: Source>(
             let pack = foreign::strip(input.bytes(&text)).map_err(InvalidValue::from)?;
             foreign::examine(pack, &|_| false, &mut |_| {}).map_err(InvalidValue::from)?;
             let mut values = Listpack::new(pack).iter();
-            // In a DUMP payload, the number of the template has no meaning.
+            // The first element is the number of the template. It is ignored in a DUMP payload, which has the names
+            // itself.
             let number = match values.next() {
                 Some(Item::Int(number)) => number.cast_unsigned(),
                 _ => return Err(InvalidValue::Template.into()),
@@ -97,7 +98,7 @@ pub(super) fn read_hash<S: Source>(
     Ok(hash.finish(limits, &mut context.seen, out)?)
 }
 
-/// Reads the names in a payload: a listpack, or one string for each.
+/// Reads the field names of a hash in a DUMP payload: either one listpack, or one string for each name.
 fn read_own_names<S: Source>(input: &mut Input<S>) -> StepResult<Names, S::Error> {
     match input.length()? {
         0 => {

@@ -25,7 +25,7 @@ use stream::GroupsReader;
 
 /// The maximum number of elements that one step reads.
 const STEP_ELEMENTS: u64 = 1024;
-/// A step ends after this many bytes.
+/// One step of reading a large collection ends after this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
 
 /// The server that wrote the data. Redis and Valkey use type 22 for different values.
@@ -36,7 +36,7 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// The server family that writes this RDB version; `None` if the version is newer than this server and
+    /// Whether Redis or Valkey writes this RDB version. `None` if the version is newer than this server supports and
     /// `versions` is strict.
     pub(crate) fn of(version: u16, versions: RdbVersionCheck) -> Option<Self> {
         let (dialect, newest) = match version < VALKEY_VERSION {
@@ -94,15 +94,15 @@ enum Parts {
     Hash(HashLoader),
     Zset(ZsetLoader),
     Stream(StreamLoader),
-    /// A stream with all of its nodes.
+    /// A stream whose nodes are all read; its consumer groups come next.
     Groups(Box<GroupsReader>),
     /// A hash or a set whose elements may have deadlines.
     Expiring(ElementReader),
 }
 
 impl Parts {
-    /// An empty collection for values of type `kind`, which expects `left` elements. `None` if a value of this
-    /// type has no elements.
+    /// Creates an empty collection for the RDB type `kind`, with `left` elements to be read. `None` if `kind` is not
+    /// a collection.
     fn new(kind: u8, left: u64, limits: &Limits) -> Option<Self> {
         let collection = value_types::kind(kind)?;
         if deadlines::may_have_deadlines(kind) {
@@ -173,7 +173,7 @@ pub(super) fn begin_value<S: Source>(
     Ok(Progress::Parts(PartialValue::new(parts, kind, left)))
 }
 
-/// The error for a type of value that this server does not have.
+/// The error for a type of value that this server does not support.
 fn unsupported<S: Source>(
     kind: u8,
     input: &mut Input<S>,
@@ -305,8 +305,8 @@ impl PartialValue {
         self.left -= done;
         self.is_started = true;
         if self.left > 0 {
-            // A check discards the elements read so far, except for a stream: its counters must be compared with all
-            // its entries.
+            // When the snapshot is only being checked, discard the elements read so far. Keep a stream: its counters
+            // must be compared with all its entries.
             if context.is_check
                 && !matches!(self.parts, Parts::Stream(_))
                 && let Some(parts) = Parts::new(self.kind, self.left, &context.limits)
@@ -368,8 +368,8 @@ fn add_to_list<S: Source>(
     Ok(())
 }
 
-/// Reads a string and calls `with` to read the data after it. The string is copied to the end of `out`
-/// meanwhile, because the next read overwrites the buffer of `input`.
+/// Reads a string, then calls `with`, which reads the data after it. Meanwhile a copy of the string is kept at the
+/// end of `out`, because the next read overwrites the buffer of `input`.
 pub(super) fn with_copied_string<S: Source, T>(
     input: &mut Input<S>,
     out: &mut Vec<u8>,

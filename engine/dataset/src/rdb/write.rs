@@ -33,7 +33,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const INT_TEXT_MAX: usize = 11;
 /// Strings up to this length are not compressed.
 const PLAIN_BYTES_MAX: usize = 20;
-/// A string stays uncompressed if compression saves fewer bytes.
+/// A string is written uncompressed unless compression saves at least this many bytes.
 const SAVED_BYTES_MIN: usize = 4;
 /// The maximum memory that an unused scratch buffer keeps.
 const ROOM_BYTES: usize = 1 << 20;
@@ -129,7 +129,7 @@ impl WriteOptions {
 enum LongTexts {
     Plain,
     Compressed(Compressor),
-    /// The writer only notes their positions; a [`FilePacker`] compresses them later.
+    /// The writer only records the positions of long strings; a [`FilePacker`] compresses them later.
     Noted(Vec<LongText>),
 }
 
@@ -150,7 +150,7 @@ pub struct Writer<S> {
     format: Format,
     /// Whether hashes and sets are written with their expired elements.
     expired: Expired,
-    /// The elements of the present value are left out if their deadline is not after this time, in unix milliseconds.
+    /// Fields or members of the current value are omitted if their deadline is at or before this unix time in ms.
     hidden_until: u64,
     /// The ids of the pending entries of each consumer in the group that is being written.
     pending_ids: Vec<Vec<StreamId>>,
@@ -182,8 +182,8 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Makes the writer omit expired elements of hashes and sets from now on. Call it if the format may be unable to
-    /// store their deadlines, and no primary will tell the loading server to remove them.
+    /// Makes the writer omit expired fields and members from now on. Call it if the format may drop their deadlines
+    /// and no primary will delete them on the server that loads the snapshot.
     pub fn leave_out_expired_elements(&mut self) {
         self.expired = Expired::Skipped;
     }
@@ -199,16 +199,16 @@ impl<S: Sink> Writer<S> {
         &mut self.sink
     }
 
-    /// Writes the magic bytes and the version of a snapshot that all servers can load. Call it first.
+    /// Writes the header (magic bytes and version) of a snapshot in the default format. Call it first.
     ///
     /// # Errors
-    /// Errors of the sink, here and below.
+    /// Any error of the sink. The same holds for the other methods that write.
     pub fn begin(&mut self) -> WriteResult<S> {
         self.begin_format(Format::Redis7)
     }
 
-    /// Begins a file in another format. Data that this format cannot store are left out: see [`Format::omission`] and
-    /// [`crate::keyspace::Keyspace::snapshot_format`].
+    /// Writes the header of a snapshot in `format`. Data that this format cannot store will be left out: see
+    /// [`Format::omission`] and [`crate::keyspace::Keyspace::snapshot_format`].
     ///
     /// # Errors
     /// See [`Self::begin`].
@@ -325,7 +325,7 @@ impl<S: Sink> Writer<S> {
         self.flush()
     }
 
-    /// Ends the payload of a value.
+    /// Ends a DUMP payload with the RDB version of the writer's format and the checksum.
     pub(crate) fn end_value_payload(self) -> Result<S, S::Error> {
         let version = self.format.version();
         self.end_payload(version)
@@ -499,12 +499,12 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// A stream has no compact form.
+/// The panic message for a stream that is stored inside its record: streams are always boxed.
 const STREAM_IS_OBJECT: &str = "a stream is never in the record of its key";
 /// The last byte of a listpack in a file.
 const PACK_END: u8 = 0xff;
 
-/// The total length at the beginning of a listpack in a file. `len`: its length in memory.
+/// The four-byte total length that begins a listpack in a snapshot, for a listpack of `len` bytes in memory.
 fn file_length(len: usize) -> [u8; 4] {
     let len = u32::try_from(len + FILE_EXTRA_BYTES);
     len.expect("a listpack has less than 4 GiB").to_le_bytes()

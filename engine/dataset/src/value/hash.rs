@@ -28,7 +28,7 @@ impl Limits {
     }
 }
 
-/// A hash to read.
+/// A read-only view of a hash, in any encoding.
 #[derive(Clone, Copy, Debug)]
 pub enum HashRef<'a> {
     /// A listpack in the record: field, value, field, value...
@@ -216,11 +216,10 @@ fn set_in_pack(buffer: &mut impl dovetail_memory::Splice, field: &[u8], value: &
     true
 }
 
-/// Sets fields of the hash in `entry`. `words` are field, value, field, value... Returns the number of new
-/// fields.
+/// Sets fields of the hash in `entry`. `words` are field, value, field, value... Returns the number of new fields.
 ///
 /// # Panics
-/// When `entry` holds no hash, here and below.
+/// When `entry` holds no hash. This also applies to the other functions that change a hash.
 #[inline]
 pub fn set<'w>(
     entry: &mut EntryMut<'_, Value>,
@@ -329,7 +328,7 @@ pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
     }
 }
 
-/// Writes the commands that build the hash in `entry` again.
+/// Writes the commands that recreate the hash in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Some(hash) = HashRef::of(entry).filter(|hash| !hash.is_empty()) else {
         return;

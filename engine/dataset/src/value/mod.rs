@@ -51,13 +51,13 @@ pub const TAG_ZSET: u8 = 6;
 /// The tag of a record with a stream.
 pub const TAG_STREAM: u8 = 7;
 
-/// The tag of a record with a hash whose fields have deadlines. The next higher tag means the same; see
+/// The tag of a record with a hash whose fields have deadlines. The store may also set its lowest bit; see
 /// [`expiring`].
 pub const TAG_HASH_EXPIRING: u8 = INNER_TAGS;
-/// The tag of a record with a set whose members have deadlines. The next higher tag means the same.
+/// The tag of a record with a set whose members have deadlines. The store may also set its lowest bit.
 pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 
-/// The first number that does not fit into the tag of a record.
+/// All tags are below this number, because a record has four bits for its tag.
 const TAGS_END: u8 = 1 << 4;
 
 const _: () = assert!(
@@ -143,7 +143,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// The number of steps of [`Self::prefetch_element`].
+    /// How many times to call [`Self::prefetch_element`] for one lookup, with `step` counting from 0.
     pub const PREFETCH_STEPS: usize = RankTree::PREFETCH_STEPS;
 
     /// The type of the value.
@@ -227,8 +227,8 @@ impl Value {
         }
     }
 
-    /// Prefetches memory that a lookup of `hash` will read. Each step needs the result of the step before it,
-    /// so the caller does other work between the steps.
+    /// Prefetches memory that a lookup of `hash` will read. Each `step` reads what the previous step has prefetched,
+    /// so the caller should do other work between the steps.
     #[inline]
     pub fn prefetch_element(&self, hash: u64, step: usize) {
         match self {
@@ -279,8 +279,8 @@ pub const fn kind_of_tag(tag: u8) -> Kind {
     }
 }
 
-/// Whether `tag` names the type of the value in `body`. With a wrong tag, a boxed value would change its type when
-/// it shrinks and is stored in the record.
+/// Whether the type tag `tag` matches the value in `body`. A wrong tag would change the type of a large value later,
+/// when it shrinks and moves into its record.
 #[must_use]
 pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {
@@ -358,7 +358,7 @@ pub fn check(entry: EntryRef<'_, Value>) {
     );
 }
 
-/// Asserts that the bytes of a value in a record are those that this server itself would write.
+/// Asserts that a value stored inside its record is encoded exactly as this server would encode it.
 fn check_in_record(tag: u8, bytes: &[u8]) {
     if kind_of_tag(tag) == Kind::String {
         assert!(
@@ -413,7 +413,7 @@ pub fn bucket_fill_of(entry: EntryRef<'_, Value>) -> Option<Vec<usize>> {
     }
 }
 
-/// Writes the commands that build the value of `entry` again.
+/// Writes the commands that recreate the value of `entry`.
 pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     match kind_of(entry) {
         Kind::String => string::commands(entry, out),

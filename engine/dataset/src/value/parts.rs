@@ -1,7 +1,7 @@
 //! Long values are written in parts, so that the server can handle clients between them.
 //!
-//! Two forms have parts: the bytes of snapshots and of DUMP (`rdb::write`), and the commands that build the value again
-//! ([`super::rebuild`]).
+//! This applies to two kinds of output: the RDB encoding for snapshots and DUMP (`rdb::write`), and the commands
+//! that recreate a value ([`super::rebuild`]).
 
 use super::Value;
 use super::stream::StreamId;
@@ -16,7 +16,7 @@ const LONG_NODES: usize = 4;
 /// A stream with more allocations than this (nodes, groups, consumers and so on) is written in parts.
 const LONG_STREAM: usize = 16;
 
-/// Where a part of a value begins. It is valid until the value changes.
+/// The position in a long value at which writing continues. It is valid until the value changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartStart {
     /// At this byte of a string, node of a list, bucket of a hash or a set, or member of a sorted set.
@@ -25,18 +25,18 @@ pub enum PartStart {
     Stream(StreamPart),
 }
 
-/// Where a part of a stream begins. Groups and consumers are counted in the order of their names.
+/// The position in a stream at which writing continues. Groups and consumers are numbered in name order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamPart {
     /// At the first entry that has this id or a higher one.
     Entries(StreamId),
     /// In the group with this number.
     Group(usize, GroupPart),
-    /// After the groups. The id is where the remaining work on deleted but pending entries continues.
+    /// After the groups. Deleted entries that were re-added for XCLAIM are deleted again, from this id on.
     Rest(StreamId),
 }
 
-/// Where a part of a consumer group begins.
+/// The position in a consumer group at which writing continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupPart {
     /// At the consumer with this number.
@@ -49,7 +49,7 @@ impl PartStart {
     /// The beginning of any value.
     pub const BEGINNING: Self = Self::Element(0);
 
-    /// The number of the element.
+    /// This position as an index into a value that is not a stream.
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
@@ -60,7 +60,7 @@ impl PartStart {
         }
     }
 
-    /// The place in a stream.
+    /// This position as a position in a stream. `Element` means the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
             Self::Element(_) => StreamPart::Entries(StreamId::MIN),

@@ -1,4 +1,4 @@
-//! Converts values to the commands that build them again. The rewrite of the log and the digests of values use these
+//! Converts a value to the commands that recreate it. The rewrite of the log and the digests of values use these
 //! commands.
 
 use super::parts::PartStart;
@@ -14,13 +14,13 @@ const PART_ELEMENTS: usize = 64;
 /// The number of buckets of a hash or a set in one part. A bucket has at most nine elements on average.
 const PART_BUCKETS: usize = PART_ELEMENTS / 9;
 
-/// Whether the order of the elements is a part of the value.
+/// Whether the order of the elements matters when values are compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// The order is a part of the value, as in a list.
+    /// The order matters, as in a list.
     #[default]
     Kept,
-    /// The order is no part of the value: equal values may have their elements in different orders.
+    /// The order does not matter: equal values may have their elements in different orders.
     Any,
 }
 
@@ -31,7 +31,7 @@ pub struct AddCommand {
     pub name: &'static str,
     /// The number of elements.
     pub elements: usize,
-    /// Whether the order of the elements counts.
+    /// Whether the order of the elements matters.
     pub order: Order,
 }
 
@@ -41,24 +41,24 @@ pub struct AddCommand {
 pub struct DeadlineCommand {
     /// The name.
     pub name: &'static str,
-    /// The word before the number of elements.
+    /// The keyword before the number of elements: `FIELDS` or `MEMBERS`.
     pub keyword: &'static str,
 }
 
 impl DeadlineCommand {
-    /// For the fields of a hash.
+    /// HPEXPIREAT, which sets the deadline of hash fields.
     pub const FIELDS: Self = Self {
         name: "HPEXPIREAT",
         keyword: "FIELDS",
     };
-    /// For the members of a set.
+    /// SPEXPIREAT, which sets the deadline of set members.
     pub const MEMBERS: Self = Self {
         name: "SPEXPIREAT",
         keyword: "MEMBERS",
     };
 }
 
-/// A word of an element.
+/// One argument of a command that recreates a value.
 #[derive(Clone, Copy, Debug)]
 pub enum Word<'a> {
     /// Text, or an integer.
@@ -70,7 +70,7 @@ pub enum Word<'a> {
 }
 
 impl Word<'_> {
-    /// Calls `with` with the word as the argument of a command for `key`.
+    /// Calls `with` with the text of this argument. `key` is the text for `Word::Key`.
     pub fn with_text(self, key: &[u8], with: impl FnOnce(&[u8])) {
         match self {
             Self::Key => with(key),
@@ -80,9 +80,9 @@ impl Word<'_> {
     }
 }
 
-/// Receives the commands that build a value again.
+/// Receives the commands that recreate a value.
 pub trait CommandSink {
-    /// Begins a command. All of its elements follow.
+    /// Begins a command that adds elements, such as RPUSH. The caller then passes each element to `element`.
     fn begin(&mut self, command: AddCommand);
 
     /// Adds the next element. All elements of a command have the same number of words.
@@ -91,7 +91,7 @@ pub trait CommandSink {
     /// Adds a complete command, independent of [`Self::begin`].
     fn command(&mut self, words: &[Word<'_>]);
 
-    /// Like [`Self::command`], for a command that only newer servers know. Older servers can do without the command.
+    /// Like [`Self::command`], for a command that only newer servers know and that older servers can safely skip.
     fn optional(&mut self, words: &[Word<'_>]) {
         self.command(words);
     }
@@ -100,9 +100,9 @@ pub trait CommandSink {
     fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>);
 }
 
-/// Writes the commands that build a part of the value of `entry` again: about [`PART_ELEMENTS`] of a large collection, or
-/// the whole of another value. Returns where the next part begins; `None` at the end. The parts belong together only if the
-/// value does not change meanwhile.
+/// Writes the commands that recreate one part of the value of `entry`: about [`PART_ELEMENTS`] elements of a large
+/// collection, or all of any other value. Returns where the next part begins; `None` at the end. The value must not
+/// change between the parts.
 pub fn commands_from(
     entry: EntryRef<'_, Value>,
     start: PartStart,

@@ -113,9 +113,9 @@ impl From<Unreadable> for InvalidValue {
 pub enum BuiltBody {
     /// An integer.
     Int(i64),
-    /// The bytes that were appended to the buffer.
+    /// A small value, whose bytes were appended to the caller's buffer.
     InBuffer,
-    /// An object.
+    /// A large value, which is stored outside its record.
     Object(Box<Value>),
 }
 
@@ -204,8 +204,7 @@ fn once(is_new: bool) -> Result<(), InvalidValue> {
 /// Finds duplicate elements in a listpack. Reuse it to avoid allocations.
 #[derive(Debug, Default)]
 pub struct DuplicateFinder {
-    /// A hash table: the upper half of the hash, and the position of the element. Position 0 is an empty
-    /// slot.
+    /// A hash table. Each slot holds the upper half of an element's hash and its offset; offset 0 means empty.
     slots: Vec<(u32, u32)>,
 }
 
@@ -258,14 +257,14 @@ impl DuplicateFinder {
 pub(super) struct CanonicalListpack<'a> {
     pub(super) pack: Cow<'a, [u8]>,
     pub(super) count: usize,
-    /// Bytes of the longest element. Integers are measured only if the limit is so low that their text may exceed
+    /// The length of the longest element. Integers count only if the size limit is so low that their text may exceed
     /// it.
     longest: usize,
 }
 
 impl<'a> CanonicalListpack<'a> {
-    /// Checks a listpack as [`foreign::strip`] returns it, and re-encodes it if needed. `limit`: most bytes
-    /// of an element for [`Self::fits`].
+    /// Validates a listpack from [`foreign::strip`], and re-encodes it if needed. `limit`: the maximum length of an
+    /// element that [`Self::fits`] will be asked about.
     pub(super) fn of(pack: &'a [u8], limit: usize) -> Result<Self, InvalidValue> {
         let mut longest = 0;
         let spells = |text: &[u8]| text.len() <= INT_TEXT_MAX && parse_i64(text).is_some();
@@ -427,7 +426,7 @@ fn ordering(left: (Item<'_>, f64), right: (Item<'_>, f64)) -> Ordering {
 /// Builds a hash field by field.
 #[derive(Debug)]
 pub struct HashLoader {
-    /// A listpack may have duplicate fields until [`Self::finish`] checks it.
+    /// The fields so far. A listpack may hold duplicates until [`Self::finish`] checks it.
     form: HashForm,
 }
 

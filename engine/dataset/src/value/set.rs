@@ -44,7 +44,7 @@ impl Limits {
     }
 }
 
-/// A set to read.
+/// A read-only view of a set, in any encoding.
 #[derive(Clone, Copy, Debug)]
 pub enum SetRef<'a> {
     /// An intset in the record: only integers, in ascending order.
@@ -320,7 +320,7 @@ impl<'l> SetBuilder<'l> {
         }
     }
 
-    /// The set as it is now, to read.
+    /// A read-only view of the set built so far.
     #[must_use]
     pub fn as_ref(&self) -> SetRef<'_> {
         match &self.form {
@@ -344,7 +344,7 @@ impl<'l> SetBuilder<'l> {
     }
 }
 
-/// Whether `member` is in the form of [`item_of`]: the text of an integer is an `Item::Int`.
+/// Whether `member` is encoded as [`item_of`] would encode it: an integer must be `Item::Int`, not text.
 fn is_canonical(member: Item<'_>) -> bool {
     match member {
         Item::Int(_) => true,
@@ -423,7 +423,7 @@ pub fn create<'w>(
 /// Adds members to the set in `entry`. Returns the number of new members.
 ///
 /// # Panics
-/// When `entry` holds no set, here and below.
+/// When `entry` holds no set. This also applies to the other functions that change a set.
 pub fn add<'w>(
     entry: &mut EntryMut<'_, Value>,
     members: impl ExactSizeIterator<Item = &'w [u8]>,
@@ -551,7 +551,7 @@ pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
     }
 }
 
-/// Writes the commands that build the set in `entry` again.
+/// Writes the commands that recreate the set in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Some(set) = SetRef::of(entry).filter(|set| !set.is_empty()) else {
         return;

@@ -1,6 +1,6 @@
-//! Strings: an integer, bytes in the record of the key, or separately allocated bytes.
+//! Strings: stored as an integer, as bytes in the record of the key, or as separately allocated bytes.
 //!
-//! The bytes of a string alone decide which form it has. The tag of the record says whether a command has
+//! Which of the three forms a string has depends only on its bytes. The tag of the record says whether a command has
 //! edited the string in place, because OBJECT ENCODING reports that.
 
 use super::rebuild::{AddCommand, CommandSink, Order, Word};
@@ -16,8 +16,8 @@ pub const EMBSTR_BYTES_MAX: usize = 44;
 /// The maximum number of bytes of the text of an integer.
 const NUMBER_BYTES_MAX: usize = 20;
 
-/// When an edited string exceeds its capacity, the new capacity is twice its length up to this limit, and an
-/// eighth more than its length above it.
+/// When an edited string outgrows its buffer, it gets a capacity of twice its length. Above this length, it gets
+/// only an eighth extra.
 const DOUBLING_BYTES_MAX: usize = 1 << 20;
 
 /// The tag of a record with a string that was set as a whole.
@@ -30,7 +30,7 @@ const _: () = assert!(
     "the text of an integer, and a string that is reported as `embstr`, are in the record"
 );
 
-/// A string to read, in any of its forms.
+/// A read-only view of a string, in any of its forms.
 #[derive(Debug)]
 pub enum StringRef<'a> {
     /// An integer, as its decimal digits.
@@ -93,7 +93,7 @@ pub fn body_of(bytes: &[u8]) -> NewBody<'_, Value> {
     text_body_of(bytes)
 }
 
-/// The body of a short string that consists of these parts.
+/// The body of a record that stores the concatenation of `parts`, which must be a short string.
 #[must_use]
 pub fn body_of_parts<'a>(parts: &'a [&'a [u8]]) -> NewBody<'a, Value> {
     debug_assert!(
@@ -288,7 +288,7 @@ pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
     }
 }
 
-/// Writes the commands that build the string in `entry` again.
+/// Writes the commands that recreate the string in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Some(text) = StringRef::of(entry) else {
         return;

@@ -47,7 +47,7 @@ use dovetail_resp::{Args, Protocol};
 use rules::{check_rules_at_exec, denial};
 use slots::check_slots_in_script;
 
-/// Flags of commands about the server or the client, which cannot be changes of a dataset.
+/// Commands with one of these flags concern the server or the connection, not the dataset.
 const NOT_ABOUT_DATA: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 
 /// Where a command comes from.
@@ -63,7 +63,7 @@ pub(crate) enum Source<'a> {
     Blocked,
     /// The primary that this server follows.
     Primary,
-    /// The node that gives hash slots to this one.
+    /// The source node of a move of hash slots to this node.
     Import,
     /// The append-only log, while it is loaded.
     Log,
@@ -74,7 +74,7 @@ pub(crate) enum Source<'a> {
 pub(crate) struct ScriptLimits<'a> {
     /// The script may call only commands that read.
     pub(crate) is_read_only: bool,
-    /// The script may not begin to use memory.
+    /// Memory is over `maxmemory`: the script's `denyoom` commands are refused.
     pub(crate) lacks_memory: bool,
     /// In a cluster: the hash slots that the script may use.
     pub(crate) slots: &'a ScriptSlots,
@@ -83,9 +83,9 @@ pub(crate) struct ScriptLimits<'a> {
 /// Why the request of a client may not run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The reply of the command.
+    /// The client gets this error as its reply.
     Error(CmdError),
-    /// The command must wait until a pause or a long computation ends, or until a script is not debugged any more.
+    /// The request must wait for the end of a pause, of a long computation, or of a SCRIPT DEBUG session.
     Postponed,
     /// The connection is being closed: there is no reply.
     Closing,
@@ -110,7 +110,7 @@ pub(crate) fn admit(
     match source {
         Source::Transaction => check_rules_at_exec(ctx, command, args),
         Source::Script(limits) => admit_script(ctx, limits, command, args),
-        // The rules may have changed since the client was blocked.
+        // The ACL rules may have changed since the client was blocked.
         Source::Blocked => {
             let flags = ctx.session().flags;
             check_rules(ctx, flags, command, args)
@@ -138,7 +138,7 @@ pub(crate) fn has_special_mode(ctx: &Ctx<'_>, command: CommandId) -> bool {
         || ctx.persist.restriction() != PersistRestriction::None
 }
 
-/// Evicts keys if there is a limit for the memory. Returns the error if that does not help.
+/// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
 #[inline]
 pub(crate) fn check_maxmemory(
     ctx: &mut Ctx<'_>,
@@ -153,7 +153,8 @@ pub(crate) fn check_maxmemory(
     eviction.out_of_memory_error(ctx, flags).map_or(Ok(()), Err)
 }
 
-/// All checks for the request of a client whose session has these flags. Evicts keys if the command needs memory.
+/// Runs all checks for a client's request; `flags` are those of its session. Evicts keys if the command needs
+/// memory.
 ///
 /// # Errors
 /// Why the request may not run.
@@ -177,7 +178,7 @@ pub(crate) fn admit_client(
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
-    // A replica only acknowledges changes that were made before the pause: it need not wait, unless it writes.
+    // A pause holds back only the writes of a replica: its acknowledgements concern changes from before the pause.
     if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
         && (must_wait_for_pause(ctx, request)
             || writes_held_slot(ctx, request, command, args)
@@ -201,8 +202,8 @@ fn check_login(ctx: &mut Ctx<'_>, flags: SessionFlags, command: CommandId) -> Re
     }
 }
 
-/// Checks a command of a client that was accepted beyond `maxclients`: only server and connection commands may run.
-/// For any other command, the client becomes a usual one if there is room now, and is disconnected otherwise.
+/// Checks a command of a client that was accepted beyond `maxclients`, which may run only server and connection
+/// commands. On any other command it becomes a normal client if there is room now, and is disconnected otherwise.
 fn check_operator(ctx: &mut Ctx<'_>, command: CommandId) -> Result<(), CmdError> {
     let group = ctx.commands.row(command).spec.group;
     if matches!(group, Group::Server | Group::Connection) {
@@ -220,7 +221,7 @@ fn check_operator(ctx: &mut Ctx<'_>, command: CommandId) -> Result<(), CmdError>
     ))
 }
 
-/// Whether the mode of the connection, or a slow script, allows the command.
+/// Refuses a command that the connection's mode (such as MONITOR or subscribed) or a busy script does not allow.
 fn check_modes(
     ctx: &Ctx<'_>,
     flags: SessionFlags,
@@ -264,7 +265,7 @@ fn may_run_during_script(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> 
     row.flags.intersects(Flags::ALLOW_BUSY) && !saves
 }
 
-/// Whether the dataset is loaded and can be saved, as far as the command needs it.
+/// Refuses a command that may not run while the dataset is loading, or while the disk cannot store writes.
 fn check_persistence(
     ctx: &Ctx<'_>,
     command: CommandId,
@@ -322,7 +323,7 @@ fn check_memory(
         .map_or(Ok(()), Err)
 }
 
-/// Whether a pause holds this command back. Commands that would only be queued by MULTI wait as well.
+/// Whether this command must wait for a pause (such as CLIENT PAUSE) to end, even if MULTI would only queue it.
 fn must_wait_for_pause(ctx: &Ctx<'_>, request: RequestFlags) -> bool {
     let now = ctx.now.monotonic;
     let pause = ctx.clients.pause.filter(|pause| pause.until > now);
@@ -336,7 +337,7 @@ fn must_wait_for_pause(ctx: &Ctx<'_>, request: RequestFlags) -> bool {
     request.any.intersects(writes)
 }
 
-/// Whether a command may write to a hash slot whose writes are held back.
+/// Whether a command may write to a hash slot whose writes are paused.
 fn writes_held_slot(
     ctx: &Ctx<'_>,
     request: RequestFlags,
@@ -383,7 +384,7 @@ fn admit_script(
         ));
     }
     if ctx.replays_records() {
-        // The command ran when the script was recorded, so it must run again.
+        // The script is being replayed. This command was allowed in the original run, so it must run now too.
         return Ok(());
     }
     let unit = ctx.session().flags;
@@ -432,7 +433,7 @@ fn check_first_write(ctx: &Ctx<'_>) -> Result<(), CmdError> {
     }
 }
 
-/// Whether a command of the primary or of the log can be a change of the dataset.
+/// Checks that a command from the primary or the log is of a kind that can change the dataset.
 fn check_is_change(
     ctx: &Ctx<'_>,
     command: CommandId,
@@ -443,13 +444,13 @@ fn check_is_change(
     if !row.spec.accepts(args) {
         return Err(CmdError::Arity(row.full_name.clone()));
     }
-    // PFDEBUG is for operators, and writes. CLUSTER SETSLOT prepares replicas to replace their primary.
+    // PFDEBUG is an admin command, but writes. CLUSTER SETSLOT prepares replicas to replace their primary.
     let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let refused = match row.flags.intersects(changes) {
         true => refused.without(Flags::ADMIN),
         false => refused,
     };
-    // Old versions send and record the scripts themselves, and not their changes.
+    // Old Redis versions replicate and log a script itself, not its changes.
     let is_sent =
         row.spec.group == Group::Scripting || row.spec.traits.intersects(Traits::CONCERNS_REPLICAS);
     if row.flags.intersects(refused) && !is_sent {
@@ -483,7 +484,7 @@ fn changes_computed_string(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -
     let conn = ctx.clients.get(ctx.conn);
     match conn.and_then(|conn| conn.session.multi.as_ref()) {
         None => changes(command, args),
-        // The other commands of a transaction are only queued.
+        // Inside MULTI only EXEC can change the string: other commands are just queued.
         Some(multi) => {
             let mut queue = multi.queue.iter();
             runs_queue(ctx, command) && queue.any(|it| changes(it.command, &it.args.args()))

@@ -1,4 +1,4 @@
-//! Whether the rules of a user allow a command.
+//! Whether the ACL rules of a user allow a command.
 
 use dovetail_acl::{DeniedIn, User};
 use dovetail_context::command::rights::{Denial, Request, error_at_exec};
@@ -8,7 +8,7 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_resp::Args;
 use std::rc::Rc;
 
-/// Whether the rules of the client's user allow the command.
+/// Whether the ACL rules of the client's user allow the command.
 pub(crate) fn check_rules(
     ctx: &mut Ctx<'_>,
     flags: SessionFlags,
@@ -25,7 +25,7 @@ pub(crate) fn check_rules(
     }
 }
 
-/// Whether the rules still allow a command that MULTI has queued.
+/// Checks at EXEC whether the ACL rules still allow a queued command.
 pub(super) fn check_rules_at_exec(
     ctx: &mut Ctx<'_>,
     command: CommandId,
@@ -38,7 +38,7 @@ pub(super) fn check_rules_at_exec(
     }
 }
 
-/// Why the rules of the client's user forbid a command, which is also noted in ACL LOG; `None` if they allow it.
+/// Returns why the client's ACL rules forbid a command, and adds that to ACL LOG. `None` if they allow it.
 #[inline]
 pub(super) fn denial<'r, 'c: 'r>(
     ctx: &mut Ctx<'c>,

@@ -26,7 +26,7 @@ const TRY_AGAIN: CmdError =
 /// The hash slots that a script may use.
 #[derive(Debug)]
 pub(crate) enum ScriptSlots {
-    /// All of this node.
+    /// Any slot that this node serves.
     Any,
     /// Only the slot of the script's first key. `None` until the script uses a key.
     One(Cell<Option<u16>>),
@@ -50,7 +50,7 @@ impl ScriptSlots {
     }
 }
 
-/// How many different keys of a request are stored here, and how many are not.
+/// Counts how many distinct keys of a request exist on this node, and how many are missing.
 #[derive(Clone, Copy, Debug)]
 struct Presence {
     here: usize,
@@ -69,10 +69,10 @@ pub(crate) fn serves_only_key(ctx: &Ctx<'_>, flags: SessionFlags, command: Comma
         && bus.present_view().serves(Key::slot_in(hash))
 }
 
-/// Whether this node serves the keys of a client's request.
+/// Checks that this node serves the keys of a client's request.
 ///
 /// # Errors
-/// With the node that does, or why no node can.
+/// A redirection to the node that serves them, or the reason why no node can.
 pub(crate) fn check_slots(
     ctx: &mut Ctx<'_>,
     flags: SessionFlags,
@@ -86,7 +86,7 @@ pub(crate) fn check_slots(
     judge_slots(ctx, flags, is_asking, command, args)
 }
 
-/// Whether a script may use the keys of a command that it calls. It may not have declared them.
+/// Checks the hash slots of a command that a script calls. Its keys may be ones that the script has not declared.
 pub(super) fn check_slots_in_script(
     ctx: &mut Ctx<'_>,
     slots: &ScriptSlots,
@@ -105,7 +105,7 @@ pub(super) fn check_slots_in_script(
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
     if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
-        // A key that is missing here may be on the target already.
+        // If the slot is migrating, a key that is missing here may be on the target node already.
         are_here &= presence(ctx, command, args).missing == 0;
     }
     match first {
@@ -162,7 +162,7 @@ pub(crate) fn judge_slots(
     let follows_owner = view.me().primary == Some(owner.id);
     let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
     if row.flags.intersects(Flags::PUBSUB) {
-        // The owner of the slot serves a shard channel until it has given the whole slot away.
+        // A slot's owner serves its shard channels until the whole slot has moved to another node.
         return match view.is_in_my_shard(slot) {
             true => Ok(()),
             false => Err(redirection(ctx, "MOVED", slot, owner)),
@@ -183,7 +183,7 @@ pub(crate) fn judge_slots(
     }
     let is_arriving = view.importing.contains_key(&slot);
     if is_arriving && moves_keys {
-        // `redis-cli --cluster fix` brings the keys of an interrupted move back to the owner.
+        // Allow MIGRATE on an importing slot: `redis-cli --cluster fix` uses it to return keys to the owner.
         return Ok(());
     }
     if is_arriving && (is_asking || row.flags.intersects(Flags::ASKING)) {
@@ -236,8 +236,8 @@ fn redirection(ctx: &Ctx<'_>, kind: &str, slot: u16, node: &NodeView) -> CmdErro
     CmdError::text(format!("{kind} {slot} {host}:{}", node.client_port(client)))
 }
 
-/// Whether an error sends a client to another node, or says that no node can serve its keys. Cluster clients look for it at
-/// the beginning of a reply.
+/// Whether an error redirects the client to another node, or says that no node can serve its keys. Cluster clients
+/// recognize such an error by its first word.
 pub(crate) fn is_redirection(error: &CmdError) -> bool {
     let line = error.line();
     let codes = ["MOVED ", "ASK ", "CROSSSLOT ", "TRYAGAIN ", "CLUSTERDOWN "];

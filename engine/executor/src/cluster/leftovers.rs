@@ -15,17 +15,17 @@ use dovetail_context::pubsub::Topic;
 use dovetail_context::slot_migration::SlotEvent;
 use dovetail_seam::log_event;
 
-/// Keys that are deleted in a turn.
+/// The maximum number of keys that are deleted in one turn.
 const KEYS_PER_TURN: u32 = 256;
 
-/// Deletes the keys of other nodes.
+/// Deletes the keys that this node still stores in hash slots of other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     pace: Pace,
-    /// When this node replaced its primary. For orphaned slots (their keys may be the only copies), only later
-    /// claims of the owners count.
+    /// When this node became a primary. It keeps the keys of interrupted moves (orphaned slots), which may be the
+    /// only copies, until the owner claims the slots after this time.
     orphaned_since: Micros,
-    /// When the claims for orphaned slots are checked next.
+    /// When to check next whether the owners have claimed the orphaned slots, whose keys can then be deleted.
     next_check: Micros,
 }
 
@@ -47,7 +47,7 @@ impl Leftovers {
             before.map_or_else(SlotSet::default, |it| slots(it).without(slots(view)))
         };
         let former = before.map(|before| before.me().primary);
-        // A former primary has the keys still, but does not serve them.
+        // A primary that has become a replica still has the keys of its slots, but does not serve them.
         let is_unserved = !lost_by(ClusterView::slots_of_me).is_empty();
         if former == Some(None) && (is_unserved || !view.is_ok) {
             redirect_blocked_clients(world);
@@ -70,8 +70,8 @@ impl Leftovers {
         }
     }
 
-    /// Deletes the keys of orphaned slots whose owners have claimed the slots since they became orphaned. Such a
-    /// claim proves that the owner has the keys: an owner stops claiming a slot before it deletes the keys.
+    /// Deletes the keys kept from interrupted moves (orphaned slots) once the owner has claimed their slots again.
+    /// Such a claim proves that the owner has the keys: an owner stops claiming a slot before it deletes the keys.
     pub(super) fn release_superseded(&mut self, world: &mut World) {
         let orphaned = world.migrations.slots.orphaned();
         if orphaned.is_empty() || is_replica_node(world) || self.next_check > world.now.monotonic {
@@ -96,7 +96,7 @@ impl Leftovers {
     pub(super) fn due(&self, world: &World, is_view_current: bool) -> Micros {
         match world.migrations.slots.emptying().is_empty()
             || is_replica_node(world)
-            // This node may own some of these slots by now.
+            // The view is out of date, so this node may own some of these slots again.
             || !is_view_current
             || world.clients.are_writes_paused()
             || !world.is_cluster_settled()
@@ -123,8 +123,8 @@ impl Leftovers {
     }
 }
 
-/// Empties the slots that this node gets back while their old keys still wait for deletion, before new keys arrive.
-/// A replica has got the deletions from its primary, even if it has just replaced that primary.
+/// Deletes the old keys of slots that this node gets back, before new keys arrive. A replica, even one that was just
+/// promoted, skips this: its primary has sent it the deletions.
 fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterView) {
     let waiting = world.migrations.slots.emptying().iter();
     let returning = |slot: &u16| view.is_in_my_shard(*slot) || view.importing.contains_key(slot);
@@ -140,12 +140,12 @@ fn empty_returning_slots(world: &mut World, was_replica: bool, view: &ClusterVie
             empty_slot_now(world, slot);
         }
     }
-    // The changes of this turn are in the log and in the stream already.
+    // Pass these deletions to the log and the replicas now: this turn's other changes were passed on already.
     world.ctx().flush_propagation();
     hide_arriving_keys(world);
 }
 
-/// Deletes the remaining keys of a slot at once, if they wait for deletion, because new keys will arrive.
+/// If old keys of `slot` still wait for deletion, deletes them all at once, because new keys are about to arrive.
 pub(super) fn empty_slot_now(world: &mut World, slot: u16) {
     if world.migrations.slots.apply(SlotEvent::Emptied, [slot]) && world.has_keys_in(slot) {
         delete_slot(world, slot, usize::MAX);
@@ -189,8 +189,8 @@ fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool)
     world.migrations.slots.apply(event, copied.iter());
 }
 
-/// Makes the keys of orphaned slots visible if this node or its primary owns the slots now. Deletes the keys of
-/// those that SETSLOT imports, because the owner sends them again.
+/// Resolves orphaned slots (keys kept from an interrupted move). If this node or its primary owns such a slot now,
+/// its keys become visible. If SETSLOT IMPORTING names it, they are deleted: the owner sends them again.
 fn release_orphaned(world: &mut World, view: &ClusterView) {
     let slots = &mut world.migrations.slots;
     let orphaned = slots.orphaned().clone();
@@ -203,9 +203,9 @@ fn release_orphaned(world: &mut World, view: &ClusterView) {
     }
 }
 
-/// After a start or a promotion, this node may have keys of slots that belong to others. They may exist nowhere else: a
-/// move was interrupted, or the dataset is older than the cluster. So it keeps them, and marks their slots as arriving,
-/// as Redis does. Operators see that in CLUSTER NODES, and `redis-cli --cluster fix` finishes the move.
+/// Keeps the keys that this node has in other nodes' slots after a start or a promotion, and marks those slots as
+/// importing, as Redis does. The keys may exist nowhere else: a move was interrupted, or the dataset is older than
+/// the cluster. Operators see the mark in CLUSTER NODES, and `redis-cli --cluster fix` finishes the move.
 fn keep_foreign_keys(world: &mut World, view: &ClusterView) {
     let is_kept =
         |slot: &u16| !world.migrations.slots.is_foreign(*slot) && world.has_keys_in(*slot);
@@ -218,7 +218,7 @@ fn keep_foreign_keys(world: &mut World, view: &ClusterView) {
         return;
     };
     for (slot, owner) in &foreign {
-        // The bus knows the owner, from which it has made the view.
+        // Ignore the result: the owner comes from the bus's own view, so the bus knows that node.
         let _ignored = bus.set_slot(*slot, SlotChange::Importing(*owner), true);
     }
     let line = format!(
@@ -229,8 +229,8 @@ fn keep_foreign_keys(world: &mut World, view: &ClusterView) {
     world.host.log(log_event::FOREIGN_KEYS, &line);
 }
 
-/// On a replica, forgets the foreign slots that its primary has emptied. Until a slot is empty, the replica must
-/// know that its keys are only copies: it may replace the primary first.
+/// On a replica, stops tracking other nodes' slots once the primary has deleted all their keys. Until then the
+/// replica must remember that these keys are only copies, in case it is promoted.
 fn forget_emptied_slots(world: &mut World) {
     let is_empty = |slot: &u16| !world.has_keys_in(*slot);
     let slots = &world.migrations.slots;
@@ -259,7 +259,7 @@ fn delete_some_lost_keys(world: &mut World, slice: &mut Slice) {
     hide_arriving_keys(world);
 }
 
-/// When CLUSTER FLUSHSLOT must go on.
+/// When the next keys of a running CLUSTER FLUSHSLOT must be deleted.
 pub(super) fn next_slot_flush(world: &World) -> Micros {
     match world.migrations.flushes.is_empty() || world.clients.are_writes_paused() {
         true => NEVER,
@@ -267,11 +267,11 @@ pub(super) fn next_slot_flush(world: &World) -> Micros {
     }
 }
 
-/// Removes some keys of a slot that a client empties. Writes to the slot wait, so that it is empty when the client gets
-/// its reply.
+/// Deletes some keys of a slot for CLUSTER FLUSHSLOT. Writes to the slot wait, so that it is empty when the client
+/// gets its reply.
 pub(super) fn continue_slot_flush(world: &mut World) {
     if world.replication.is_replica() {
-        // The clients have got an error when the role changed.
+        // The FLUSHSLOT callers already got an error when this node became a replica.
         world.migrations.flushes.clear();
     }
     if let Some(slot) = world.migrations.flushes.front().copied() {

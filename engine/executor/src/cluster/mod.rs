@@ -40,7 +40,7 @@ use std::rc::Rc;
 pub(crate) struct Node {
     /// The view that the engine follows. `None` until the dataset was loaded.
     view: Option<Rc<ClusterView>>,
-    /// The node that this one is a replica of.
+    /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
     moves: Moves,
     leftovers: Leftovers,
@@ -57,7 +57,7 @@ impl Node {
         self.moves.on_event(world, ticket, event);
     }
 
-    /// Takes the bytes from a node that gives hash slots to this one.
+    /// Handles bytes received from the source node of a move of hash slots to this node.
     pub(crate) fn on_slot_source_received(
         &mut self,
         world: &mut World,
@@ -72,12 +72,12 @@ impl Node {
         self.moves.prepare_slot_moves(world);
     }
 
-    /// Continues the moves of hash slots. The log and the replicas have all changes of this turn.
+    /// Continues the moves of hash slots. Call it after the log and the replicas have got all changes of this turn.
     pub(crate) fn continue_moves(&mut self, world: &mut World) {
         self.moves.continue_slot_moves(world);
     }
 
-    /// When the moves have work next, if no event comes before.
+    /// When the moves of hash slots next have work, unless an event comes first.
     pub(crate) fn next_move(&self, world: &World) -> Micros {
         self.moves.next_slot_move(world)
     }
@@ -87,7 +87,7 @@ impl Node {
         self.moves.imports.announce_again(world);
     }
 
-    /// Deletes some keys of the slots that this node has lost, and of a slot that a client empties.
+    /// Deletes some keys of the slots that this node has lost, and of a slot that CLUSTER FLUSHSLOT empties.
     pub(crate) fn delete_keys(&mut self, world: &mut World) {
         let is_view_current = self.next_view(world) == NEVER;
         self.leftovers.delete_lost_keys(world, is_view_current);
@@ -104,7 +104,7 @@ impl Node {
             .min(next_slot_flush(world))
     }
 
-    /// Ends the turn of the bus.
+    /// Lets the cluster bus do its work at the end of a turn.
     pub(crate) fn run_bus(&mut self, world: &mut World) {
         let status = replication_status(world);
         if let Some(bus) = &mut world.cluster {
@@ -112,7 +112,7 @@ impl Node {
             let saved = bus.saved_version();
             bus.end_turn(world.now, &mut world.out);
             if bus.saved_version() != saved {
-                // Moves of slots may wait for the file.
+                // Moves of slots may have been waiting for `nodes.conf` to be saved.
                 self.moves.look_now();
             }
             if let Some(why) = bus.failure()
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// When the bus has a new view that the engine can follow now.
+    /// Returns "at once" if the bus has a new view that the engine can apply now, and "never" otherwise.
     pub(crate) fn next_view(&self, world: &World) -> Micros {
         let Some(bus) = world.cluster.as_deref().filter(|_| !world.is_loading()) else {
             return NEVER;
@@ -135,7 +135,7 @@ impl Node {
         }
     }
 
-    /// Passes on what other nodes have published, and follows the newest view of the cluster.
+    /// Delivers the Pub/Sub messages from other nodes, and applies the newest view of the cluster.
     pub(crate) fn follow_cluster(&mut self, world: &mut World) {
         let Some(bus) = &mut world.cluster else {
             return;
@@ -196,7 +196,8 @@ impl Node {
         }
         as_server(world, |ctx| match primary {
             Some((host, port)) => {
-                // If the primary has a new address, it may be another process.
+                // A primary with a new address may have restarted and lost data, so do not discard data to follow
+                // it.
                 let sacrifice = match has_moved {
                     true => Sacrifice::Nothing,
                     false => Sacrifice::Everything,
@@ -206,14 +207,14 @@ impl Node {
             None => roles::become_primary(ctx),
         });
         if let Some(primary) = world.replication.primary.as_deref_mut() {
-            // The same node at another address.
+            // If only the primary's address has changed, keep the history of the connection to it.
             primary.was_online |= had_data;
             primary.predecessor_contact = contact;
         }
     }
 }
 
-/// When the bus must have its next turn.
+/// When the cluster bus must run next.
 pub(crate) fn next_bus_turn(world: &World) -> Micros {
     world.cluster.as_ref().map_or(NEVER, |bus| bus.next_turn())
 }
@@ -254,7 +255,7 @@ fn end_without_bus(world: &mut World, why: String) {
     world.orders.shutdown = Shutdown::Failed(why);
 }
 
-/// The state of this node's data, for the other nodes.
+/// The replication state of this node, which the bus reports to the other nodes.
 fn replication_status(world: &mut World) -> ReplicationStatus {
     let is_loading = world.is_loading_any();
     let replication = &mut world.replication;

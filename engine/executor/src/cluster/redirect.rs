@@ -1,4 +1,4 @@
-//! Sends waiting clients and subscribers away when this node does not serve their hash slots any more.
+//! Redirects blocked clients and unsubscribes shard subscribers when this node no longer serves their hash slots.
 
 use crate::admission::judge_slots;
 use crate::request_info::each_key;
@@ -11,7 +11,7 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_context::pubsub::Topic;
 use dovetail_resp::Args;
 
-/// Replies to clients that wait for keys which other nodes have now.
+/// Sends a redirection error to the clients that are blocked on keys which this node no longer serves.
 pub(super) fn redirect_blocked_clients(world: &mut World) {
     for conn in world.blocked.waiting_for_keys() {
         let Some((command, args)) = world.blocked.request_of(conn) else {
@@ -49,8 +49,8 @@ pub(super) fn end_shard_subscriptions(world: &mut World) {
     }
 }
 
-/// The error for a client that waits for keys, if this node does not serve them any more. A slot that only begins to
-/// leave is still served.
+/// The error for a blocked client whose keys this node no longer serves. A slot that is still migrating counts as
+/// served.
 fn redirection_of_blocked(
     ctx: &mut Ctx<'_>,
     command: CommandId,

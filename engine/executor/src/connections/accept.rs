@@ -1,4 +1,4 @@
-//! Clients that connect.
+//! Accepts or refuses new client connections.
 
 use crate::world::World;
 use dovetail_acl::{Denied, DeniedFor, DeniedIn};
@@ -13,18 +13,19 @@ const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode be
     enabled and no password is set for the default user. In this mode connections are only accepted \
     from the loopback interface. If you want to connect from external computers, either set a \
     password with 'requirepass', or turn this protection off with 'protected-mode no'.";
-/// The shortest time between two lines of the log that say that `maxclients` is reached.
+/// The minimum time between two warnings in the server's log that `maxclients` is reached.
 const FULL_WARNING_INTERVAL: Micros = Micros::from_secs(60);
 
 /// Accepts clients.
 #[derive(Debug, Default)]
 pub(crate) struct Acceptor {
-    /// When the log may say again that `maxclients` is reached. Clients could fill the log otherwise.
+    /// The earliest time for the next warning that `maxclients` is reached. It keeps clients from flooding the
+    /// server's log.
     next_warning: Micros,
 }
 
 impl Acceptor {
-    /// A client has connected.
+    /// Handles a new client connection.
     pub(crate) fn on_accepted(
         &mut self,
         world: &mut World,
@@ -86,8 +87,8 @@ impl Acceptor {
     }
 }
 
-/// Logs the client in as the first user in its certificate who may log in. If there is none, the client stays the
-/// default user, and may send AUTH.
+/// Authenticates the client as the first user named in its TLS certificate who may log in. If there is none, the
+/// client stays the default user, and may send AUTH.
 fn log_in_by_certificate(world: &mut World, id: ConnId, users: &CertificateUsers) {
     let known = users.names.iter().filter_map(|name| world.acl.find(name));
     let user = known.into_iter().find(|user| user.is_on()).cloned();
@@ -115,7 +116,7 @@ fn log_in_by_certificate(world: &mut World, id: ConnId, users: &CertificateUsers
     world.host.log(log_event::CERTIFICATE_WITHOUT_USER, &line);
 }
 
-/// In protected mode a server whose clients need not log in accepts only those of the same machine.
+/// Whether `protected-mode` refuses this client: without a required login, only local clients may connect.
 fn is_refused_by_protected_mode(world: &World, conn: &Conn) -> bool {
     world.config.network.protected_mode
         && !world.acl.default_user().needs_login()

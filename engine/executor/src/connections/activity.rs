@@ -6,12 +6,12 @@ use dovetail_config::Config;
 /// Active connections are counted over periods of this length.
 const ACTIVITY_TICK: Micros = Micros(2_000);
 
-/// Counts the different connections that sent something lately.
+/// Counts the distinct connections that have sent something recently.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// Turns so far.
     turns: u64,
-    /// The last turn before the current period.
+    /// The number of the last turn before the current counting period.
     tick_began: u64,
     ends: Micros,
     /// Active connections in the current period so far.
@@ -21,8 +21,8 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Counts a connection that sent something, once a period. `last_turn` belongs to the connection and
-    /// keeps the turn in which it was counted.
+    /// Counts a connection as active, at most once per period. `last_turn` is the connection's own record of the
+    /// turn in which it was last counted.
     #[inline]
     pub(super) fn note_activity(&mut self, last_turn: &mut u64) {
         debug_assert!(

@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The maximum number of requests that are parsed and prefetched together.
 const BATCH_MAX: usize = 32;
 
-/// A parsed request. The parser knows where its words are.
+/// A parsed request. The positions of its words are stored in the parser.
 #[derive(Debug)]
 pub(super) struct Frame {
     /// Offsets in the buffer at which this request and the next one begin.
@@ -46,7 +46,7 @@ pub(super) struct LargeWord {
     pub(super) len: usize,
 }
 
-/// Why the requests of a buffer are not run any further.
+/// Why running the requests of a buffer has stopped.
 pub(super) enum RunEnd {
     /// All complete requests were run. At this offset the buffer ends or an unfinished request begins.
     Unfinished(usize),
@@ -54,9 +54,8 @@ pub(super) enum RunEnd {
     Large(LargeWord),
     /// The connection is blocked; everything from this offset on was not run.
     Halted(usize),
-    /// The connection must wait before the complete request with these words, from `start` to
-    /// `end`. It is kept as parsed, because it cannot be parsed again: a large word is in another buffer,
-    /// and an inline request was unquoted in place.
+    /// The complete request from `start` to `end` is postponed. Its parsed words are kept because it cannot be
+    /// parsed again: a large word is in another buffer, and an inline request was unquoted in place.
     Postponed {
         words: Range<usize>,
         start: usize,
@@ -66,8 +65,8 @@ pub(super) enum RunEnd {
     Over,
 }
 
-/// Parses up to [`BATCH_MAX`] requests. Stops earlier where running one could change how the next must
-/// be parsed: a client may authenticate, which raises its limits.
+/// Parses up to [`BATCH_MAX`] requests. Stops earlier if a request could change how the next is parsed: AUTH, for
+/// example, raises the client's limits on the size of requests.
 pub(super) fn frame_batch(
     world: &World,
     id: ConnId,

@@ -1,4 +1,4 @@
-//! Clients that disconnect, or that the server disconnects.
+//! Removes clients that have disconnected, or that the server disconnects.
 
 use super::replies::is_close_delayed;
 use crate::messages::{drop_subscriptions, forget_caching_client};
@@ -67,9 +67,9 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     }
 }
 
-/// If the client will send nothing more, closes the connection after the replies so far. A blocked
-/// command such as BLPOP might never end, so it is cancelled. Scripts, MIGRATE, DEBUG RELOAD and long
-/// computations do end: a client that waits for one is marked to be closed again afterwards.
+/// If the client has closed its sending side, closes the connection after the pending replies. A blocked command
+/// such as BLPOP might never end, so it is cancelled. Scripts, MIGRATE, DEBUG RELOAD and long computations do end,
+/// so the connection is closed only after them.
 fn close_if_peer_finished(world: &mut World, id: ConnId) {
     let Some(conn) = world.clients.get(id) else {
         return;
@@ -97,7 +97,7 @@ fn close_if_peer_finished(world: &mut World, id: ConnId) {
     }
 }
 
-/// Closes the connections that were marked in this turn.
+/// Closes the connections that were marked for closing in this turn.
 pub(crate) fn close_marked_connections(world: &mut World) {
     for id in std::mem::take(&mut world.clients.to_close) {
         close_if_peer_finished(world, id);
@@ -112,7 +112,7 @@ pub(crate) fn close_marked_connections(world: &mut World) {
             .intersects(SessionFlags::CLOSE_AFTER_REPLY)
         {
             if is_close_delayed(world, id) {
-                // The connection is marked again when its last delayed reply has been sent.
+                // The connection is marked for closing again once its last delayed reply has been sent.
                 continue;
             }
             Close::Graceful

@@ -18,7 +18,7 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_resp::{Limits, Parser, Stop};
 use std::ops::Range;
 
-/// Longer chunks are not collected: they are batches of their own.
+/// Received chunks longer than this are not coalesced with those of other connections; they run as their own batch.
 const CHUNK_BYTES_MAX: usize = 256;
 /// The maximum number of chunks that are run together.
 const CHUNKS_MAX: usize = 16;
@@ -42,7 +42,7 @@ struct Chunk {
 }
 
 impl CoalescedRequests {
-    /// Whether there are none.
+    /// Whether no requests have been collected.
     pub(super) fn has_no_chunk(&self) -> bool {
         self.chunks.is_empty()
     }
@@ -156,8 +156,8 @@ impl CoalescedRequests {
     }
 }
 
-/// Runs the requests of one connection. If it is blocked meanwhile, it keeps the rest as input. Takes
-/// the last reading of the stopwatch and returns the next.
+/// Runs the collected requests of one connection. If one blocks, the rest is kept as the connection's input. Takes
+/// the stopwatch reading from before the requests, and returns the one after them.
 fn run_chunk(
     world: &mut World,
     coalesced: &CoalescedRequests,

@@ -6,8 +6,7 @@ use dovetail_context::conn::{Partial, SessionFlags};
 use dovetail_context::replication::Replica;
 use dovetail_seam::log_event;
 
-/// The limit on unfinished requests of a connection even if the directive allows more, because the parser
-/// counts offsets in 32 bits.
+/// A hard cap on `client-query-buffer-limit`, because the parser counts offsets in 32 bits.
 const INPUT_BYTES_MAX: u64 = 2 << 30;
 /// Unsent output that an unauthenticated client may have.
 const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
@@ -103,8 +102,8 @@ pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
         && world.now.monotonic.minus(conn.session.last_active) > Micros::from_secs(timeout)
 }
 
-/// Bytes of output that are in memory only for this connection: its `unsent` bytes, and the changes that a replica
-/// still lacks, as far as they exceed the usual size of the backlog.
+/// The bytes of output that use memory only for this connection: its `unsent` bytes and, for a replica, the unsent
+/// changes that exceed the normal size of the backlog.
 fn unshared_output_bytes(world: &World, id: ConnId, unsent: u64) -> u64 {
     let replication = &world.replication;
     let row = replication.replicas.iter().find(|row| row.conn == id);
@@ -115,7 +114,7 @@ fn unshared_output_bytes(world: &World, id: ConnId, unsent: u64) -> u64 {
         })
 }
 
-/// Keeps bytes of a blocked connection that has no kept input yet.
+/// Stores bytes received from a blocked connection, to run later. The connection must have no stored input yet.
 pub(super) fn keep_input(world: &mut World, id: ConnId, bytes: &[u8]) {
     let partial = Partial {
         bytes: bytes.to_vec(),
@@ -124,7 +123,7 @@ pub(super) fn keep_input(world: &mut World, id: ConnId, bytes: &[u8]) {
     store_partial(world, id, Box::new(partial));
 }
 
-/// Keeps input that has not run yet with its connection.
+/// Stores input that has not run yet in its connection.
 pub(super) fn store_partial(world: &mut World, id: ConnId, partial: Box<Partial>) {
     let stats = &mut world.observed.stats;
     stats.recent_max_input = stats.recent_max_input.max(partial.bytes.len());

@@ -13,7 +13,7 @@ const TOO_FEW_REPLICAS: &[u8] =
     b"-NOREPLICAS The write is stored on this server, but too few replicas have acknowledged it \
     within replication-timeout: it may be lost if this server fails.\r\n";
 
-/// Sends the delayed replies whose changes are safe now, as the configuration asks for.
+/// Sends the delayed replies whose changes are now on disk or on replicas, as the configuration requires.
 fn send_delayed_replies(world: &mut World, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
     let progress = world.persist.progress();
     let (logged, has_trouble) = (progress.released, progress.failure.is_some());
@@ -65,8 +65,8 @@ fn may_delay_replies(world: &World) -> bool {
         || !world.is_cluster_settled()
 }
 
-/// The offset that the log and replicas must reach before this connection's replies may be sent, or
-/// `None` if they may be sent now. It is 0 for those that wait for something else.
+/// The offset that the log and replicas must reach before this connection's replies may be sent; `None` if they may
+/// be sent now. 0 if they wait only for earlier delayed replies or for `nodes.conf`.
 fn delay_until(world: &World, id: ConnId) -> Option<u64> {
     let conn = world.clients.get(id)?;
     let until = match conn.session.flags.intersects(SessionFlags::REPLICA) {
@@ -79,25 +79,25 @@ fn delay_until(world: &World, id: ConnId) -> Option<u64> {
     until.or_else(|| must_wait.then_some(0))
 }
 
-/// The offset up to which changes must be safe before this turn's replies to `conn` may be sent.
+/// The offset that the log and the replicas must reach before this turn's replies to `conn` may be sent.
 fn required_offset(world: &World, conn: &Conn) -> Option<u64> {
     let end = world.propagation.last_record_end();
     let is_answered = world.persist.has_log_given_up() && !conn.delayed.has_new_write_replies();
     let last_write = match is_answered {
-        // The client knows that its last write is not in the log.
+        // The log has failed and the client was told so: do not wait for its last write.
         true => 0,
         false => conn.session.last_write_offset,
     };
     let until = world.persist.delays_until(end, last_write);
-    // Changes that no replica has are lost if this server fails now. So replies that show data wait. Replies
-    // without data do not: a new replica's handshake would wait for that replica itself.
+    // Changes that no replica has would be lost in a crash, so replies that show data wait for replicas. Other
+    // replies must not wait: the handshake of a new replica would then wait for that same replica.
     let is_alone = world.replication.waits_for_acks()
         && world.replication.released() < end
         && !conn.delayed.is_unrelated(conn.output.len());
     until.max(is_alone.then_some(end))
 }
 
-/// Delays this turn's replies of a connection until its changes are safe up to offset `until`.
+/// Delays this turn's replies to a connection until the log and the replicas have reached offset `until`.
 fn delay_replies(world: &mut World, id: ConnId, until: u64) {
     let now = world.now.monotonic;
     if let Some(conn) = world.clients.get_mut(id) {
@@ -209,7 +209,7 @@ fn send_replies(
     );
     if conn.unsent == 0 {
         if was_unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES {
-            // Shorter output was never compared with the limit.
+            // Reset the timer of the soft output limit. Short output is never checked, so it cannot have started it.
             conn.over_soft_limit_since = Micros::NEVER;
         }
         if was_unsent > 0 {

@@ -49,9 +49,9 @@ impl Chunk<'_> {
 /// The sender of received bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
-    /// A client: the bytes were handled.
+    /// The sender is a client, and its requests were handled.
     Client,
-    /// A node that gives hash slots to this one.
+    /// The source node of a move of hash slots to this node.
     SlotSource,
     /// A visitor, or a server that the engine has connected to.
     Other,
@@ -60,14 +60,14 @@ pub(crate) enum Origin {
 /// Runs the requests of clients.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    /// The parsed requests of the batch that runs; kept for its allocations.
+    /// The parsed requests of the current batch. A field only so that its memory is reused.
     frames: Vec<Frame>,
-    /// A parser that is not inside a request; kept for its allocations.
+    /// An idle parser. A field only so that its memory is reused.
     parser: Parser,
     /// Small requests of several connections, which run together later in this turn.
     coalesced: CoalescedRequests,
     activity: Activity,
-    /// When the log may say again that a client uses TLS on a port without it.
+    /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
     next_tls_warning: Micros,
 }
 
@@ -246,7 +246,7 @@ impl Requests {
         } = partial;
         let end = self.run_requests(world, id, &mut bytes, &mut parser);
         self.keep_unfinished(world, id, end, Chunk::Owned(bytes), parser);
-        // The kept input was consumed: update the connection's memory.
+        // The stored input was consumed: update the connection's memory usage.
         world.clients.update_memory(id);
         check_input_limit(world, id);
     }
@@ -367,7 +367,7 @@ impl Requests {
         world.clients.close_after_reply(id);
     }
 
-    /// Logs that a client uses TLS on a port without it; at most once in a second, because clients try again.
+    /// Logs that a client speaks TLS to a plain-text port. At most once a second, because clients retry.
     fn log_tls_client(&mut self, world: &mut World, id: ConnId) {
         let Some(conn) = world.clients.get(id) else {
             return;

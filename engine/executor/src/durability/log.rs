@@ -1,4 +1,4 @@
-//! The append-only log in a turn: it gets the changes, and CONFIG SET turns it on and off.
+//! Passes each turn's changes to the append-only log, and turns the log on and off for CONFIG SET.
 
 use super::saves::start_save;
 use crate::NEVER;
@@ -47,7 +47,7 @@ pub(crate) fn next_log_write(world: &World) -> Micros {
     world.persist.progress().next_deadline.unwrap_or(NEVER)
 }
 
-/// Tells the latency monitor how long writing the append-only file has taken, and what else used the disk.
+/// Tells the latency monitor how long writing the append-only file took, and whether an fsync or a save was running.
 fn report_log_write(world: &mut World, micros: u64, was_syncing: bool) {
     let now = world.now;
     let meanwhile = match world.persist.running_save() {
@@ -67,7 +67,7 @@ fn report_log_write(world: &mut World, micros: u64, was_syncing: bool) {
 pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
     let session = ctx.session();
     if session.flags.intersects(SessionFlags::EXECUTING) {
-        // A log must not begin inside a transaction: switch at the end of the turn.
+        // The log must not begin inside a transaction: turn it on or off at the end of the turn.
         ctx.persist.switch_scheduled = true;
         if ctx.config.persistence.appendonly && !ctx.persist.keeps_log() {
             let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
@@ -116,7 +116,7 @@ pub(crate) fn restart_log(ctx: &mut Ctx<'_>) {
     persist.rewrite_scheduled = true;
 }
 
-/// Begins or ends the log, as `appendonly` says.
+/// Turns the log on or off, as `appendonly` says.
 ///
 /// # Errors
 /// Why that is not possible.
@@ -129,7 +129,7 @@ fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
         return Err("the dataset is being loaded".to_owned());
     }
     ctx.flush_propagation();
-    // A rewrite that is running would become the base of the old log.
+    // A running AOF rewrite belongs to the old log: it would become that log's base file.
     let (persist, mut context) = ctx.save_context();
     persist.kill_rewrite(&mut context);
     let (now, end) = (ctx.now, ctx.propagation.end_offset());
@@ -161,7 +161,7 @@ fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
         return Ok(());
     }
     start_save(ctx, SaveKind::Base).inspect_err(|_| {
-        // A log without a base cannot be loaded: turn it off again.
+        // A log without a base file cannot be loaded: turn `appendonly` off again.
         ctx.config.persistence.appendonly = false;
         if let Err(error) = ctx.persist.switch(now, end, ctx.config) {
             let line = format!("Can't turn the AOF off again: {error}");
@@ -172,7 +172,7 @@ fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
     })
 }
 
-/// Switches the log at the end of a turn, if a transaction has asked for it.
+/// Turns the log on or off at the end of a turn, if CONFIG SET appendonly ran inside a transaction.
 pub(crate) fn run_scheduled_log_switch(world: &mut World) {
     if std::mem::take(&mut world.persist.switch_scheduled) && try_switch(&mut world.ctx()).is_err()
     {

@@ -1,4 +1,4 @@
-//! Begins and ends the saves of the dataset: snapshots, and bases of the log. `context::persist` writes them.
+//! Begins and ends the saves of the dataset: snapshots and AOF rewrites. `context::persist` writes the files.
 
 use crate::monitoring::reply_with_error;
 use crate::world::{Slice, World};
@@ -23,7 +23,7 @@ pub(crate) fn start_save(ctx: &mut Ctx<'_>, purpose: SaveKind) -> Result<(), Str
     ctx.flush_propagation();
     let (persist, mut context) = ctx.save_context();
     let started = persist.start(purpose, &mut context);
-    // The file may be loaded without the changes before it: the next change must name its database.
+    // The saved file is loaded without the earlier changes, so a SELECT must precede the next change.
     ctx.propagation.force_select();
     if started.is_ok() {
         report_fork(ctx);
@@ -31,7 +31,7 @@ pub(crate) fn start_save(ctx: &mut Ctx<'_>, purpose: SaveKind) -> Result<(), Str
     started
 }
 
-/// Tells the latency monitor how long the fork for the save that has just begun has blocked the process.
+/// Tells the latency monitor how long the fork of the new background save has blocked the process.
 pub(crate) fn report_fork(ctx: &mut Ctx<'_>) {
     let begun = ctx.persist.running_save();
     if begun.is_none_or(RunningSave::is_in_slices) {
@@ -85,7 +85,8 @@ pub(crate) fn begin_background(ctx: &mut Ctx<'_>, what: BackgroundSave) {
     }
 }
 
-/// Cancels the background save, if there is one. The process ends soon, and then saves the latest data.
+/// Cancels the background save, if there is one, because the process is about to end and will save newer data
+/// itself.
 pub(crate) fn cancel_running_save(ctx: &mut Ctx<'_>) {
     let (persist, mut context) = ctx.save_context();
     if let Some(under_way) = persist.running_save() {

@@ -30,7 +30,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
     })
 }
 
-/// After the start: lets the log continue behind the loaded data.
+/// After loading at startup, prepares the log so that new changes are appended after the loaded data.
 fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
     let log_place = world
         .persist
@@ -45,8 +45,8 @@ fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
     begun
         .map_err(|error| fail_loading(world, &error.to_string()))
         .ok()?;
-    // The position that a snapshot names is valid only if no log follows it: the log's changes are not
-    // in that replication stream.
+    // A snapshot's replication id and offset are valid only if no log is loaded after it: the log's changes are not
+    // counted in that offset.
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     Some(Loaded::Stored {
         place: loading
@@ -119,7 +119,7 @@ pub(super) fn end_loading(world: &mut World, loading: &Loading) {
     reset_after_loading(world, loading);
 }
 
-/// Undoes the settings for loading: keys expire and are announced again, and clients are served.
+/// Undoes the settings for loading: keys expire again, their events are reported again, and clients are served.
 pub(super) fn reset_after_loading(world: &mut World, loading: &Loading) {
     if loading.reason == LoadReason::PrimaryStream {
         return;
@@ -131,7 +131,8 @@ pub(super) fn reset_after_loading(world: &mut World, loading: &Loading) {
     world.persist.set_loading(None, &world.config);
 }
 
-/// Records a DEL for each expired key that was not loaded. Only now changes are recorded again.
+/// Records a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes
+/// are recorded while loading.
 pub(crate) fn record_expired(world: &mut World, keys: &[KeyName]) {
     if world.propagation.is_recording() {
         let by = RemovalCommand::of(world.config.memory.lazyfree_lazy_expire);

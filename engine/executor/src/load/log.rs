@@ -20,7 +20,7 @@ use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{LogEnd, StoredFile};
 
-/// After this many commands with an error, further ones are only counted.
+/// Only this many failed commands are logged; further ones are only counted.
 const FAILURES_LOGGED_MAX: u64 = 8;
 
 /// A log that is being loaded.
@@ -40,7 +40,8 @@ struct QueuedRecord {
 }
 
 impl LogPart {
-    /// Reads commands from `source`. `rest` are the bytes after the snapshot that were read from it already.
+    /// A loader for the commands in `source`. `rest` holds the bytes that were already read past the file's
+    /// snapshot.
     pub(super) fn new(source: FileSource, mut reader: Reader, mut rest: &[u8]) -> Self {
         while !rest.is_empty() {
             let room = reader.room();
@@ -94,7 +95,8 @@ pub(super) fn load_commands(
     end_log(world, loading, part)
 }
 
-/// Ends a log file. If it is incomplete, cuts the rest off if that is allowed, or fails.
+/// Finishes loading a log file. If its end is incomplete, truncates the file if that is allowed, and fails
+/// otherwise.
 fn end_log(world: &mut World, loading: &mut Loading, part: &mut LogPart) -> LoadResult<SliceEnd> {
     let file = loading.parts[loading.index].clone();
     let is_last = loading.index + 1 == loading.parts.len();
@@ -223,7 +225,7 @@ fn replay(
         {
             report_failure(&mut runner.ctx, loading, args, at, &error.line())
         }
-        // Such a command has changed something on the server that recorded it, and cannot do it here.
+        // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
         Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(
             "The append only file {name} has a command that cannot be executed, '{}' at byte {at}: {error}. \
              Restore the file from a backup, or remove this command from it",
@@ -232,10 +234,10 @@ fn replay(
     }
 }
 
-/// Reports a command or script that has ended with an error.
+/// Reports a command or script of the log that has failed.
 ///
 /// # Errors
-/// If the configuration says that this ends the server.
+/// If the configuration says that such a failure ends the server.
 #[cold]
 fn report_failure(
     ctx: &mut Ctx<'_>,

@@ -54,10 +54,10 @@ enum SliceEnd {
 /// The state of loading, from the first to the last file.
 struct Loading {
     parts: Vec<StoredFile>,
-    /// The index of the current part, and its reader.
+    /// The index of the file that is being loaded, and its reader.
     index: usize,
     reading: Option<OpenPart>,
-    /// Bytes of the parts that are complete.
+    /// The total bytes of the files that are loaded completely.
     before: u64,
     begun: Now,
     notify: EventClasses,
@@ -65,14 +65,14 @@ struct Loading {
     expired: u64,
     /// Expired keys that were not loaded, but that replicas may still have.
     expired_names: Vec<KeyName>,
-    /// The libraries of the new dataset, if the old one is still served.
+    /// The function libraries of the new dataset, kept apart while the old dataset is still served.
     functions: Option<Functions>,
     skipped: u64,
     commands: u64,
     failed: u64,
     /// The end of the last log file, where new records are appended.
     end: LogEnd,
-    /// The position in a replication stream that the snapshot names.
+    /// The replication id and offset that the snapshot's header states.
     place: SnapshotPosition,
     /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.
     open_slots: Vec<OpenSlot>,
@@ -106,7 +106,7 @@ impl Loading {
     }
 }
 
-/// The position in a replication stream, as far as the snapshot's header was read.
+/// The fields of a snapshot's header that give its position in a replication stream, as far as they have been read.
 #[derive(Clone, Copy, Debug, Default)]
 struct SnapshotPosition {
     id: Option<ReplicationId>,
@@ -116,7 +116,7 @@ struct SnapshotPosition {
 }
 
 impl SnapshotPosition {
-    /// The position, if all its parts are known.
+    /// The position in the replication stream, if the header had all its fields.
     fn place(self) -> Option<StreamPosition> {
         Some(StreamPosition {
             id: self.id?,
@@ -150,26 +150,26 @@ impl std::fmt::Debug for Loading {
     }
 }
 
-/// The error is a sentence for the log: why loading has failed.
+/// The error is a sentence for the server's log that says why loading has failed.
 type LoadResult<T> = Result<T, String>;
 
-/// The end of loading, which replication continues from.
+/// The result of loading. Replication uses it to decide how to continue.
 #[derive(Debug)]
 pub(crate) enum Loaded {
     /// The server has loaded its stored dataset.
     Stored {
         /// The position in a replication stream that the dataset belongs to, if that is known.
         place: Option<Box<StreamPosition>>,
-        /// The dataset comes from a log, which has all changes.
+        /// The dataset was loaded from the append-only log, not only from a snapshot.
         has_log: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
     },
     /// The snapshot of the primary is the dataset now.
     Snapshot {
-        /// The database of the changes that follow.
+        /// The database that is selected in the replication stream after the snapshot.
         db: DbIndex,
-        /// The hash slots that the snapshot names as open.
+        /// The hash slots that the snapshot lists as migrating or importing.
         open_slots: Vec<OpenSlot>,
     },
     /// The snapshot of the primary cannot be loaded.
@@ -340,8 +340,8 @@ impl Loader {
     }
 }
 
-/// Ends a running save, because the primary's dataset replaces that of this server. A save in slices would keep the
-/// old one in memory, beside the new one.
+/// Cancels a running save, because the primary's dataset is about to replace this one. A save without a child would
+/// keep the old dataset in memory beside the new one.
 fn cancel_obsolete_save(world: &mut World) {
     let mut ctx = world.ctx();
     let (persist, mut context) = ctx.save_context();
@@ -398,7 +398,7 @@ fn new_loading(world: &mut World, parts: Vec<StoredFile>, reason: LoadReason) ->
     Box::new(loading)
 }
 
-/// Opens the current part.
+/// Opens the next file to load.
 fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
     let part = &loading.parts[loading.index];
     if part.role == FileRole::Base && part.len == 0 && part.name.ends_with(".rdb") {
@@ -437,14 +437,13 @@ fn rules(world: &World) -> rdb::ReadOptions {
         versions: world.config.persistence.rdb_version_check,
         batch: match world.config.test_aids.key_load_delay_us {
             0 => KEYS_PER_BATCH,
-            // One key at a time, so that clients get replies between the delays.
+            // With `key-load-delay`, load one key at a time, so that clients get replies between the delays.
             _ => 1,
         },
     }
 }
 
-/// Loads some of the current part, and opens the next part when that is complete. Returns whether all
-/// parts are loaded.
+/// Loads a slice of the current file, and opens the next file at its end. Returns whether all files are loaded.
 fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     let budget = u64::from(world.config.test_aids.loading_process_events_interval_bytes);
     if loading.reading.is_none() {

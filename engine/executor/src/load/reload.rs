@@ -43,7 +43,7 @@ impl Loader {
         if reload.save_first {
             let mut ctx = world.ctx();
             let (persist, mut context) = ctx.save_context();
-            // A child that saves now would write into the same file.
+            // A child that is saving a snapshot would write to the same file as the reload.
             persist.kill_snapshot(&mut context);
             persist.save_blocking(&mut context)?;
         }

@@ -52,7 +52,7 @@ impl SnapshotReader {
 
 /// A snapshot that is being loaded.
 pub(super) struct SnapshotPart {
-    /// Taken out at the end: in an append-only file, commands may follow the snapshot.
+    /// The reader. It is taken out when the snapshot ends, because commands may follow in an append-only file.
     reader: Option<SnapshotReader>,
     db: DbIndex,
     offset: u64,
@@ -177,7 +177,7 @@ fn rule_for_expired_keys(world: &World, loading: &Loading) -> Expired {
         return Expired::Kept;
     }
     match loading.place.id {
-        // Replicas that continue at this position get a DEL for each.
+        // Replicas that resume from the snapshot's offset get a DEL for each expired key.
         Some(_) => Expired::Announced,
         None => Expired::Dropped,
     }
@@ -266,8 +266,8 @@ fn database(index: u64, count: usize) -> LoadResult<DbIndex> {
     })
 }
 
-/// Reads what has arrived of a snapshot, to find out whether a server with `databases` databases can load it.
-/// Returns the number of keys.
+/// Parses the received part of a snapshot to check that a server with `databases` databases can load it. Returns the
+/// number of keys.
 pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadResult<u64> {
     let mut functions = Functions::new(0);
     let mut keys = 0;
@@ -283,7 +283,7 @@ pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadR
     Ok(keys)
 }
 
-/// Loads a library of the snapshot. `log` gets the lines that it logs.
+/// Loads a function library from the snapshot. Lines that the library logs go to `log`.
 fn load_library(
     functions: &mut Functions,
     source: &[u8],
@@ -300,7 +300,7 @@ fn load_library(
     })
 }
 
-/// Reads slots such as `9000<node,5>node`: keys of 9000 arrive from a node, and those of 5 leave.
+/// Parses a list such as `9000<node,5>node`: slot 9000 is importing from a node, and slot 5 is migrating to one.
 fn read_open_slots(text: &[u8]) -> Vec<OpenSlot> {
     let open = text.split(|byte| *byte == b',').filter_map(|open| {
         let at = open.iter().position(|byte| matches!(byte, b'<' | b'>'))?;

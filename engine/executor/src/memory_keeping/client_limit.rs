@@ -7,7 +7,7 @@ use dovetail_context::command::client_info::describe;
 use dovetail_context::conn::Clients;
 use dovetail_seam::log_event::{self, LogLevel};
 
-/// The smallest effective limit: a smaller one would also close the client that comes to raise it.
+/// The minimum for `maxmemory-clients`. A smaller limit would even disconnect the client that tries to raise it.
 const LIMIT_MIN: u64 = 128 << 10;
 /// Replies up to this many bytes are always written, without a check against a limit.
 const REPLIES_MIN: usize = 1 << 20;
@@ -17,7 +17,7 @@ const REPLIES_MIN: usize = 1 << 20;
 pub(crate) struct ClientLimit {
     /// How many bytes all clients together may use in this turn.
     bytes: usize,
-    /// Whether this warning was logged already: clients use too much memory, and none can be evicted.
+    /// Whether the server has already logged that clients use too much memory and none can be evicted.
     has_warned: bool,
 }
 
@@ -49,7 +49,7 @@ impl ClientLimit {
         let used = limited_memory(clients, config) + clients.replies();
         let of_all = self.bytes.saturating_sub(used);
         let of_all = match is_chosen(config) {
-            // While a buffer grows, its contents are in memory twice.
+            // Allow only half: while a buffer grows, its contents are in memory twice.
             true => of_all / 2,
             false => of_all,
         };
@@ -59,7 +59,7 @@ impl ClientLimit {
         }
     }
 
-    /// Whether the next turn closes a client because of the limit.
+    /// Whether the next turn must evict a client because of `maxmemory-clients`.
     pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
         limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
     }

@@ -15,13 +15,12 @@ use dovetail_context::observe::jobs::Job;
 const STEPS_PER_BATCH: u32 = 4096;
 /// The maximum number of batches of a slice.
 const BATCHES_MAX: u32 = 32;
-/// After a pass that has returned little memory, the next one begins after this time, or earlier if clearly
-/// more memory is idle.
+/// The pause after a pass that has freed little memory. It ends early if the idle memory grows noticeably.
 const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
 /// A new pass begins before the pause ends if the idle memory has grown to this percentage of its size after the
 /// last pass.
 const GROWN_PERCENT: u64 = 110;
-/// A pass has returned little if more than this many percent of the idle memory are left.
+/// A pass counts as a failure if more than this percentage of the idle memory is still idle after it.
 const LITTLE_PERCENT: u64 = 95;
 
 /// A pass over all databases.
@@ -41,7 +40,7 @@ struct Pass {
 #[derive(Debug, Default)]
 pub(crate) struct Defrag {
     pass: Option<Pass>,
-    /// The last pass has returned little memory.
+    /// Set if the last pass has freed little memory.
     failure: Option<Failure>,
 }
 
@@ -49,12 +48,12 @@ pub(crate) struct Defrag {
 #[derive(Clone, Copy, Debug)]
 struct Failure {
     ended: Micros,
-    /// The memory that was idle after it, in bytes.
+    /// The bytes of memory that were still idle after the failed pass.
     idle: u64,
 }
 
 impl Failure {
-    /// Whether another pass would probably return little memory, too.
+    /// Whether this failure still applies, so that another pass would probably free little memory too.
     fn is_current(&self, now: Micros, idle: u64) -> bool {
         now < self.ended.plus(PAUSE_AFTER_FAILURE) && idle < self.idle * GROWN_PERCENT / 100
     }
@@ -126,7 +125,7 @@ impl Defrag {
             return;
         }
         if world.persist.running_save().is_some() || world.is_loading() {
-            // Each page that is changed while a child saves must be copied.
+            // Put off the slice while a child saves: copy-on-write would copy every page that it changes.
             pass.next_slice = world.now.monotonic.plus(Micros::from_secs(1));
             self.pass = Some(pass);
             return;
@@ -150,7 +149,7 @@ impl Defrag {
     }
 }
 
-/// Compacts the databases for a limited time. Returns whether the last one is finished.
+/// Compacts the databases for a limited time. Returns whether the pass has finished the last database.
 fn run_slice(world: &mut World, pass: &mut Pass) -> bool {
     debug_assert!(
         pass.db.index() < world.keyspace.count(),

@@ -1,9 +1,9 @@
-//! Eviction: keys are removed when memory is over `maxmemory`.
+//! Eviction: removes keys when memory is over `maxmemory`.
 //!
-//! A command that may take memory first evicts keys, for a bounded number of steps that `maxmemory-eviction-tenacity`
-//! sets. If that was not enough, the command runs anyway, and every turn continues to evict in the background. The
-//! bound does not hold when memory is over the limit by more than a small tolerance: there a command evicts as much as
-//! was added since. A command is refused only if no key may be evicted.
+//! A command that may need memory first evicts keys, for a number of steps that `maxmemory-eviction-tenacity`
+//! limits. If that is not enough, the command runs anyway, and every turn continues to evict in the background. If
+//! memory exceeds the limit by more than a small tolerance, a command ignores the step limit and evicts as much as
+//! was added since the last eviction. A command is refused only if no key may be evicted.
 
 use super::freeing::free_discarded;
 use crate::messages::pass_on_changes;
@@ -17,11 +17,11 @@ use dovetail_seam::log_event;
 
 /// Steps of eviction that a command does for each point of tenacity, up to ten points.
 const STEPS_PER_POINT: u32 = 512;
-/// The least number of steps.
+/// The minimum number of eviction steps that a command may use.
 const STEPS_MIN: u32 = 64;
-/// Each further point of tenacity raises the steps by this many percent.
+/// Each point of `maxmemory-eviction-tenacity` above ten raises the number of steps by this percentage.
 const PERCENT_PER_POINT: u64 = 15;
-/// From this tenacity on there is no bound.
+/// From this `maxmemory-eviction-tenacity` on, a command evicts without a limit on steps.
 const TENACITY_UNBOUNDED: u32 = 100;
 /// The steps that removing a key counts for, in addition to finding it.
 const STEPS_PER_KEY: u32 = 8;
@@ -29,28 +29,28 @@ const STEPS_PER_KEY: u32 = 8;
 const PIECES: u32 = 512;
 /// Steps of eviction in the background per turn.
 const STEPS_PER_SLICE: u32 = 2048;
-/// Steps that the policies may use in a cycle to forget deleted keys.
+/// The steps per cron cycle in which eviction policies may discard their entries for deleted keys.
 const TIDY_PER_CYCLE: u32 = 4096;
 /// How many existing keys are registered with a new policy per turn.
 const ANNOUNCED_PER_TURN: u32 = 1024;
-/// The minimum tolerance over the limit, in bytes.
+/// Memory may always exceed `maxmemory` by this many bytes before commands ignore their limit on eviction steps.
 const TOLERANCE_MIN: u64 = 1 << 20;
-/// The tolerance is the limit divided by this, but at least [`TOLERANCE_MIN`].
+/// The tolerated excess over `maxmemory` is `maxmemory` divided by this, but at least [`TOLERANCE_MIN`].
 const TOLERANCE_SHARE: u64 = 100;
 /// A limit below this many bytes is probably a mistake: a warning is logged.
 const LIMIT_SMALL: u64 = 1 << 20;
-/// The error of a command that may take memory when there is none.
+/// The OOM error, for a command that may need memory when none can be freed.
 pub(crate) const OUT_OF_MEMORY: CmdError =
     CmdError::fixed("OOM command not allowed when used memory > 'maxmemory'.");
 
 /// The state of eviction between commands: how far memory is over the limit, and since when.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    /// The limit when it was last checked; a different `maxmemory` is a new limit.
+    /// The value of `maxmemory` at the last check, to detect when it changes.
     limit: u64,
     /// Memory is still over the limit: eviction continues in the background.
     is_pending: bool,
-    /// How many bytes memory was over the limit after the last eviction that was not enough.
+    /// The bytes by which memory still exceeded the limit after the last eviction that did not free enough.
     last_excess_bytes: u64,
     /// Since when memory has been over the limit.
     since: Option<Micros>,
@@ -64,7 +64,7 @@ impl Eviction {
         self.is_out_of_memory
     }
 
-    /// Asserts that the fields agree.
+    /// Asserts that the fields are consistent with each other.
     pub(crate) fn check(&self) {
         assert!(
             !self.is_pending || self.since.is_some(),
@@ -81,7 +81,7 @@ impl Eviction {
 /// Whether there is memory for a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
-    /// There is.
+    /// Memory is within the limit.
     Enough,
     /// Memory is still over the limit, and eviction continues in the background.
     Pending,
@@ -90,7 +90,8 @@ enum Room {
 }
 
 impl Eviction {
-    /// Evicts keys for a command with these flags, if it may take memory. Returns the error if there is none for it.
+    /// Evicts keys if a command with these flags may need memory. Returns the OOM error if the command must be
+    /// refused.
     #[inline]
     pub(crate) fn out_of_memory_error(
         &mut self,
@@ -111,7 +112,8 @@ impl Eviction {
             return Room::Enough;
         }
         if ctx.clients.has_result_for(ctx.conn) {
-            // There was room when the command first arrived, and its computed result needs no additional memory.
+            // The command runs again after a long computation. It passed this check before, and its result is
+            // allocated already.
             return Room::Pending;
         }
         let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
@@ -179,8 +181,8 @@ impl Eviction {
                 continue;
             }
             if ctx.keyspace.weigh_flushed(&mut steps) {
-                // These values stay in memory until a snapshot has written them. They do not count towards the
-                // limit, so evict no other keys for them.
+                // Flushed values stay in memory until the running snapshot has written them. They do not count
+                // towards the limit, so do not evict other keys because of them.
                 excess = ctx.excess_memory();
                 if steps == 0 && excess > 0 {
                     return self.note_over_limit(ctx, excess);
@@ -188,7 +190,7 @@ impl Eviction {
                 continue;
             }
             if ctx.host.lazy_free_pending() > 0 {
-                // A thread is freeing values: how much memory that gives is known only afterwards.
+                // Stop for now: a background thread is freeing values, and how much that frees is not known yet.
                 return self.note_over_limit(ctx, excess);
             }
             match ctx.keyspace.evict(&mut steps) {
@@ -223,7 +225,7 @@ impl Eviction {
         Room::Pending
     }
 
-    /// `maxmemory` was changed.
+    /// Applies a new value of `maxmemory`, and warns if it is very small or below the memory in use.
     #[cold]
     fn apply_new_limit(&mut self, ctx: &mut Ctx<'_>, limit: u64) {
         self.limit = limit;

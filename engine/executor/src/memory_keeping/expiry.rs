@@ -16,25 +16,25 @@ use dovetail_dataset::keyspace::expire::Sampled;
 const STEPS_PER_KEY: u32 = 16;
 /// Keys that are removed between two readings of the stopwatch.
 const BATCH_KEYS: u32 = 16;
-/// The maximum number of batches per turn, for each point of effort.
+/// The maximum number of batches per turn, for each point of `active-expire-effort`.
 const BATCHES_MAX: u32 = 16;
-/// The least time for a slice of expiry, in nanoseconds, for each point of effort.
+/// The minimum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
 const SLICE_NS_MIN: u64 = 50_000;
-/// The maximum time for a slice, in nanoseconds, for each point of effort.
+/// The maximum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
 const SLICE_NS_MAX: u64 = 200_000;
 /// A slice may take this many percent of the time since the last one.
 const SHARE_PERCENT: u64 = 10;
-/// A slice may take one percent more for each group of this many due keys.
+/// For every this many keys that are due to expire, a slice may take one more percent of the time.
 const SHARE_KEYS: usize = 16_384;
 /// The maximum share of the time that a slice may take, in percent.
 const SHARE_PERCENT_MAX: u64 = 35;
 /// Random keys that are checked in one round of sampling.
 const DRAWN_KEYS: u32 = 20;
-/// There is another round if more than one in this many keys was due.
+/// Sampling does another round if more than one in this many sampled keys had expired.
 const STALE_SHARE: u32 = 4;
-/// Percent of the time that sampling may take at effort 1.
+/// The percentage of the time that sampling may take with `active-expire-effort 1`.
 const SAMPLING_PERCENT: u64 = 25;
-/// Percent that each further point of effort adds.
+/// Each further point of `active-expire-effort` adds this many percent to the time that sampling may take.
 const EFFORT_PERCENT: u64 = 2;
 /// Random keys that are checked in a cycle to estimate the average time to live.
 const TTL_SAMPLES: u32 = 4;
@@ -48,8 +48,8 @@ pub(crate) struct Expiry {
     has_more_due: bool,
     /// The database that is checked first next time.
     from: usize,
-    /// The stopwatch when a full batch was last removed. The next slice may take a share of the time since
-    /// then, so the first slice after a quiet time is a long one.
+    /// The stopwatch reading after the last full batch of removals. The next slice may take a percentage of the time
+    /// since then, so the first slice after a quiet period is long.
     ended: u64,
 }
 
@@ -59,8 +59,8 @@ impl Expiry {
         self.has_more_due
     }
 
-    /// Removes some expired keys at the end of a turn, if the cycle is `ordered`. A writable replica removes
-    /// only those that its own clients have written.
+    /// Removes some expired keys at the end of a turn, if `expiry-cycle` is `ordered`. A writable replica removes
+    /// only keys that its own clients have written.
     #[inline]
     pub(crate) fn turn(&mut self, world: &mut World) {
         let now_ms = world.now.unix_ms();
@@ -80,7 +80,7 @@ impl Expiry {
         }
     }
 
-    /// Removes some expired keys `hz` times a second, whatever the cycle.
+    /// Removes some expired keys `hz` times a second, with either value of `expiry-cycle`.
     pub(crate) fn on_cron(&mut self, world: &mut World) {
         report_slow_removals(world);
         if world.is_loading() {
@@ -167,7 +167,7 @@ impl Expiry {
         let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
         let period_ns = cron_period(&world.config).0 * 1000;
         let budget_ns = period_ns * percent / 100;
-        // The keys get the other half of the time.
+        // Expired elements get at most half of the time; the rest is for expired keys.
         self.expire_elements_in_order(world, begun + budget_ns / 2);
         let ends = begun + budget_ns;
         let count = world.keyspace.count();
@@ -244,7 +244,7 @@ fn is_any_due(world: &World) -> bool {
     databases.any(|index| world.keyspace.may_be_due(index))
 }
 
-/// Checks some random keys of a database. Returns how many there were, and how many of them were due.
+/// Checks some random keys of a database. Returns how many it has checked, and how many had expired.
 fn draw_keys(world: &mut World, index: DbIndex) -> (u32, u32) {
     let (mut looked, mut stale) = (0, 0);
     while looked < DRAWN_KEYS {

@@ -4,7 +4,7 @@ use crate::world::World;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::host::Host;
 
-/// Values of more pieces than this are freed by a thread, not by the event loop.
+/// A deleted value with more pieces than this is freed by a background thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
 /// Pieces of deleted values that are freed in a turn.
 const FREE_PER_TURN: u32 = 512;

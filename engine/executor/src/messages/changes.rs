@@ -57,7 +57,7 @@ fn record_removal(ctx: &mut Ctx<'_>, event: &KeyEvent) {
     }
 }
 
-/// Records that the server itself has removed a key together with its hash slot.
+/// Records for the log and the replicas that the server has deleted a key while emptying its hash slot.
 fn record_dropped(ctx: &mut Ctx<'_>, db: DbIndex, key: &[u8]) {
     if ctx.propagation.is_recording() {
         let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;

@@ -17,7 +17,7 @@ pub(super) struct EncodedMessage {
 }
 
 impl EncodedMessage {
-    /// The message in this protocol, as `write` writes it.
+    /// Returns the message encoded in this protocol. `write` encodes it on first use.
     pub(super) fn in_protocol(
         &mut self,
         protocol: Protocol,
@@ -104,10 +104,11 @@ fn send_to_all(
     }
 }
 
-/// Sends a message to a connection. The running connection gets it after its reply.
+/// Sends a message to a connection. If that connection is running the current command, the message follows its
+/// reply.
 pub(super) fn send_message(ctx: &mut Ctx<'_>, to: ConnId, message: &ReplyBuf) {
-    // The fast path does not check `own_messages`. There, a client gets its own message only through CLIENT TRACKING
-    // REDIRECT.
+    // Only the slow path sends `own_messages`. On the fast path, a client can cause a message to itself only through
+    // CLIENT TRACKING REDIRECT.
     if to == ctx.conn && ctx.clients.has_flag(to, SessionFlags::SLOW_PATH) {
         ctx.own_messages.append_copy(message);
     } else if let Some(conn) = ctx.clients.conn_to_write_to(to) {
@@ -119,7 +120,7 @@ pub(super) fn send_message(ctx: &mut Ctx<'_>, to: ConnId, message: &ReplyBuf) {
     }
 }
 
-/// Publishes an event of a key, if its class is enabled. Its subscribers learn the name of the key.
+/// Publishes the keyspace notification for an event, if `notify-keyspace-events` enables its class.
 pub(super) fn publish_event(ctx: &mut Ctx<'_>, event: &KeyEvent) {
     debug_assert!(
         event.db.index() < ctx.keyspace.count(),
@@ -181,7 +182,7 @@ pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id:
     }
 }
 
-/// Appends the messages for the running connection to its replies.
+/// Appends to the reply the messages that the current command has caused for its own connection.
 #[inline]
 pub(crate) fn send_own_messages(ctx: &mut Ctx<'_>) {
     if !ctx.own_messages.is_empty() {

@@ -1,4 +1,4 @@
-//! Tells other connections than the running one what has happened: subscribers, MONITOR clients, and clients that cache keys.
+//! Sends messages about commands and changes to subscribers, MONITOR clients, and clients that cache keys.
 
 mod changes;
 mod deliver;

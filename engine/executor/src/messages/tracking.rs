@@ -66,7 +66,7 @@ pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<
         return;
     }
     let only_reads = row.flags.intersects(Flags::READONLY);
-    // With NOLOOP, a client may also keep what it has written itself.
+    // With NOLOOP, a client may also cache the keys that it has written itself.
     let has_all = only_reads || (no_loop && row.flags.intersects(Flags::WRITE));
     if !has_all && !row.spec.traits.intersects(Traits::MAY_ONLY_READ) {
         return;
@@ -82,7 +82,7 @@ pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<
         }
         let name = args.get(word.index);
         match reads_others {
-            // The client could not be told when this reply is out of date, so it must not keep it.
+            // The reply depends on untracked keys (SORT with BY or GET): invalidate it at once, so it is not cached.
             true => {
                 let key = ChangedKey { db: ctx.db, name };
                 send_changed_keys(ctx, &[ctx.conn], Some(&[key]));
@@ -96,12 +96,13 @@ fn note_read_key(ctx: &mut Ctx<'_>, word: &[u8]) {
     let key = ctx.key(word);
     let (conn, db) = (ctx.conn, ctx.db);
     ctx.tracking.note_read(conn, db, &key);
-    // Forget one key more than was added, so that the table also shrinks after its limit was lowered.
+    // Remove up to two keys for the one added, so that the table shrinks after `tracking-table-max-keys` was
+    // lowered.
     limit_read_keys(ctx, 2);
 }
 
-/// Forgets up to `most` random keys while there are more than `tracking-table-max-keys`. Clients are told that a
-/// forgotten key has changed.
+/// Removes up to `most` random keys from the tracking table while it exceeds `tracking-table-max-keys`. Clients get
+/// an invalidation message for each.
 pub(crate) fn limit_read_keys(ctx: &mut Ctx<'_>, most: usize) {
     let limit = ctx.config.limits.tracking_table_max_keys;
     for _ in 0..most {
@@ -116,10 +117,10 @@ pub(crate) fn limit_read_keys(ctx: &mut Ctx<'_>, most: usize) {
     }
 }
 
-/// Tells the clients that may have cached a key that it has changed. `by` is the client that has changed it;
-/// `None`: the server itself has, because the key has expired or was evicted.
+/// Sends an invalidation message to the clients that may have cached `key`. `by` is the client that has changed it,
+/// or `None` if the key has expired or was evicted.
 pub(super) fn announce_change(ctx: &mut Ctx<'_>, db: DbIndex, key: &[u8], by: Option<ConnId>) {
-    // Clients without a cache need not know, and all caches were emptied before a dataset is loaded.
+    // Nothing to send if no client uses tracking, or during loading: all caches were invalidated before it began.
     if !ctx.tracking.is_on() || ctx.conn == LOADER {
         return;
     }
@@ -144,8 +145,8 @@ pub(super) fn announce_replaced(ctx: &mut Ctx<'_>, dbs: &[DbIndex]) {
     send_changed_keys(ctx, &readers, None);
 }
 
-/// Forgets a disconnected client that caches keys. No more changes are reported for it, so the connection that it
-/// has chosen with REDIRECT must empty its cache.
+/// Ends tracking for a disconnected client. Its keys are no longer invalidated, so its REDIRECT connection is told
+/// to empty the cache.
 pub(crate) fn forget_caching_client(ctx: &mut Ctx<'_>, conn: ConnId) {
     if ctx
         .tracking
@@ -194,7 +195,7 @@ fn may_be_told(ctx: &Ctx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
     !ctx.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
 }
 
-/// Sends clients a message about changed keys; `None` stands for all keys.
+/// Sends `clients` an invalidation message for `keys`; `None` invalidates all keys.
 fn send_changed_keys(ctx: &mut Ctx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
     let (mut named, mut unnamed) = (EncodedMessage::default(), EncodedMessage::default());
     for client in clients {
@@ -206,7 +207,7 @@ fn send_changed_keys(ctx: &mut Ctx<'_>, clients: &[ConnId], keys: Option<&[Chang
         };
         let protocol = conn.session.protocol;
         let is_subscribed = conn.session.flags.intersects(SessionFlags::PUBSUB);
-        // In RESP2, only a subscriber can tell a message from a reply.
+        // In RESP2, only a subscribed connection can distinguish an invalidation message from a reply.
         if protocol != Protocol::Resp3 && !(is_redirected && is_subscribed) {
             continue;
         }
@@ -222,8 +223,8 @@ fn send_changed_keys(ctx: &mut Ctx<'_>, clients: &[ConnId], keys: Option<&[Chang
     }
 }
 
-/// The connection that gets the messages for a client, and whether the client has chosen it with REDIRECT. `None`
-/// if that connection is closed: then the client is told so.
+/// The connection that gets a client's invalidation messages, and whether it was chosen with REDIRECT. If that
+/// connection is closed, tells the client so and returns `None`.
 fn receiver_for(ctx: &mut Ctx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
     let Some(redirect) = ctx.tracking.get(client)?.options.redirect else {
         return Some((client, false));
@@ -269,7 +270,7 @@ fn list_changed(
     wanted
 }
 
-/// Writes a message about changed keys; `None` stands for all keys.
+/// Writes an invalidation message for `keys`; `None` invalidates all keys.
 fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
     match reply.protocol {
         Protocol::Resp3 => {

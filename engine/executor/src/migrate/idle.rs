@@ -28,7 +28,7 @@ struct IdleConnection {
 pub(super) struct IdleConnections(Vec<IdleConnection>);
 
 impl IdleConnections {
-    /// Takes out a connection to the same server with the same login and database.
+    /// Removes and returns an idle connection with the server, login and database that `asked` needs.
     pub(super) fn take(&mut self, asked: &Migration) -> Option<ConnectTicket> {
         let index = self.0.iter().position(|idle| {
             idle.peer == asked.peer
@@ -39,7 +39,7 @@ impl IdleConnections {
         Some(self.0.remove(index).ticket)
     }
 
-    /// Keeps the connection that has served `asked`.
+    /// Stores the connection that the migration `asked` has used, for reuse.
     pub(super) fn keep(&mut self, now: Micros, ticket: ConnectTicket, asked: &Migration) {
         self.0.push(IdleConnection {
             ticket,
@@ -64,7 +64,7 @@ impl IdleConnections {
         is_overdue.then(|| self.0.remove(0).ticket)
     }
 
-    /// When the first connection must be closed.
+    /// When the oldest idle connection must be closed.
     pub(super) fn deadline(&self) -> Micros {
         self.0.first().map_or(NEVER, |idle| idle.closes_at)
     }

@@ -36,7 +36,7 @@ use std::collections::VecDeque;
 
 /// Bytes that are given to the poller at a time. The timeout starts again whenever they have been sent.
 const PIECE_BYTES: usize = 256 * 1024;
-/// Shorter pieces of a payload are copied, so that the requests for small keys are in one piece.
+/// Pieces of a payload below this size are copied, so that the RESTORE of a small key is one buffer.
 const COPIED_BYTES: usize = 16 << 10;
 /// Longer replies are an error; the expected ones have one line.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -70,8 +70,8 @@ struct Migrating {
     conn: ConnId,
     ticket: ConnectTicket,
     is_open: bool,
-    /// The connection was idle before, and the target has sent nothing since. If it ends now, the target has
-    /// probably closed it as idle: a new one is opened.
+    /// The connection is a reused one, and the target has not replied on it yet. If it ends now, the target has
+    /// probably closed it as idle, so a new one is opened.
     may_reconnect: bool,
     /// The number of replies to AUTH and SELECT that are still missing.
     missing_login_replies: usize,
@@ -80,7 +80,7 @@ struct Migrating {
     is_refused: bool,
     /// The index of the next key to serialize.
     next: usize,
-    /// The beginning of the payload of this key, while several turns serialize it.
+    /// The part of the current key's payload that is serialized so far, if the value takes several turns.
     dump: Option<PartialDump>,
     /// Serialized data that was not given to the poller yet.
     outgoing: VecDeque<Bytes>,
@@ -331,7 +331,8 @@ impl Migrator {
                 let lost = if migrating.is_open {
                     ConnectionError::Reading
                 } else {
-                    // The connection was refused. Redis notices that only when it writes.
+                    // The connection was refused. Report a write error, as Redis does: it notices that only when it
+                    // writes.
                     ConnectionError::Writing
                 };
                 if !migrating.is_over() {
@@ -425,7 +426,7 @@ impl Migrator {
             };
             world.outbound.close(ticket, how, &mut world.out.actions);
         }
-        // A node that has become a replica meanwhile must keep what its primary has.
+        // A cluster node that has become a replica meanwhile must not delete keys that its primary still has.
         let is_replica = world.cluster.is_some() && world.replication.is_replica();
         let removes = asked.source_keys == SourceKeys::Remove && !is_replica;
         let written_to =

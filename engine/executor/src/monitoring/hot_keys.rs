@@ -18,7 +18,7 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>,
     let spec = ctx.commands.row(command).spec;
     let mut keys = 0;
     let visit = |found: &mut dyn FnMut(usize)| {
-        // A request with impossible keys was refused: it has used none.
+        // Ignore the error: a request with invalid key arguments was refused, so it has used no keys.
         let _ignored = find_key(spec, args, |word| {
             if !word.flags.intersects(KeyFlags::NOT_KEY) {
                 found(word.index);
@@ -72,7 +72,7 @@ pub(crate) fn age_hot_keys(world: &mut World) {
     }
 }
 
-/// If this request is sampled, counts it when a cluster would refuse it because its keys are in several slots.
+/// Counts a sampled request as incompatible with a cluster if its keys are in different hash slots.
 pub(crate) fn count_if_incompatible(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.observed.samples_compatibility() && first_slot(ctx, command, args).1 {
         ctx.observed.count_incompatible();

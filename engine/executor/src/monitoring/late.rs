@@ -1,4 +1,4 @@
-//! Finds out why replies are late: what their clients have waited for. See `observe::late`.
+//! Finds out what delayed the replies that were late. See `observe::late`.
 
 use crate::world::World;
 use dovetail_base::{ConnId, Now};
@@ -44,7 +44,7 @@ pub(crate) fn note_disk_time(world: &mut World, micros: u64) {
     }
 }
 
-/// Adds requests to the log of late replies: those whose replies were late in the turn that has just ended.
+/// Adds the requests whose replies were late in the turn that has just ended to the log of late replies.
 #[cold]
 pub(crate) fn log_late_replies(world: &mut World, now: Now) {
     let end = world.propagation.last_record_end();
@@ -74,7 +74,7 @@ pub(crate) fn log_late_replies(world: &mut World, now: Now) {
     }
 }
 
-/// An entry for the last request of a client: the name of its command, because nothing else of it is left.
+/// A slow log entry for a client's last request. It has only the command name: the arguments are gone by now.
 fn last_request(world: &World, client: ConnId) -> Option<SlowEntry> {
     let session = &world.clients.get(client)?.session;
     let command = session.last_command;

@@ -13,7 +13,7 @@ use dovetail_seam::log_event::{self, LogValue};
 /// Log lines show at most this many bytes of an error.
 const ERROR_LOGGED_MAX: usize = 256;
 
-/// The state before a command runs, which its statistics are compared with afterwards.
+/// Values noted before a command runs. Its statistics are computed from them afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandStart {
     /// The stopwatch, in nanoseconds.
@@ -25,7 +25,7 @@ pub(crate) struct CommandStart {
 }
 
 impl CommandStart {
-    /// The state of a connection whose next command begins now.
+    /// Notes the current values, just before a command runs.
     #[inline]
     pub(crate) fn now(ctx: &Ctx<'_>) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl CommandStart {
     }
 }
 
-/// Ends a command after its handler: statistics, the error reply, and the slow log.
+/// Finishes a command after its handler: updates the statistics and the slow log, and writes any error reply.
 #[inline(always)]
 pub(crate) fn finish_command(
     ctx: &mut Ctx<'_>,

@@ -16,7 +16,7 @@ pub(crate) struct Visitors {
 }
 
 impl Visitors {
-    /// No visitors yet, for these documents.
+    /// Creates the state for serving `documents`, with no visitors yet.
     pub(crate) fn new(documents: &'static [Document]) -> Self {
         Self {
             http: HttpServer::default(),
@@ -24,7 +24,7 @@ impl Visitors {
         }
     }
 
-    /// A visitor has connected.
+    /// Handles a new connection to `metrics-port`.
     pub(crate) fn on_accepted(
         &mut self,
         world: &mut World,

@@ -166,7 +166,7 @@ fn apply_commands(runner: &mut Runner<'_>, stream: &mut Stream) -> Result<(), St
     }
 }
 
-/// Executes a change at offset `start` that is no part of a transaction. Returns whether it waits for a computation.
+/// Executes a change outside a transaction, at offset `start`. Returns whether it must wait for a long computation.
 fn apply_lone_change(
     runner: &mut Runner<'_>,
     start: u64,
@@ -212,7 +212,7 @@ fn apply_transaction(
     done.map_err(StreamError::Malformed)
 }
 
-/// The command of a change.
+/// Looks up the command of a change from the primary.
 ///
 /// # Errors
 /// Why this server cannot execute it.
@@ -228,7 +228,7 @@ fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
     if traits.intersects(Traits::SELECTS_DATABASE) {
         let db = parse_u64(detail).and_then(|db| usize::try_from(db).ok());
         if db.is_none_or(|db| db >= ctx.keyspace.count()) {
-            // The next changes would go into the wrong database.
+            // Skipping this SELECT would apply the next changes to the wrong database.
             return Err(format!(
                 "MASTER uses database {}, which does not exist here (see the directive databases)",
                 shown(detail)
@@ -247,8 +247,8 @@ fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
 /// Runs one command of the primary.
 ///
 /// # Errors
-/// If this server cannot have the value or the database that the command needs. Other failures are logged:
-/// as in Redis, the replica continues.
+/// If this server cannot store the value, or lacks the database, that the command needs. Other failures are only
+/// logged: as in Redis, the replica continues.
 fn apply_command(
     runner: &mut Runner<'_>,
     command: CommandId,
@@ -301,7 +301,7 @@ fn report_failed_command(
     Ok(())
 }
 
-/// The script that a command adds to the cache.
+/// The source of the script that this command adds to the script cache, if it adds one.
 fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     let is = |index: usize, word: &[u8]| {
         args.try_get(index)

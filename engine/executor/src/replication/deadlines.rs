@@ -1,4 +1,5 @@
-//! Deadlines of elements for replicas that cannot read them in a snapshot.
+//! Sends the expiry times (deadlines) of hash fields and set members to replicas that cannot read them in a
+//! snapshot.
 //!
 //! Redis 7.4 and later and Valkey 9 encode these deadlines differently, and older servers have none. Such a replica
 //! gets the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the
@@ -15,14 +16,14 @@ use dovetail_dataset::value::{Kind, kind_of};
 /// Buckets of keys or elements that are visited in a turn.
 const STEPS_PER_TURN: u32 = 64;
 
-/// Where the walk over all deadlines continues.
+/// The position of the scan that sends the deadlines of all elements to the replicas.
 #[derive(Debug, Default)]
 struct DeadlineWalk {
     /// The database where the search for keys continues.
     db: DbIndex,
     /// The position among the keys of the database.
     cursor: u64,
-    /// Keys with deadlines that were found.
+    /// The keys found so far whose elements have deadlines to send.
     found: Vec<FoundKey>,
 }
 
@@ -32,7 +33,7 @@ struct FoundKey {
     /// The database of the key. The search may have gone on to the next one.
     db: DbIndex,
     key: Box<[u8]>,
-    /// The position among its elements.
+    /// The scan cursor among the key's elements.
     cursor: u64,
 }
 
@@ -95,14 +96,14 @@ impl Deadlines {
     }
 }
 
-/// Whether a replica can still get the rest of the deadlines.
+/// Whether a replica can still receive the deadlines of elements that have not been sent yet.
 fn has_deadline_stream(world: &World) -> bool {
     let replication = &world.replication;
     replication.streams() && !replication.is_replica() && world.propagation.is_recording()
 }
 
-/// Whether the rest of the deadlines must wait. A replica that has lost its connection may come back and continue
-/// from the backlog. During a failover, the stream must come to an end.
+/// Whether sending the deadlines of elements must wait: while no replica is connected (one may come back and resume
+/// from the backlog), and while writes are paused (in a failover the stream must stop growing).
 fn must_deadlines_wait(world: &World) -> bool {
     world.replication.replicas.is_empty() || world.clients.are_writes_paused()
 }

@@ -1,4 +1,4 @@
-//! A replica loses the connection to its primary.
+//! Handles a replica's loss of the connection to its primary.
 
 use super::failover::on_failover_target_lost;
 use crate::run::as_server;
@@ -9,7 +9,7 @@ use dovetail_seam::log_event::{self, LogLevel};
 /// Why the connection to the primary was lost.
 pub(super) struct PrimaryLost {
     pub(super) line: String,
-    /// Whether the dataset still belongs to the offset that it had, so that a partial resync is possible.
+    /// Whether the dataset still matches its replication offset, so that a partial resync is possible.
     pub(super) keeps_place: bool,
     pub(super) kind: FailureKind,
 }
@@ -43,7 +43,7 @@ pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
     let connection = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
     as_server(world, |ctx| ctx.effects().close_primaries.push(connection));
     if !lost.keeps_place {
-        // This server's own replicas have received changes that are not continued: they need a full resync.
+        // This server's replication history ends here, so its own replicas need a full resync too.
         disconnect_replicas(world);
         let id = ReplicationId::draw(&mut world.rng);
         world.replication.end_stream(id);

@@ -1,8 +1,8 @@
-//! Which changes of the primary are on the disk of this replica.
+//! Tracks which changes of the primary are on the disk of this replica.
 
 use std::collections::VecDeque;
 
-/// The maximum number of pairs of offsets that are kept. When they are full, the newest pair is replaced.
+/// The maximum number of stored pairs of log offset and stream offset. At the limit, a new pair replaces the newest.
 const MARKS_MAX: usize = 256;
 
 /// Maps offsets in a replica's log to offsets in the primary's stream, to report which changes are on disk.
@@ -10,8 +10,8 @@ const MARKS_MAX: usize = 256;
 pub(super) struct LoggedOffsets {
     marks: VecDeque<(u64, u64)>,
     durable: u64,
-    /// The primary asked for an acknowledgement at this offset. It gets another one when all changes before
-    /// that are on disk.
+    /// The offset at which the primary asked for an acknowledgement. It gets a second one when the changes up to
+    /// there are on disk.
     pub(super) awaited: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ impl LoggedOffsets {
         self.durable
     }
 
-    /// Whether the changes that the primary asked for have just reached the disk.
+    /// Whether the changes for which the primary has requested an acknowledgement have just reached the disk.
     pub(super) fn has_awaited(&mut self, durable: u64) -> bool {
         self.awaited.is_some() && {
             self.durable(durable);

@@ -13,7 +13,7 @@ use dovetail_context::conn::WritePause;
 use dovetail_context::replication::{Promotion, Replica, Sacrifice};
 use dovetail_seam::log_event;
 
-/// How often it is checked whether delayed replies were sent.
+/// How often a failover checks whether all delayed replies have been sent.
 const CHECK_PERIOD: Micros = Micros::from_millis(1);
 
 /// Notes the offset at which the stream ends, now that writes are stopped, and asks the replicas once to
@@ -43,7 +43,7 @@ pub(super) fn continue_failover(world: &mut World) {
     );
     let (line, heir) = match (heir, handover.target) {
         (Some(_), _) if !world.outputs.delayed.is_empty() && !is_late => {
-            // First send the delayed replies: those writes are acknowledged now.
+            // Wait until the delayed replies are sent: a replica has acknowledged their writes now.
 
             return;
         }
@@ -92,7 +92,7 @@ fn fail_over_to(world: &mut World, (address, port): (String, u16)) {
     world.update_restriction();
 }
 
-/// Completes a failover, because the target replies as a primary. From now on, writes here get READONLY errors.
+/// Completes a failover once the target replies as a primary. From now on, this server refuses writes with READONLY.
 pub(super) fn end_promotion(world: &mut World) {
     if let Some(primary) = &mut world.replication.primary
         && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
@@ -108,7 +108,8 @@ pub(super) fn on_promotion_refused(world: &mut World) {
         Some(primary) if primary.promotion == Promotion::Requested => {
             primary.promotion = Promotion::Pending;
         }
-        // The target was asked before the connection was lost. It refuses because it is the primary already.
+        // The target got an earlier request before the connection was lost, so it refuses because it is the primary
+        // already.
         _ => end_promotion(world),
     }
 }
@@ -134,7 +135,7 @@ pub(super) fn on_failover_target_lost(world: &mut World) {
 /// When [`continue_failover`] must run next, if no event comes before.
 pub(super) fn next_failover_step(world: &World) -> Micros {
     match &world.replication.handover {
-        // The last delayed replies may have been sent after the failover last checked for them.
+        // Check again soon: the last delayed replies may have been sent since the last check.
         Some(handover) if synced_failover_target(world).is_some() => handover
             .deadline
             .min(world.now.monotonic.plus(CHECK_PERIOD)),

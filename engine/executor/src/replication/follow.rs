@@ -23,7 +23,7 @@ use dovetail_seam::poller::{Endpoint, Reading, SocketInfo};
 use dovetail_seam::replication::LINK_HOST;
 use std::path::PathBuf;
 
-/// Bytes of changes that are received while none can be executed; then reading stops.
+/// While the primary's changes cannot be executed, at most this many bytes are buffered. Then reading stops.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 /// The server version that this replica announces, to say which snapshots it can read. Valkey sends hashes whose
 /// fields have deadlines only to replicas of at least this version, and disconnects older ones.
@@ -36,12 +36,12 @@ const LOOKUP_PERIOD: Micros = Micros::from_millis(20);
 pub(super) struct Follower {
     /// Which of the primary's changes are in this replica's log.
     pub(super) logged: LoggedOffsets,
-    /// The file with the complete snapshot of the primary, and its length. It was not opened yet.
+    /// The path and length of the primary's snapshot, once it is received completely and until loading opens it.
     pub(super) received_file: Option<(PathBuf, u64)>,
 }
 
 impl Follower {
-    /// Connects if that is due, and sends acknowledgements that the primary waits for.
+    /// Connects to the primary when an attempt is due, and sends the acknowledgements that the primary waits for.
     pub(super) fn continue_following(&mut self, world: &mut World, links: &mut Links) {
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
@@ -205,7 +205,8 @@ impl Follower {
                             .read(ticket, Reading::Off, &mut world.out.actions);
                     }
                 }
-                // These changes were received before reading stopped: they are the first after the snapshot.
+                // These changes follow the snapshot, and arrived before reading was paused. Keep them until it is
+                // loaded.
                 PrimaryConn::Loading(..) => {
                     primary.unapplied.extend_from_slice(bytes);
                     bytes = &[];
@@ -291,7 +292,7 @@ fn follow_link(world: &mut World, links: &mut Links) {
     on_open(world, ticket);
 }
 
-/// The connection to the primary is open: begins the handshake.
+/// Begins the handshake, now that the connection to the primary is open.
 fn on_open(world: &mut World, ticket: ConnectTicket) {
     let client_id = world.clients.take_client_id();
     if let Some(conn) = world.clients.get_mut(PRIMARY) {

@@ -1,9 +1,10 @@
-//! A replica keeps its data if its primary has lost them.
+//! Lets a replica keep its data if its primary has lost that data.
 //!
-//! Shape: at the end of the handshake, the replica compares its data with what the primary says about itself. If it would
-//! lose data, it does not ask for changes: it offers its data to the primary, and tries again later. Meanwhile the primary
-//! can take them over, or an operator, Sentinel or the nodes of a cluster can make the replica the primary.
-//! Not here: the comparison (`context::replication::keep_data`), and what the primary does with an offer ([`super::restart`]).
+//! Shape: at the end of the handshake, the replica compares its data with what the primary reports. If it would lose
+//! data, it does not send PSYNC: it offers its data to the primary, and tries again later. Meanwhile the primary can
+//! copy the data, or an operator, Sentinel or the cluster can promote the replica.
+//! Not here: the comparison (`context::replication::keep_data`), and what the primary does with an offer
+//! ([`super::restart`]).
 
 use super::disconnect::PrimaryLost;
 use crate::world::World;
@@ -68,7 +69,7 @@ pub(super) fn end_handshake(world: &mut World, ticket: ConnectTicket) -> Result<
     }
     let report = handshake.report.as_ref();
     if !handshake.has_offered && primary.promotion == Promotion::NotNeeded {
-        // If the primary has not reported on its data, the number of keys in its snapshot decides.
+        // If the primary has not reported what data it has, decide later, by the number of keys in its snapshot.
         let is_unknown = report.is_none() && primary.sacrifice != Sacrifice::Everything;
         primary.keys_min = if is_unknown { holdings.keys_min() } else { 0 };
         primary.objection = report.and_then(|report| holdings.objection(report, primary.sacrifice));
@@ -99,7 +100,7 @@ fn holdings(world: &World) -> Holdings {
     let (replication, settings) = (&world.replication, &world.config.replication);
     let primary = replication.primary.as_deref();
     let keys: usize = world.keyspace.iter().map(|db| db.len()).sum();
-    // A replica does not delete expired keys itself.
+    // Leave out expired keys: a replica still stores them, because it does not delete them itself.
     let expired = world.keyspace.overdue().keys;
     Holdings {
         source: primary.and_then(|primary| primary.run_id.clone()),

@@ -1,9 +1,9 @@
 //! Connections between the engine and replication links in the same process.
 //!
-//! Shape: such a connection has no socket. This module gives the engine the events that a poller would report for
-//! it, and takes the output and the requests that a poller would get. So a link is served as a replica, or followed as
-//! a primary, by the same code as another server.
-//! Invariant: `Closed` is the last event of a connection, and each has one.
+//! Shape: such a connection has no socket. This module acts as its poller: it reports the events to the engine, and
+//! takes the engine's output and actions. So the code that serves a replica or follows a primary also works for a
+//! link.
+//! Invariant: every connection ends with exactly one `Closed` event.
 
 use crate::connections::send_all_replies;
 use crate::outbound::Purpose;
@@ -17,7 +17,7 @@ use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::{Close, Event, Reading};
 use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
 
-/// Events that are handled in a turn. Clients wait for the end of the turn.
+/// The maximum number of events of links per turn. It limits how long clients wait for the end of the turn.
 const EVENTS_PER_TURN: usize = 64;
 
 /// An open connection.
@@ -25,7 +25,7 @@ const EVENTS_PER_TURN: usize = 64;
 struct Open {
     id: ConnId,
     connection: Box<dyn LinkConnection>,
-    /// The engine takes no bytes if this is off.
+    /// Whether the engine reads from this connection, or has paused it.
     reading: Reading,
     /// The bytes of unsent output, as last reported to the engine.
     unsent: usize,
@@ -39,7 +39,7 @@ pub(crate) struct Links {
     open: Vec<Open>,
     /// How many connections there have been.
     count: u32,
-    /// The role that the links know. `None` before the dataset is loaded.
+    /// The role of this server as last reported to the links. `None` before the dataset is loaded.
     role: Option<LinkRole>,
     /// How many events were handled in this turn.
     handled: usize,
@@ -125,7 +125,7 @@ impl Links {
         }
     }
 
-    /// The next bytes of a connection that the engine reads from. Without bytes, the link only shows that it is alive.
+    /// The next input from a link, with its connection. An input without bytes is only a sign of life.
     pub(crate) fn next_input(&mut self) -> Option<(ConnId, Option<Vec<u8>>)> {
         while self.handled < EVENTS_PER_TURN {
             let mut reading = self.open.iter_mut().filter(|it| it.reading == Reading::On);
@@ -142,7 +142,7 @@ impl Links {
         None
     }
 
-    /// Sends all replies: those for links to them, and the others with `send`.
+    /// Sends all replies: directly to the links for their connections, and through `send` for all others.
     pub(crate) fn send_all_replies(
         &mut self,
         world: &mut World,
@@ -174,7 +174,7 @@ impl Links {
         })
     }
 
-    /// Gives output to a connection. Returns how much of all output the link may still need.
+    /// Passes output to a link's connection. Returns how many bytes of its output still count as unsent.
     fn send(&mut self, id: ConnId, output: &mut ReplyBuf) -> usize {
         let Some(open) = self.find_open(id) else {
             return 0;
@@ -184,7 +184,7 @@ impl Links {
         open.unsent
     }
 
-    /// When the rest of the events must be handled.
+    /// Due at once if events or actions of links are left over from this turn.
     pub(crate) fn due(&self) -> Micros {
         match self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
             true => AT_ONCE,
@@ -192,8 +192,8 @@ impl Links {
         }
     }
 
-    /// Tells the links this server's role. If it is a replica, their connections are closed: it must not send
-    /// changes to a log from which it may have got them.
+    /// Tells the links this server's role. A replica also closes their connections, so that it does not send changes
+    /// back to the log that they may have come from.
     fn report_role_to_links(&mut self, world: &mut World) {
         let role = match world.replication.is_replica() {
             true => LinkRole::Replica,

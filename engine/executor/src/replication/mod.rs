@@ -63,7 +63,7 @@ impl Replicator {
         self.follower.on_primary_event(world, loader, ticket, event);
     }
 
-    /// Continues from a dataset that was loaded.
+    /// Continues replication after a dataset was loaded, or has failed to load.
     pub(crate) fn on_loaded(&mut self, world: &mut World, loaded: Loaded) {
         match loaded {
             Loaded::Stored {
@@ -90,13 +90,13 @@ impl Replicator {
         self.snapshots.end_snapshot_for_replicas(world, ended);
     }
 
-    /// Detects that the process was suspended. Call it before anything else in a turn, so that no write is accepted first.
+    /// Detects that the process was frozen, as by SIGSTOP. Call it first in a turn, before any write is accepted.
     #[inline]
     pub(crate) fn detect_stall(&mut self, world: &mut World) {
         self.stall_guard.detect(world);
     }
 
-    /// Notes when the next turn must begin, to find out if it begins much later.
+    /// Notes when the next turn is due. A much later start shows that the process was frozen.
     pub(crate) fn expect_wakeup_at(&mut self, world: &World, due: Micros) {
         self.stall_guard.expect_turn_at(world, due);
     }
@@ -106,13 +106,15 @@ impl Replicator {
         self.follower.load_received_file(world, loader);
     }
 
-    /// Makes the changes that the log must get in this turn: those of the primary, and the deadlines for older replicas.
+    /// Executes the primary's changes, and records the deadlines of elements for older replicas. Call it before the
+    /// log is written in this turn.
     pub(crate) fn make_changes(&mut self, world: &mut World) {
         self.snapshots.deadlines.send_some(world);
         self.follower.apply_stream(world);
     }
 
-    /// Follows the primary, or decides whether this primary may accept writes. The stream has all changes of this turn.
+    /// As a replica, follows the primary; as a primary, decides whether to accept writes. Call it after all changes
+    /// of this turn are in the stream.
     pub(crate) fn maintain_role(&mut self, world: &mut World, links: &mut Links) {
         self.sender.request_acks(world);
         if world.replication.primary.is_some() {
@@ -145,8 +147,8 @@ impl Replicator {
         }
     }
 
-    /// While a slow script is suspended, sends the changes that were complete before it. Other clients wait for the
-    /// acknowledgement of these.
+    /// While a slow script is suspended, sends replicas the changes made before the script began. The replies of
+    /// other clients wait until these are acknowledged.
     pub(crate) fn send_during_script(&mut self, world: &mut World) {
         if !world.replication.replicas.is_empty() {
             self.sender.request_acks(world);
@@ -154,7 +156,7 @@ impl Replicator {
         }
     }
 
-    /// The walk over the deadlines of elements, for tests.
+    /// The state of sending the deadlines of elements to replicas; for tests.
     #[cfg(test)]
     pub(crate) const fn deadlines(&mut self) -> &mut deadlines::Deadlines {
         &mut self.snapshots.deadlines
@@ -162,7 +164,7 @@ impl Replicator {
 
     /// When replication has work next, if no event comes before.
     pub(crate) fn due(&self, world: &World) -> Micros {
-        // There is no event if the poller could send everything at once.
+        // Do not wait for an event: the poller reports none if it could send everything at once.
         if self.sender.has_more_to_send
             || self.snapshots.has_more_to_send
             || self.snapshots.deadlines.has_work(world)

@@ -33,7 +33,8 @@ const LOADING_BEGINS: &str = "MASTER <-> REPLICA sync: Loading DB in memory";
 const CANNOT_LOAD: &str = "Failed trying to load the MASTER synchronization DB";
 
 impl Follower {
-    /// Takes the bytes that belong to the snapshot from `bytes`, and loads the snapshot when it is complete.
+    /// Consumes the part of `bytes` that belongs to the primary's snapshot, and loads the snapshot when it is
+    /// complete.
     pub(super) fn on_snapshot_bytes(
         &mut self,
         world: &mut World,
@@ -125,8 +126,7 @@ impl Follower {
         );
         let connection = world.replication.primary.as_deref().map(|it| &it.conn);
         let Some(&PrimaryConn::Loading(_, place)) = connection else {
-            // The connection was lost before the old dataset was deleted: the next connection continues from the old
-            // dataset.
+            // The connection was lost. Discard the file: the next connection continues from the old dataset.
             world.persist.disk().borrow_mut().start_removal(&path);
             return;
         };
@@ -138,8 +138,8 @@ impl Follower {
         self.adopt_position(world, place);
     }
 
-    /// Takes over the primary's replication id and offset, which the new dataset belongs to. If the primary
-    /// did not name them, a random id makes sure that no partial resync follows.
+    /// Adopts the primary's replication id and offset for the new dataset. If the primary did not send them, uses a
+    /// random id, so that no partial resync can follow.
     fn adopt_position(&mut self, world: &mut World, place: Option<(ReplicationId, u64)>) {
         let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut world.rng), 0));
         world.replication.history = History::new(id);
@@ -177,7 +177,8 @@ impl Follower {
             world.host.log(log_event::PRIMARY_SYNCED, line);
         }
         if let Some(bus) = &mut world.cluster {
-            // The moves that this node has noted before may be over. Valkey names the open slots in the snapshot, and Dovetail in the changes after it.
+            // Replace the known migrating and importing slots, which may be out of date. Valkey lists them in the
+            // snapshot, and Dovetail in the changes after it.
             bus.follow_open_slots(open_slots);
             world.migrations.forget_inherited(world.now.unix_ms());
         }
@@ -276,8 +277,8 @@ fn prepare_snapshot_target(
     }))
 }
 
-/// The minimum number of keys that the announced snapshot needs to replace this server's data. There is no minimum
-/// if the snapshot continues the history of these data.
+/// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
+/// if the snapshot continues this server's replication history.
 fn snapshot_keys_min(world: &World) -> u64 {
     let primary = world.replication.primary.as_deref();
     let place = match primary.map(|it| &it.conn) {
@@ -293,8 +294,8 @@ fn snapshot_keys_min(world: &World) -> u64 {
     }
 }
 
-/// Handles a snapshot of the primary that cannot be loaded. `keeps_place`: the old dataset is still there. Otherwise
-/// this server has no data, and must try again soon.
+/// Handles a snapshot of the primary that cannot be loaded. `keeps_place` says that the old dataset is still there;
+/// if not, this server has no data and must try again soon.
 pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_place: bool) {
     let lost = PrimaryLost {
         line: format!("{CANNOT_LOAD}: {why}"),

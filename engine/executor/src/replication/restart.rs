@@ -1,9 +1,9 @@
-//! A primary after a restart: it may have lost data that other servers still have.
+//! Protects a restarted primary, which may have lost data that its replicas still have.
 //!
-//! Shape: for some seconds, the server waits for its former replicas. A replica with data that this server has lost
-//! offers them ([`super::keep_data`]). In a cluster, that replica then takes over. Otherwise this server copies the
-//! missing data from the replica, and is the primary again ([`Loan`]). Meanwhile it refuses commands: if that takes
-//! long, Sentinel makes the replica the primary.
+//! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
+//! ([`super::keep_data`]). In a cluster, that replica then takes over. Otherwise this server copies the data from
+//! the replica, and becomes the primary again ([`Loan`]). Meanwhile it refuses commands; if that takes long,
+//! Sentinel promotes the replica.
 //! Not here: the errors that clients get, which are in `context::replication`.
 
 use super::stall::sentinel_clients;
@@ -23,12 +23,14 @@ use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 
 /// How long the server waits for replicas to connect, and for a connection to one that has more data.
 const WAIT: Micros = Micros::from_secs(5);
-/// How long the server waits for better offers after the first one: replicas try to connect every second.
+/// After one replica has offered lost data, how long to wait for replicas with more. They try to connect every
+/// second.
 const WAIT_FOR_OTHERS: Micros = Micros::from_millis(1500);
-/// How long the server waits for the log between the servers to report its data. After a crash, the log may still
-/// hold the connection of the former process.
+/// How long a restarted primary waits for the log between the servers (a link) to report its data. After a crash,
+/// that log may still hold the connection of the old process.
 const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
-/// How long Sentinel has to promote another server, if that server does not give the data back.
+/// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
+/// that data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
 
 /// The address of this node's primary in the cluster, if this node is a replica and knows the address.
@@ -42,7 +44,7 @@ pub(crate) fn primary_in_cluster(world: &World) -> Option<(Text, u16)> {
 /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
 fn begin_restart_check(world: &mut World) {
     let is_empty = world.keyspace.iter().all(Db::is_empty);
-    // Otherwise the data come from a log, or no replica has followed them.
+    // If none of these holds, the data was loaded from the log, or was never sent to a replica.
     let may_lack_data =
         is_empty || world.replication.last_change.is_some() || world.replication.waits_for_acks();
     let bus = world.cluster.as_deref();
@@ -56,7 +58,8 @@ fn begin_restart_check(world: &mut World) {
     hold_writes(world);
 }
 
-/// Ends the wait for replicas if it is over, and gets back what this server has lost.
+/// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
+/// lost.
 pub(super) fn continue_restart_check(world: &mut World) {
     continue_loan(world);
     if let Some(check) = &world.replication.restart_check {
@@ -135,8 +138,8 @@ fn accept_offer(world: &mut World, offer: Offer) {
     world.update_restriction();
 }
 
-/// Whether writes accepted since the start may be discarded, because they were never guaranteed: they wait for
-/// replicas, or Sentinel may replace this primary.
+/// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies
+/// wait for replicas, or Sentinel may replace this primary.
 fn has_arbiter(world: &World) -> bool {
     world.replication.waits_for_acks() || sentinel_clients(world).next().is_some()
 }
@@ -158,7 +161,7 @@ fn borrow_data(world: &mut World, offer: &Offer) {
     }
 }
 
-/// Becomes the primary again when this server has all data that it had lost, or cannot get them.
+/// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
 fn continue_loan(world: &mut World) {
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return;
@@ -190,7 +193,7 @@ fn continue_loan(world: &mut World) {
     world.replication.must_compare = !has_all;
 }
 
-/// In a cluster: keeps asking a replica to take over, until one has done so or the time is up.
+/// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.
 fn continue_giving_way(world: &mut World, since: Micros) {
     if world.now.monotonic.minus(since) < replacement_wait(world) {
         if let Some(bus) = &mut world.cluster {
@@ -204,7 +207,7 @@ fn continue_giving_way(world: &mut World, since: Micros) {
     end_restart_check(world);
 }
 
-/// How long this server waits until another one is the primary, or has given data back.
+/// How long a primary that has lost data waits for another server to replace it, or to return the data.
 fn replacement_wait(world: &World) -> Micros {
     match world.cluster.is_some() {
         true => Micros::from_millis(world.config.cluster.cluster_node_timeout_ms).plus(WAIT),
@@ -213,10 +216,10 @@ fn replacement_wait(world: &World) -> Micros {
     }
 }
 
-/// When this work is due if there is no event before.
+/// When the check for data lost in a restart must run next, unless an event comes first.
 pub(super) fn next_restart_check(world: &World) -> Micros {
     let check = world.replication.restart_check.as_ref();
-    // While this server waits for a replica to take over, the turns of the bus are frequent enough.
+    // No timer is needed while waiting for a replica to take over: the cluster bus causes turns often enough.
     let check = check.filter(|check| check.gives_way_since.is_none());
     let others = check.and_then(|check| Some(check.first_offer_at()?.plus(WAIT_FOR_OTHERS)));
     let loan = world.replication.primary.as_deref().and_then(|it| it.loan);
@@ -231,7 +234,7 @@ pub(super) fn next_restart_check(world: &World) -> Micros {
     ends.min().unwrap_or(NEVER)
 }
 
-/// The number of servers among which at least one has every acknowledged write.
+/// How many servers must report their data to be sure that at least one of them has every acknowledged write.
 fn witnesses(world: &World) -> usize {
     let settings = &world.config.replication;
     match settings.replication_mode {
@@ -240,9 +243,8 @@ fn witnesses(world: &World) -> usize {
     }
 }
 
-/// Begins as a primary or a replica, as configured, after the stored dataset was loaded. `place` is the
-/// position in a replication stream that the dataset belongs to, if that is known. `has_log` is whether it comes from a
-/// log, which has everything.
+/// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
+/// replication id and offset, if known. `has_log` says that it was loaded from the append-only log.
 pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_log: bool) {
     debug_assert!(
         !world.is_loading_any() && !world.replication.is_replica(),
@@ -256,8 +258,8 @@ pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_l
         world.replication.resume(place);
         world.replication.no_replicas_since = Some(world.now.monotonic);
         if replicaof.is_none() {
-            // Replicas that have everything can continue. New changes get a new replication id, because the former
-            // primary may have made different changes after this position.
+            // Replicas that are at this offset can resync partially. New changes get a new replication id, because
+            // the former primary may have made different changes after this offset.
             let id = ReplicationId::draw(&mut world.rng);
             world.replication.change_id(id);
         }
@@ -291,7 +293,7 @@ pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_l
     world.update_restriction();
 }
 
-/// Lets writes wait while this server may lack data.
+/// Pauses writes while this restarted primary may be missing data.
 fn hold_writes(world: &mut World) {
     let check = world.replication.restart_check.as_ref();
     let primary = world.replication.primary.as_deref();

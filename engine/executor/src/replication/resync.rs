@@ -21,7 +21,7 @@ use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
 
-/// The limit for unsent bytes of a connection. Below it, the replica gets more of the snapshot.
+/// A replica gets more of the snapshot only while its connection has fewer unsent bytes than this.
 const WINDOW_BYTES: usize = 2 << 20;
 /// Bytes of a snapshot's file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -33,9 +33,9 @@ pub(super) struct Snapshots {
     eof_mark: Option<[u8; 40]>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
-    /// The deadlines of elements that a snapshot has left out.
+    /// Sends replicas the deadlines of elements that their snapshot has left out.
     pub(super) deadlines: Deadlines,
-    /// A replica got as many bytes as fit into one turn, and there are more.
+    /// Some replica has got the maximum bytes of a snapshot for one turn, and more are ready.
     pub(super) has_more_to_send: bool,
 }
 
@@ -52,7 +52,7 @@ impl Snapshots {
             .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .collect();
         for (id, stage, supports_psync2) in asking {
-            // A link asks for changes only after it has compared its data with this server's, or if it need not.
+            // A link's request shows that it has compared its data with this server's, or does not need to.
             world.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut world.ctx());
             let (stage, reason) = match stage {
@@ -101,13 +101,14 @@ impl Snapshots {
         let Some((first, parts)) = first.map(|row| (row.sync_since, row.parts)) else {
             return false;
         };
-        // Replicas that want other parts of the dataset get the next snapshot.
+        // Serve only replicas that want the same parts of the dataset. The others wait for the next snapshot.
         waiting.retain(|row| row.parts == parts);
         let settings = &world.config.replication;
         let supports_eof = waiting.iter().all(|row| row.supports_eof);
         let delay = u64::from(settings.repl_diskless_sync_delay_secs);
         let enough = settings.repl_diskless_sync_max_replicas as usize;
-        // A primary that gets its own data back serves no client meanwhile.
+        // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
+        // then.
         let is_loan = (world.replication.primary.as_deref()).is_some_and(Primary::needs_data);
         let is_early = settings.repl_diskless_sync
             && !is_loan
@@ -126,7 +127,7 @@ impl Snapshots {
             true => format_for(&mut waiting, file_format),
             false => Format::Redis7,
         };
-        // The file of a snapshot must be complete: it is the one that the server loads when it starts.
+        // Prefer diskless for an incomplete snapshot: the server would load the file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
         let is_sent = (settings.repl_diskless_sync || !is_complete)
             && waiting.iter().all(|row| row.supports_eof);
@@ -275,7 +276,7 @@ impl Snapshots {
             .all(|id| world.has_output_room(*id, WINDOW_BYTES))
         {
             let Some(piece) = world.persist.take_replica_snapshot(&mut *world.host) else {
-                // The child may have finished: find out now instead of in the next cycle.
+                // The child may have finished: check now instead of waiting for the next cron cycle.
                 if let Some(ended) = check_save(world) {
                     self.end_snapshot_for_replicas(world, &ended);
                 }
@@ -414,7 +415,7 @@ fn replica_name(world: &World, id: ConnId) -> String {
     address.map_or_else(String::new, |(address, port)| format!("{address}:{port}"))
 }
 
-/// Why a replica at position `place` needs a full resync; `None` if a partial one is possible.
+/// Why a replica needs a full resync; `None` if a partial one is possible. `place` is its replication id and offset.
 fn full_resync_reason(world: &World, place: Option<(ReplicationId, u64)>) -> Option<String> {
     let Some((id, offset)) = place else {
         return Some("it has no offset to continue from".to_owned());
@@ -535,11 +536,12 @@ pub(crate) fn forget_replica(world: &mut World, id: ConnId) {
     world.update_restriction();
 }
 
-/// The format of the next snapshot for replicas; `file_format` is that of files. Removes the replicas from `waiting`
-/// that need another one: they get the next snapshot.
+/// Chooses the format of the next snapshot for replicas; `file_format` is the format used on disk. Replicas that
+/// need another format are removed from `waiting`, and get the next snapshot.
 ///
-/// A client that wants nothing but the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
-/// Replicas that may not read the files get the format that all servers read, and the deadlines of elements afterwards.
+/// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
+/// Replicas that might not understand `file_format` get the format that all servers read, and then the deadlines of
+/// elements.
 fn format_for(waiting: &mut Vec<Replica>, file_format: Format) -> Format {
     let reads_files = |row: &Replica| row.reads_element_deadlines || row.wants_snapshot_only;
     if file_format == Format::Redis7 || waiting.iter().all(reads_files) {

@@ -8,8 +8,7 @@ use dovetail_context::conn::WritePause;
 use dovetail_context::replication::{Replication, ReplicationId, Stage};
 use dovetail_seam::log_event;
 
-/// The limit for unsent bytes of a connection. Below it, the replica gets more changes, at most
-/// this many bytes at a time.
+/// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
 const WINDOW_BYTES: usize = 1 << 20;
 /// Asks every replica for an acknowledgement.
 const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
@@ -17,13 +16,13 @@ const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 /// Sends the stream to the replicas.
 #[derive(Debug, Default)]
 pub(super) struct Sender {
-    /// When replicas were last sent a PING. Without replicas: now.
+    /// When replicas were last sent a PING. While there are no replicas, it is set to the current time.
     last_ping: Micros,
     /// A PING is sent in this turn, whatever `repl-ping-replica-period` says.
     needs_ping: bool,
     /// Replicas were asked to acknowledge the changes up to this offset, because replies wait for them.
     acks_requested_up_to: u64,
-    /// A replica got as many bytes as fit into one turn, and there are more.
+    /// Some replica has got the maximum bytes of changes for one turn, and more are ready.
     pub(super) has_more_to_send: bool,
 }
 
@@ -35,8 +34,7 @@ impl Sender {
 
     /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
     pub(super) fn request_acks(&mut self, world: &mut World) {
-        // Ask once per change: every acknowledgement ends in a new turn, which would ask again,
-        // without end.
+        // Ask only once per change. Each acknowledgement causes a new turn, so asking in every turn would never end.
         if world.replication.waits_for_acks()
             && self.acks_requested_up_to != world.propagation.last_record_end()
             && world.replication.released() < world.propagation.last_record_end()
@@ -88,7 +86,7 @@ impl Sender {
             return;
         }
         if let Some(script) = &world.suspended_script {
-            // Other commands, such as messages of the script, must follow its changes.
+            // A script is suspended. Send only GETACK: other commands, such as its PUBLISH, must follow its changes.
             let client = script.conn;
             if std::mem::take(&mut world.replication.wants_acks) {
                 request_acks_before_script(world, client);
@@ -96,7 +94,7 @@ impl Sender {
             return;
         }
         let mut replica_only = std::mem::take(&mut world.replication.replica_only);
-        // The stream is sealed for a handover: a PING would move the offset that replicas must reach.
+        // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
         let is_last = world.replication.sealed_offset.is_some();
         let period = u64::from(world.config.replication.repl_ping_replica_period_secs);
 
@@ -129,7 +127,7 @@ pub(super) fn drop_replica(world: &mut World, id: ConnId, line: &str) {
     world.clients.close_now(id);
 }
 
-/// Notes how much of the changes still waits in the buffers of each connection.
+/// Updates, for each replica, how many bytes of changes are still unsent in its connection's buffers.
 fn update_unsent_bytes(world: &mut World) {
     for row in world.replication.replicas.iter_mut() {
         let conn = world.clients.get(row.conn);
@@ -155,8 +153,8 @@ fn request_acks_before_script(world: &mut World, client: ConnId) {
     }
 }
 
-/// The work of every second: sends newlines to waiting replicas, disconnects silent ones, checks limits on
-/// output, and decides whether enough replicas are connected to accept writes.
+/// Runs once a second: sends newlines to waiting replicas, disconnects silent ones, checks output limits, and
+/// decides whether enough replicas are connected to accept writes.
 pub(super) fn check_replicas(world: &mut World) {
     let timeout = world.repl_timeout();
     let used = world.used_memory();

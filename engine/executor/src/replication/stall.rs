@@ -16,10 +16,10 @@ use dovetail_context::conn::Conn;
 use dovetail_context::replication::{Replica, Stall};
 use dovetail_seam::log_event;
 
-/// How long writes are refused if no replica or Sentinel sends anything.
+/// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.
 const WAIT: Micros = Micros::from_secs(1);
 
-/// Notices that the process was suspended.
+/// Detects that the process or its machine was frozen, as by SIGSTOP.
 #[derive(Debug, Default)]
 pub(super) struct StallGuard {
     /// If the next turn begins later than this, the process was suspended.
@@ -27,7 +27,7 @@ pub(super) struct StallGuard {
 }
 
 impl StallGuard {
-    /// Notes that the next turn must begin at `due` at the latest, to find out if it begins much later.
+    /// Notes that the next turn is due at `due` at the latest. A much later start shows that the process was frozen.
     pub(super) fn expect_turn_at(&mut self, world: &World, due: Micros) {
         let guard = world.replication.stall_guard(&world.config);
         let guard = guard.filter(|_| world.replication.has_followers());
@@ -65,8 +65,8 @@ impl StallGuard {
     }
 }
 
-/// After the process was suspended: asks the replicas for an acknowledgement, and accepts writes again
-/// when there is one, or a command of Sentinel.
+/// After the process was frozen, asks the replicas for an acknowledgement. Accepts writes again when one arrives, or
+/// when Sentinel sends a command.
 pub(super) fn continue_after_stall(world: &mut World, sender: &mut Sender) {
     let Some(stall) = &mut world.replication.stalled else {
         return;
@@ -106,7 +106,7 @@ pub(super) fn sentinel_clients(world: &World) -> impl Iterator<Item = &Conn> {
     conns.filter(|conn| conn.session.is_sentinel())
 }
 
-/// When writes are accepted again in any case.
+/// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
 pub(super) fn next_stall_wakeup(world: &World) -> Micros {
     let stalled = world.replication.stalled.as_ref();
     stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))

@@ -18,7 +18,7 @@ pub(crate) fn are_replies_whole(replies: &ReplyBuf, from: usize) -> bool {
     if rest.len() > CHECKED_REPLY_BYTES {
         return true;
     }
-    // How many values must follow, because collections have announced them.
+    // The number of values that array and map headers have announced, and that have not been seen yet.
     let mut missing = 0_i64;
     while !rest.is_empty() {
         let Some(end) = rest.windows(2).position(|two| two == b"\r\n") else {
@@ -33,7 +33,7 @@ pub(crate) fn are_replies_whole(replies: &ReplyBuf, from: usize) -> bool {
             (b'*' | b'~' | b'>' | b'$', Some(-1)) => (0, 0),
             (b'*' | b'~' | b'>', Some(count @ 0..)) => (count, 0),
             (b'%', Some(pairs @ 0..)) => (2 * pairs, 0),
-            // The value that has these attributes follows as well.
+            // RESP3 attributes are followed by the value that they describe, so expect one more.
             (b'|', Some(pairs @ 0..)) => (2 * pairs + 1, 0),
             (b'$' | b'=' | b'!', Some(len @ 0..)) => (0, usize::try_from(len).unwrap_or(0) + 2),
             _ => return false,

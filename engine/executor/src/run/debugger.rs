@@ -20,7 +20,7 @@ use dovetail_seam::log_event;
 
 /// The longest command for the debugger, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// After this time, input is offered again to a child that has not read it.
+/// The delay before retrying to pass input to a process forked for SCRIPT DEBUG that has not read it yet.
 const RELAY_AGAIN: Micros = Micros::from_millis(1);
 /// How long a script may run without a stop if `busy-reply-threshold` is 0, in milliseconds.
 const DEFAULT_LIMIT_MS: u64 = 5000;
@@ -34,7 +34,7 @@ pub(super) struct Debugging {
     waits: bool,
     /// The client has gone: the script runs to its end without the debugger.
     is_detached: bool,
-    /// How long the script has run since it was stopped, in nanoseconds.
+    /// How long the script has run since its last stop in the debugger, in nanoseconds.
     ran: u64,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn next_debugger_step(
             limit => limit,
         };
         let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
-        // In a child without a client, no other client could end the script.
+        // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
         let is_abandoned = debugging.is_detached && ctx.persist.is_debug_child();
         return Some(match (is_over, is_abandoned) {
             (true, true) => Resume::Kill(KillReason::ByUser),
@@ -180,11 +180,11 @@ pub(super) fn end_debugging(ctx: &mut Ctx<'_>, running: &RunningScript) {
     transcript.push("<endsession>");
     transcript.send(&mut ctx.reply);
     ctx.clients.close_after_reply(ctx.conn);
-    // The other clients have waited.
+    // Resume the other clients, whose requests were postponed during the debugging session.
     ctx.clients.postponed.wake();
 }
 
-/// Passes on what clients and the children that debug their scripts send to each other.
+/// Relays bytes in both directions between clients and the processes forked for their SCRIPT DEBUG sessions.
 pub(crate) fn relay_to_children(world: &mut World) {
     for id in world.debug_children.clone() {
         relay_input(world, id);
@@ -208,7 +208,7 @@ fn relay_input(world: &mut World, id: ConnId) {
     world.clients.update_memory(id);
 }
 
-/// When to try again to pass on input that a child does not read yet.
+/// When to retry passing input to a process forked for SCRIPT DEBUG that has not read it yet.
 pub(crate) fn next_relay(world: &World) -> Micros {
     let mut clients = world.debug_children.iter();
     let has_input = |id| {
@@ -242,7 +242,7 @@ fn relay_output(world: &mut World, id: ConnId) {
     }
 }
 
-/// Ends the child that debugs a script of this client, if there is one.
+/// Ends the process forked for this client's SCRIPT DEBUG session, if there is one.
 pub(crate) fn end_debug_child(world: &mut World, id: ConnId) {
     if world.debug_children.contains(&id) {
         world.debug_children.retain(|client| *client != id);

@@ -1,5 +1,4 @@
-//! Applying the effects of a command: what its handler requests from the engine, because it cannot
-//! do it itself.
+//! Applies the effects of a command: the work that its handler cannot do itself and asks the engine to do.
 
 use super::postpone::wait_for_computation;
 use super::role::{abort_shutdown, apply_role_change};
@@ -81,7 +80,7 @@ impl Runner<'_> {
         self.carry_out(&mut effects);
     }
 
-    /// Carries out all effects except the waits.
+    /// Carries out all effects except those that make the client wait.
     fn carry_out(&mut self, effects: &mut Effects) {
         for publication in &effects.publish {
             deliver(&mut self.ctx, publication);
@@ -205,7 +204,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Blocks the client until the dataset was loaded again, at the end of this turn.
+    /// Requests a DEBUG RELOAD or DEBUG LOADAOF for the end of this turn, and blocks the client until then.
     fn request_reload(&mut self, reload: Reload) {
         if self.orders.reload.is_some() || !self.ctx.may_block() {
             let text = "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once";

@@ -64,19 +64,19 @@ pub(crate) enum Flow {
     Postponed,
 }
 
-/// Runs commands in the name of one connection.
+/// Runs commands on behalf of one connection.
 pub(crate) struct Runner<'a> {
     pub(crate) ctx: Ctx<'a>,
     pub(crate) blocked: &'a mut Blocked,
     pub(crate) eviction: &'a mut Eviction,
-    /// The slow script that keeps the server busy; it continues in every turn. While a slice of it runs, the script
-    /// is taken out of here, and only `Scripts::busy` tells that the server is busy.
+    /// The suspended slow script, which runs one slice per turn. It is taken out of this field during a slice; then
+    /// only `Scripts::busy` shows that the server is busy.
     pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
     /// The clients that debug a script in a child process.
     pub(crate) debug_children: &'a mut Vec<ConnId>,
     /// The connections that the engine has opened to other servers.
     pub(crate) outbound: &'a mut OutboundConnections<Purpose>,
-    /// The requests for the event loop.
+    /// The actions that the event loop is asked to carry out.
     pub(crate) out: &'a mut Outbox,
     pub(crate) orders: &'a mut Orders,
 }
@@ -107,7 +107,7 @@ impl Runner<'_> {
         args: &Args<'_>,
     ) -> Result<Flow, CmdError> {
         if !matches!(source, Source::Import) {
-            // Another key may be at the address of the hashed one by now.
+            // The cached hash is identified by the key's address, and another key may be at that address by now.
             self.ctx.first_key_hash = None;
         }
         admit(&mut self.ctx, source, command, args)?;
@@ -144,8 +144,8 @@ impl Runner<'_> {
         flow
     }
 
-    /// Runs the command's handler and the script that it may start, then does the statistics and records
-    /// the changes. The caller applies the other effects. Returns `Halt` if the script was suspended.
+    /// Runs the command's handler and any script that it starts, updates the statistics, and records the changes.
+    /// The caller applies the other effects. Returns `Halt` if the script was suspended.
     #[inline(always)]
     fn execute(&mut self, command: CommandId, args: &Args<'_>) -> Flow {
         let ctx = &mut self.ctx;
@@ -175,7 +175,7 @@ impl Runner<'_> {
         }
         let ctx = &mut self.ctx;
         if ctx.effects.any && ctx.effects.is_unfinished() {
-            // A command that waits is counted when it ends.
+            // A command that blocks is counted in the statistics only when it ends.
             ctx.measured_ns = (ctx.stopwatch)();
         } else {
             if ctx.effects.any {
@@ -196,7 +196,7 @@ impl Runner<'_> {
     }
 }
 
-/// Lets the server itself do what a command would do, such as a change of role, and applies the effects.
+/// Runs `act` as the server itself, without a client (to change the role, for example), and applies its effects.
 pub(crate) fn as_server(world: &mut World, act: impl FnOnce(&mut Ctx<'_>)) {
     let mut runner = world.server();
     act(&mut runner.ctx);

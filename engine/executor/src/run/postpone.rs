@@ -1,4 +1,4 @@
-//! A request that cannot run yet waits, while other clients go on, and then runs again in one piece.
+//! Postpones a request that cannot run yet. Other clients are served meanwhile, and later it runs from the start.
 
 use super::Flow;
 use dovetail_context::command::Ctx;
@@ -25,7 +25,7 @@ pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
 pub(super) fn wait_for_computation(ctx: &mut Ctx<'_>, computation: Box<Computation>) {
     let has_begun = ctx.clients.begin_computation(computation);
     if ctx.conn == PRIMARY {
-        // The change stays in its stream.
+        // The primary's change is not postponed like a request: it stays in the stream and is executed later.
         debug_assert!(has_begun, "the change would never be executed");
         return;
     }

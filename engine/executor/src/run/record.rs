@@ -55,8 +55,8 @@ pub(super) fn end_record(
     }
 }
 
-/// Records a command whose name replicas or readers of the log may not know. If it is newer than Redis 7.0 and has
-/// not recorded itself as older commands, the values of its keys are recorded instead.
+/// Chooses how to record a command that replicas or readers of the log may not know. For a command newer than Redis
+/// 7.0, it records the values of its keys, unless the handler has recorded older commands in its place.
 #[cold]
 fn choose_record(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     let row = ctx.commands.row(command);
@@ -85,7 +85,8 @@ pub(super) fn expire_elements_before(ctx: &mut Ctx<'_>, command: CommandId, args
         return;
     };
     for word in keys {
-        // A writing command may copy any element of a key that it only reads, so all expired ones must go.
+        // A write command may copy any element of a key that it only reads, so remove all expired elements of that
+        // key.
         let used = match word.flags.intersects(KeyFlags::RO) {
             true => ElementUse::Any,
             false => ElementUse::Named,

@@ -1,4 +1,4 @@
-//! Refusing a request of a client: the error, and what becomes of its transaction.
+//! Refuses a client's request: sends the error, and marks or aborts the client's transaction.
 
 use super::Flow;
 use crate::admission::is_redirection;
@@ -69,7 +69,7 @@ fn refuse_exec(ctx: &mut Ctx<'_>, command: CommandId, error: &CmdError) -> Flow 
     send_refusal(ctx, Some(command), &CmdError::text(text))
 }
 
-/// Replies with the error to a command, or to a request that names none.
+/// Sends the error for a refused request. `command` is `None` if the request names no known command.
 fn send_refusal(ctx: &mut Ctx<'_>, command: Option<CommandId>, error: &CmdError) -> Flow {
     let mark = ctx.reply.buf.mark();
     reply_with_error(ctx, error);
@@ -130,7 +130,7 @@ pub(super) fn refuse_malformed(
             }
             mark_transaction_failed(ctx);
             let nearest = ctx.commands.nearest(name);
-            // A sentinel suggests no similar name: the client may have sent a valid command that only servers have.
+            // In Sentinel mode, suggest no similar name: the command may be valid, but only on data servers.
             let nearest = nearest.filter(|_| ctx.host.sentinel().is_none());
             send_refusal(ctx, None, &CmdError::Bytes(unknown_command(args, nearest)))
         }

@@ -8,7 +8,7 @@ use dovetail_context::command::table::LookupError;
 use dovetail_context::command::{CmdError, CommandId, Ctx, Effects, Group};
 use dovetail_resp::Args;
 
-/// Replies are not sent to any client. Their buffer is freed if it is larger than this.
+/// Replayed commands write their replies to a scratch buffer, which is freed if it grows larger than this.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 /// Log lines show at most this many bytes of a word.
 const WORD_LOGGED_MAX: usize = 64;
@@ -38,7 +38,7 @@ pub(crate) fn replay_change(
     discard_reply(&mut runner.ctx, has_failed)
 }
 
-/// Runs a command of the log, without statistics, records and effects: the command had those when it ran first.
+/// Runs a command of the log. Skips statistics, recording and effects, which were done when it first ran.
 pub(crate) fn replay_logged(
     runner: &mut Runner<'_>,
     command: CommandId,
@@ -96,7 +96,7 @@ pub(crate) fn shown(word: &[u8]) -> String {
         .to_string()
 }
 
-/// Finds a command by the name that clients use, or by any name in a record of the primary or the log.
+/// Looks up a request's command. Clients must use the configured name; the primary and the log may use any name.
 pub(crate) fn find_command(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, LookupError> {
     match ctx.replays_records() {
         true => ctx.commands.resolve_record(args),

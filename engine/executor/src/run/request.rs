@@ -1,6 +1,6 @@
-//! One request of a client: it is refused, postponed, queued or run.
+//! Handles one request of a client: refuses, postpones, queues or runs it.
 //!
-//! A connection and a server without any special mode skip nearly all checks with one test of flags.
+//! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 
 use super::postpone::postpone_request;
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
@@ -92,7 +92,8 @@ impl Runner<'_> {
         flow
     }
 
-    /// Runs a request of a connection or a server in a special mode.
+    /// Runs a request with all checks, because the connection or the server is in a special mode, such as MULTI or a
+    /// pause.
     #[cold]
     fn handle_with_all_checks(
         &mut self,
@@ -128,7 +129,7 @@ impl Runner<'_> {
         self.run_in_special_mode(flags, command, args)
     }
 
-    /// Runs a command that has passed all checks, whose reply may be suppressed or taken back later.
+    /// Runs a command that has passed all checks. Its reply may be suppressed (CLIENT REPLY) or replaced later.
     fn run_in_special_mode(
         &mut self,
         flags: SessionFlags,

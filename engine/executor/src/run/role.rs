@@ -1,4 +1,4 @@
-//! The connections and waits that end when this server becomes a primary or a replica.
+//! Closes connections and unblocks clients when this server becomes a primary or a replica.
 
 use crate::waiting::Blocked;
 use dovetail_context::command::Ctx;
@@ -18,8 +18,8 @@ pub(crate) fn abort_shutdown(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
 pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
     let is_replica = ctx.replication.is_replica();
     if !is_replica {
-        // Replicas reconnect and learn the new replication id. If this server becomes a replica, its replicas stay
-        // connected: they have the same data, until this server receives other data.
+        // After a promotion, disconnect the replicas, so that they reconnect and learn the new replication id. After
+        // a demotion they stay connected: their data is valid until this server receives other data.
         let rows = ctx.replication.replicas.iter().map(|row| row.conn);
         // `PSYNC ... FAILOVER` makes this server the primary. The connection that sent it becomes a replica.
         let replicas: Vec<_> = rows.filter(|conn| *conn != ctx.conn).collect();
@@ -27,8 +27,8 @@ pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
             ctx.clients.close_now(conn);
         }
     } else {
-        // Blocked clients wait for writes, which a replica does not accept: they would never get a reply. But SHUTDOWN
-        // goes on: in a cluster, it has made another node the primary.
+        // Blocked clients wait for writes, which a replica does not accept, so they would never get a reply.
+        // SHUTDOWN keeps waiting: in a cluster, it is what made another node the primary.
         let ends = blocked.waiting_for(&BlockedOn::Shutdown);
         for conn in blocked.in_order_of_arrival() {
             if !ends.contains(&conn) {
@@ -48,7 +48,7 @@ pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
         (true, false) => {
             let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);
             conn.session.flags.set(SessionFlags::PRIMARY);
-            // As inside a transaction, its commands must never block.
+            // The primary's commands must never block, just like those inside a transaction.
             conn.session.flags.set(SessionFlags::EXECUTING);
             conn.session.db = ctx.replication.db;
             ctx.clients.add_detached(conn);

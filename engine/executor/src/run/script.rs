@@ -70,18 +70,18 @@ pub(super) struct RunningScript {
     /// The stopwatch when the script or its current slice began, and the ticks since then.
     since: u64,
     ticks: u64,
-    /// The answer to the last tick, with which a suspended script continues.
+    /// The value with which the Lua VM is resumed after its last tick, when a suspended script continues.
     after_tick: Resume,
     /// The stopwatch when the script began.
     begun: u64,
 }
 
 impl RunningScript {
-    /// The limits for the next command of the script.
+    /// The limits that apply to the script's next command.
     fn limits(&self) -> ScriptLimits<'_> {
         ScriptLimits {
             is_read_only: self.run.read_only,
-            // A script that has written may finish, so that it is not applied in part.
+            // After its first write a script ignores `maxmemory`, so that it is not applied only in part.
             lacks_memory: self.is_out_of_memory && !self.has_written,
             slots: &self.slots,
         }
@@ -116,7 +116,7 @@ enum VmEnd {
     Failed,
 }
 
-/// The client of a slow script that has ended.
+/// The state of the client whose slow script has just ended.
 pub(crate) enum ScriptClient {
     /// The client has its reply, and its next requests may run.
     Waiting(ConnId),
@@ -152,7 +152,7 @@ impl Runner<'_> {
             self.ctx.host.log(log_event::SCRIPT_BLOCKS, &line);
             return self.begin_debugging(command, args, run, begun);
         }
-        // The buffers of the poller may be missing in the child.
+        // Copy the arguments: the poller's buffers may not be mapped in the forked child.
         let owned = OwnedArgs::copy_of(args);
         match self.ctx.host.fork_debug_child(self.ctx.conn) {
             Ok(DebugFork::Child(conversation)) => {
@@ -166,7 +166,7 @@ impl Runner<'_> {
                     .clients
                     .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
                 self.debug_children.push(self.ctx.conn);
-                // The executor then notices that the client is blocked.
+                // Set this so that the executor checks the effects, and notices that the client is blocked.
                 self.ctx.effects.any = true;
                 ScriptEnd::Over(Ok(()))
             }
@@ -198,7 +198,7 @@ impl Runner<'_> {
         self.begin_script(command, args, script, begun)
     }
 
-    /// Debugs the script in a child process, which ends with it.
+    /// Debugs the script in the forked child process, which exits when the script ends.
     fn debug_in_child(
         &mut self,
         mut conversation: Box<dyn Conversation>,
@@ -207,7 +207,7 @@ impl Runner<'_> {
         run: ScriptRun,
     ) -> ! {
         self.ctx.persist.become_debug_child(self.ctx.keyspace);
-        // The server itself sends the replies that it had before.
+        // Discard the earlier replies in the child: the parent process sends them.
         self.ctx.reply.buf.clear(0);
         let start = CommandStart {
             began_ns: (self.ctx.stopwatch)(),
@@ -288,8 +288,7 @@ impl Runner<'_> {
         let last_write = session.last_write_offset;
         let is_inside_unit = session.flags.intersects(SessionFlags::EXECUTING);
         if !is_inside_unit {
-            // Whether the script may write is decided before its first write. The flags are empty, because it may
-            // not write at all.
+            // Pass no flags: the script might never write, so the checks for writing are made at its first write.
             begin_unit(&mut self.ctx, Flags::none());
         }
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
@@ -311,7 +310,8 @@ impl Runner<'_> {
             begun,
         };
         let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
-            // No client can end a script of the log or the primary, and the changes after it must wait anyway.
+            // No time limit for a script from the log or the primary: no client can kill it, and later changes must
+            // wait anyway.
             _ if self.ctx.replays_records() => u64::MAX,
             0 => u64::MAX,
             millis => millis.saturating_mul(1_000_000),
@@ -439,8 +439,8 @@ impl Runner<'_> {
             reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
         }
         let row = ctx.commands.row(command);
-        // Redis 6 and older may record a script itself and not its changes. The script must make the same changes again, so
-        // it must get the same replies.
+        // Sort unordered replies during replay. Redis 6 and older may record a script instead of its changes, and it
+        // makes the same changes only if it gets the same replies.
         if is_replay && row.spec.traits.intersects(Traits::LISTS_UNORDERED) {
             sort_elements(ctx.reply.buf);
         }
@@ -571,8 +571,8 @@ impl Runner<'_> {
             },
         };
         self.ctx.own_messages = std::mem::take(&mut suspended.own_messages);
-        // All commands of the script see the time at which it began. Otherwise a key could still exist although its
-        // time to live is over.
+        // All commands of the script see the time at which it began. Otherwise they could find a key that still
+        // exists although its time to live is over.
         let now = std::mem::replace(&mut self.ctx.now, self.ctx.keyspace.now());
         if let Some(busy) = &mut self.ctx.scripts.busy {
             busy.now = now;
@@ -629,7 +629,8 @@ impl Runner<'_> {
         let outcome = self.finish_script(command, running, driven);
         finish_command(&mut self.ctx, command, &args.args(), outcome, start);
         if self.ctx.propagation.is_recording() {
-            // The script's own commands were recorded when they ran: only the open unit must be closed.
+            // The script's commands were recorded when they ran, so only its unit (the MULTI/EXEC around them) must
+            // be closed.
             let changes = self.ctx.keyspace.change_count();
             end_record(&mut self.ctx, command, &args.args(), changes, start.db);
         }

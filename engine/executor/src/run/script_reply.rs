@@ -1,4 +1,4 @@
-//! The reply of a script, and its errors in the statistics.
+//! Writes the reply of a script, and counts its errors in the statistics.
 
 use super::script::REPLY_KEPT_BYTES;
 use dovetail_base::number::parse_i64;

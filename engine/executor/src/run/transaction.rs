@@ -86,7 +86,7 @@ impl Runner<'_> {
     }
 }
 
-/// Begins a transaction, or a script outside of one. `flags` are those of the commands that were admitted for
+/// Begins a unit: a transaction, or a script outside a transaction. `flags` are those of the commands admitted for
 /// it.
 pub(super) fn begin_unit(ctx: &mut Ctx<'_>, flags: Flags) {
     let is_stale = ctx.replication.has_stale_data();
@@ -147,8 +147,8 @@ pub(super) fn queue_command(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'
     Flow::Continue
 }
 
-/// Prevents a partial resync if the commands queued after a REPLICAOF write. They still run, but their changes are
-/// not in the stream of the new primary.
+/// Prevents a partial resync if a transaction has writes queued after a REPLICAOF. These writes still run, but their
+/// changes are not in the stream of the new primary.
 fn forget_history_before(ctx: &mut Ctx<'_>, rest: &[QueuedCommand]) {
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let is_read_only = ctx.config.replication.replica_read_only;
@@ -160,7 +160,7 @@ fn forget_history_before(ctx: &mut Ctx<'_>, rest: &[QueuedCommand]) {
     }
 }
 
-/// The address of this server's primary, if `command` is one of those that can change it.
+/// The address of this server's primary, if `command` is an admin command and so might change it.
 fn followed_primary(ctx: &Ctx<'_>, command: CommandId) -> Option<(Text, u16)> {
     let is_admin = ctx.commands.row(command).flags.intersects(Flags::ADMIN);
     is_admin.then(|| ctx.config.replication.replicaof.0.clone())?

@@ -1,4 +1,4 @@
-//! Runs the command of a blocked client again, when a key has changed or its time has come.
+//! Runs the command of a blocked client again, when one of its keys has changed or its retry time is reached.
 
 use super::{Flow, Runner};
 use crate::admission::Source;
@@ -29,7 +29,7 @@ impl Runner<'_> {
 
     fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
         let mut from = 0;
-        // Groups that have no entries for their consumers.
+        // The consumer groups that have turned out to have no entries left for their consumers.
         let mut idle_groups: Vec<u64> = Vec::new();
         loop {
             let (key, keyspace) = (self.ctx.keyspace.key(key), &*self.ctx.keyspace);
@@ -115,7 +115,7 @@ impl Runner<'_> {
     }
 }
 
-/// Whether a command that writes may run although no client sends it now.
+/// Whether a blocked command that may write can be retried now: there is no pause, and writes are not refused.
 fn may_retry(world: &World) -> bool {
     !world.clients.is_paused()
         && world.clients.held_slots().is_none()
@@ -123,7 +123,7 @@ fn may_retry(world: &World) -> bool {
         && world.replication.restriction() == ReplicationRestriction::None
 }
 
-/// Runs the commands of blocked clients again whose time has come.
+/// Runs again the blocked commands whose retry time is reached.
 pub(crate) fn retry_due_clients(world: &mut World) {
     if world.blocked.next_retry() > world.now.monotonic || !may_retry(world) {
         return;
@@ -153,8 +153,8 @@ pub(crate) fn next_end_of_wait(world: &World) -> Micros {
         .min(retry.unwrap_or(NEVER))
 }
 
-/// Tells clients about the keys that the server itself has changed in this turn: expired ones, or a whole dataset that its
-/// primary has sent. Clients in the broadcast mode of tracking hear of all changes now.
+/// Sends invalidation messages for the keys that the server itself has changed in this turn, by expiry or a full
+/// resync. Tracking clients in BCAST mode get the messages for all changes of the turn.
 pub(crate) fn announce_own_changes(world: &mut World) {
     if !world.keyspace.has_changes() {
         return;

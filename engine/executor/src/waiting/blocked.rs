@@ -1,11 +1,11 @@
-//! Blocked clients: their command has run, and waits for keys (BLPOP), for replicas or the disk (WAIT, WAITAOF), for MIGRATE,
-//! or for the shutdown.
+//! Blocked clients: their command has run, and waits for keys (BLPOP), for replicas or the disk (WAIT, WAITAOF), for
+//! MIGRATE, or for the shutdown.
 //!
-//! A client that waits for keys is in a queue of each key (`Db`), in the order of arrival. When a key
-//! changes, the command of the first client in its queue runs again (`run::wake`). If it would block again, the client
-//! keeps its place. So a blocking command needs no second implementation for the time when it is woken.
-//! XREADGROUP with CLAIM also runs again at a certain time.
-//! Cost: to block, serve or forget a client is logarithmic in the number of blocked clients.
+//! A client that waits for keys is in a queue of each key (`Db`), in the order of arrival. When a key changes, the
+//! command of the first client in its queue runs again (`run::wake`). If it would block again, the client keeps its
+//! position. So a blocking command needs no separate code for being woken. XREADGROUP with CLAIM also runs again at
+//! a set time.
+//! Cost: blocking, serving or removing a client is logarithmic in the number of blocked clients.
 
 use crate::NEVER;
 use dovetail_base::map::{Map, hasher};
@@ -65,7 +65,7 @@ impl BlockedClient {
         }
     }
 
-    /// Which changes of its keys the client waits for.
+    /// The kinds of changes to its keys that wake the client.
     fn wake(&self) -> Option<WakeOn> {
         match self.on {
             BlockedOn::Keys { wake, .. } => Some(wake),
@@ -106,7 +106,8 @@ impl Blocked {
         }
     }
 
-    /// Blocks the client of the running command. If the command has run again and still waits, the client keeps its place.
+    /// Blocks the client of the running command. A client that blocks again after a retry keeps its position in the
+    /// queues.
     pub(crate) fn block(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -149,7 +150,7 @@ impl Blocked {
         self.add(ctx.conn, waiting, ctx.keyspace);
     }
 
-    /// After which changes of its keys the command of `conn` runs again; `None` if the client does not wait for keys.
+    /// The kinds of key changes that wake `conn`; `None` if it is not blocked on keys.
     pub(crate) fn wake_of(&self, conn: ConnId) -> Option<WakeOn> {
         self.waiting.get(&conn)?.wake()
     }
@@ -232,8 +233,8 @@ impl Blocked {
         Some(waiting)
     }
 
-    /// Takes the clients whose time to run their command again has come, the earliest first. A command that still
-    /// waits then sets its next time itself.
+    /// Takes the clients whose retry time is reached, earliest first. A command that blocks again sets its next
+    /// retry time itself.
     pub(crate) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
         let mut due = Vec::new();
         while let Some((at, _, conn)) = self.retry_at.first().copied()
@@ -302,8 +303,7 @@ impl Blocked {
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// The clients that wait for replicas or the disk and are satisfied now, as `has` decides; in the order of
-    /// arrival.
+    /// The clients that wait for replicas or the disk and for which `has` returns true, in the order of arrival.
     pub(super) fn satisfied(&self, has: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
         if self.ack_waits == 0 {
             return Vec::new();
@@ -347,7 +347,7 @@ impl Blocked {
         self.deadlines.first().map_or(NEVER, |first| first.0)
     }
 
-    /// When the first command runs again even if no key has changed.
+    /// The earliest time at which a blocked command is retried although no key has changed.
     pub(crate) fn next_retry(&self) -> Micros {
         self.retry_at.first().map_or(NEVER, |first| first.0)
     }
@@ -413,8 +413,8 @@ impl Blocked {
         );
     }
 
-    /// Asserts that no client is still blocked on a key that could serve it. A stream may have entries that the
-    /// client has read already.
+    /// Asserts that no client is still blocked on a key that could serve it. Streams are an exception: the client
+    /// may have read their entries already.
     pub(crate) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
         for waiter in self.waiters() {
             let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);

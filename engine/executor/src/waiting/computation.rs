@@ -16,7 +16,8 @@ pub(crate) fn continue_computation(world: &mut World) {
     if is_computing_for(world, PRIMARY)
         && (world.clients.has_result_for(PRIMARY) || !has_postponed_change(world))
     {
-        // The change could not be executed, because writes are paused, or the primary was lost.
+        // Cancel it: the primary's change cannot use the result, because writes are paused or the connection was
+        // lost.
         cancel_computation(world, PRIMARY);
     }
     if world
@@ -63,8 +64,8 @@ pub(crate) fn cancel_computation(world: &mut World, client: ConnId) {
     }
 }
 
-/// Drops the result for a client that has just been resumed and has not used it: its request was refused, or must
-/// wait for a pause.
+/// Discards the result of a long computation that a resumed client has not used, because its request was refused or
+/// must wait for a pause.
 pub(crate) fn drop_unused_result(world: &mut World, client: ConnId) {
     if world.clients.has_result_for(client) {
         drop(world.clients.end_computation());

@@ -23,7 +23,7 @@ pub(crate) struct ReplyStart {
 /// replies wait neither for the log nor for replicas.
 #[inline]
 pub(crate) fn note_reply_start(ctx: &mut Ctx<'_>) -> Option<ReplyStart> {
-    // A replica may become a primary in this turn: then the replies before that wait as well.
+    // Check even on a replica: if it is promoted in this turn, its earlier replies of the turn wait as well.
     let may_wait = ctx.persist.has_log() || ctx.replication.would_wait_for_acks();
     may_wait.then(|| ReplyStart {
         last_write: ctx.session().last_write_offset,
@@ -43,7 +43,7 @@ pub(crate) fn classify_reply(ctx: &mut Ctx<'_>, command: CommandId, start: Optio
 
 fn classify_noted_reply(ctx: &mut Ctx<'_>, command: CommandId, start: ReplyStart) {
     if ctx.clients.has_flag(ctx.conn, SessionFlags::EXECUTING) {
-        // Its script is suspended. The reply is classified when it is complete.
+        // The command's script is suspended. The reply is classified when it is complete.
         return;
     }
     let end = ctx.reply.buf.len();
@@ -74,8 +74,8 @@ fn classify_noted_reply(ctx: &mut Ctx<'_>, command: CommandId, start: ReplyStart
     }
 }
 
-/// Whether the reply to EXEC shows no data: none of the queued commands does, and no key is watched. A sentinel
-/// promotes a replica with such a transaction, and waits for the reply.
+/// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
+/// replica with such a transaction, so its reply must not be delayed.
 pub(crate) fn queue_shows_nothing(ctx: &Ctx<'_>) -> bool {
     let conn = ctx.clients.get(ctx.conn);
     let conn = conn.filter(|conn| conn.session.watched.is_empty());
@@ -96,7 +96,7 @@ fn shows_nothing(row: &Row) -> bool {
     }
 }
 
-/// Ends a reply that is written outside the client's request, after a wait. The reply begins at `mark`.
+/// Finishes a reply that is written after a wait, not while the request runs. The reply begins at `mark`.
 pub(crate) fn end_late_reply(
     ctx: &mut Ctx<'_>,
     command: CommandId,

@@ -1,4 +1,4 @@
-//! The end of a wait: the reply that a blocked client gets if its command does not run again.
+//! Replies to blocked clients whose wait ends without running their command again, such as by a timeout.
 
 use super::blocked::BlockedClient;
 use super::reply_kind::{end_late_reply, note_reply_start};
@@ -42,7 +42,7 @@ pub(crate) fn finish_blocked_command(
     answer_blocked_command(world, id, &waiting, how);
 }
 
-/// Replies to the clients that have timed out or were unblocked. Returns whether one of them has waited for its MIGRATE.
+/// Replies to the clients that have timed out or were unblocked. Returns whether one of them was blocked in MIGRATE.
 pub(crate) fn answer_unblocked_clients(world: &mut World) -> bool {
     let mut ends_migration = false;
     for (conn, waiting, how) in world.blocked.take_unblocked(world.now, &mut world.keyspace) {
@@ -142,7 +142,7 @@ fn reply_to_waiting(ctx: &mut Ctx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome 
                 ..
             },
         ) => return complete_import(ctx, *slot),
-        // A node that has given its last slot away follows the new owner, and so do its replicas.
+        // A role change is no error here: a node that gives away its last slot becomes a replica of the new owner.
         (
             WaitEnd::Unblocked(UnblockReason::Satisfied | UnblockReason::RoleChange),
             BlockedOn::SlotChange { arrived: None, .. },

@@ -48,7 +48,7 @@ const INTERNAL: ConnId = ConnId {
     generation: u32::MAX,
 };
 
-/// How far the shutdown of the process has come.
+/// The state of the shutdown of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Shutdown {
     /// There is no shutdown.
@@ -69,19 +69,19 @@ pub(crate) struct Orders {
     pub(crate) migration: Option<(Box<Migration>, ConnId)>,
     /// A DEBUG RELOAD or DEBUG LOADAOF, and its client.
     pub(crate) reload: Option<(Reload, ConnId)>,
-    /// DEBUG PAUSE-CRON 1.
+    /// Whether DEBUG PAUSE-CRON has stopped the periodic work.
     pub(crate) is_cron_paused: bool,
     pub(crate) shutdown: Shutdown,
 }
 
-/// All that a part may use besides its own state.
+/// The shared state of the engine: everything that a part may use besides its own state.
 pub(crate) struct World {
     /// When the present turn began.
     pub(crate) now: Now,
     pub(crate) stopwatch: Stopwatch,
     pub(crate) budget: Budget,
 
-    // The fields of `Ctx`, which describes them.
+    // The following fields are documented in `Ctx`.
     pub(crate) keyspace: Keyspace,
     pub(crate) clients: Clients,
     pub(crate) pubsub: Pubsub,
@@ -101,7 +101,7 @@ pub(crate) struct World {
     pub(crate) persist: Persist,
     pub(crate) replication: Replication,
 
-    // The additional fields of `Runner`, which describes them.
+    // The following fields are documented in `Runner`.
     pub(crate) blocked: Blocked,
     pub(crate) eviction: Eviction,
     pub(crate) suspended_script: Option<Box<SuspendedScript>>,
@@ -118,10 +118,10 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A world with an empty dataset.
+    /// Creates a world with an empty dataset.
     ///
     /// # Errors
-    /// The reason why a `rename-command` directive is not possible, or the rules of a user.
+    /// If a `rename-command` directive or the ACL rules of a user are invalid.
     pub(crate) fn new(parts: Parts) -> Result<Self, String> {
         let (config, seed, mut host) = (parts.config, parts.seed, parts.host);
         let commands = command_table(parts.families, &config)?;
@@ -270,13 +270,13 @@ impl World {
         }
     }
 
-    /// Decides again which commands replication refuses.
+    /// Recomputes which commands are refused because of the state of replication.
     pub(crate) fn update_restriction(&mut self) {
         self.replication
             .update_restriction(self.now.monotonic, &self.config);
     }
 
-    /// Bytes in use: those that the process has allocated, less the free space in the keyspace's pages.
+    /// The memory in use: the bytes that the process has allocated, minus the free space in the keyspace's pages.
     pub(crate) fn used_memory(&mut self) -> u64 {
         let held = self.host.used_memory();
         held.saturating_sub(self.keyspace.idle_memory())
@@ -297,12 +297,13 @@ impl World {
         Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
     }
 
-    /// Whether the changes that another server sends cannot be executed now. A long computation ends soon, and the changes
-    /// are executed before the next one begins.
+    /// Whether the changes that another server sends must wait. If the cause is a long computation, the wait is
+    /// short: they are executed before the next computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
         self.scripts.busy.is_some()
             || (self.clients.pause.is_some() && self.replication.is_replica())
-            // After a restart, the server executes the changes that it has lost while its clients wait.
+            // Ignore the pause after a restart: it holds back clients while the server receives the changes that it
+            // has lost.
             || self.clients.has_other_write_pause(WritePause::RestartCheck)
             || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
     }
@@ -312,7 +313,7 @@ impl World {
         level.is_logged_at(self.config.logging.loglevel)
     }
 
-    /// Whether no change of the cluster waits to be written to `nodes.conf`.
+    /// Whether `nodes.conf` is up to date with the state of the cluster.
     #[inline]
     pub(crate) fn is_cluster_settled(&self) -> bool {
         let bus = self.cluster.as_deref();

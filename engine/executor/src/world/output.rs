@@ -12,7 +12,7 @@ const SPARE_BYTES_MAX: usize = 64 * 1024;
 /// The number of empty output buffers that are kept for reuse.
 const SPARES_MAX: usize = 1024;
 
-/// The output that belongs to no single connection.
+/// The state of output that all connections share.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     /// Empty buffers, for the next connections that get a reply.

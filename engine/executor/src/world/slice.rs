@@ -1,8 +1,8 @@
-//! The time that background work gets in a turn.
+//! Shares the time for background work in a turn among the jobs.
 //!
-//! Shape: a job works in slices, one in each turn, and says how long a slice may be when the job is alone. If `n`
-//! jobs used up their slices in the last turn, each gets `1/n` of its slice. So clients wait no longer for all jobs
-//! together than for the longest one alone. Only `expiry-cycle sampled` has its own time limit, as in Redis.
+//! Shape: a job runs one slice per turn, and states how long its slice may be if no other job runs. If `n` jobs used
+//! up their slices in the last turn, each gets `1/n` of its slice. So clients wait no longer for all jobs together
+//! than for the longest one alone. Only `expiry-cycle sampled` has its own time limit, as in Redis.
 //! Invariant: each job does at least one step in its slice.
 
 use super::World;
@@ -19,7 +19,7 @@ const REST: Micros = Micros(100);
 pub(crate) struct Budget {
     /// The jobs that used up a slice in the last turn.
     busy: u32,
-    /// The same for this turn, so far.
+    /// The jobs that have used up a slice so far in this turn.
     busy_now: u32,
 }
 
@@ -68,15 +68,15 @@ impl Slice {
         }
     }
 
-    /// Limits the slice to its share of `nanos` and of `steps`. The limit on steps ends the slice in simulations,
-    /// where the stopwatch does not move.
+    /// Limits the slice to this job's share of `nanos` and of `steps`. The limit on steps ends the slice in
+    /// simulations, where the stopwatch does not move.
     pub(crate) fn limited(mut self, nanos: u64, steps: u32) -> Self {
         self.ends = self.begun + nanos / u64::from(self.shares);
         self.steps_left = self.share_of(steps);
         self
     }
 
-    /// The share of this job in `steps`, for a job that counts its steps itself.
+    /// The part of `steps` that this job may use, for a job that counts its steps itself.
     pub(crate) const fn share_of(&self, steps: u32) -> u32 {
         steps.div_ceil(self.shares)
     }

@@ -6,7 +6,7 @@
 use super::item::{Encoded, Item, back_of, head_and_text, step};
 use super::{COUNT_UNKNOWN, FILE_EXTRA_BYTES, HEAD_BYTES};
 
-/// Bytes of the total length, with which a listpack in a snapshot begins.
+/// The size of the total-length field at the start of a listpack in a snapshot.
 const TOTAL_BYTES: usize = 4;
 /// The last byte of a listpack in a snapshot.
 const END_MARK: u8 = 0xff;
@@ -120,7 +120,7 @@ fn has_own_encoding(item: Item<'_>, bytes: &[u8], is_integer: &dyn Fn(&[u8]) -> 
         (0x80..=0xbf, Item::Bytes(text)) => !is_integer(text),
         (_, Item::Bytes(text)) if is_integer(text) => false,
         _ => {
-            // The text is the same, so it is enough to compare the heads.
+            // The text is stored unchanged in every encoding, so it is enough to compare the header.
             bytes.starts_with(Encoded::new(item).head())
         }
     }

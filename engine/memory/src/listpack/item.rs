@@ -21,7 +21,7 @@ const HEAD_INT24: u8 = 0xf2;
 const HEAD_INT32: u8 = 0xf3;
 const HEAD_INT64: u8 = 0xf4;
 
-/// An encoded element for writing or searching: head, text, and the length for iterating backwards.
+/// An encoded element for writing or searching: its header, its text, and the back-length for iterating backwards.
 ///
 /// The encoding depends only on the value, so two elements are equal exactly if their encoded bytes are.
 #[derive(Clone, Copy, Debug)]
@@ -149,8 +149,7 @@ fn text_head(len: usize, head: &mut [u8; 9]) -> u8 {
     }
 }
 
-/// Encodes the length that follows an element of `len` bytes: seven bits in each byte, read from the last
-/// byte on.
+/// Encodes the back-length for an element of `len` bytes: seven bits in each byte, to be read backwards.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "seven bits are taken at a time"
@@ -171,7 +170,7 @@ pub(super) fn back_of(len: usize) -> ([u8; 5], u8) {
     (back, width as u8)
 }
 
-/// The size of the length that follows an element of `len` bytes.
+/// The size in bytes of the back-length that follows an element of `len` bytes.
 #[inline]
 pub(super) fn back_width(len: usize) -> usize {
     match len {
@@ -183,7 +182,7 @@ pub(super) fn back_width(len: usize) -> usize {
     }
 }
 
-/// The size of the element at the beginning of `bytes`, without the length after it.
+/// The size of the element at the beginning of `bytes`, without its back-length.
 #[inline]
 pub(super) fn head_and_text(bytes: &[u8]) -> usize {
     match bytes[0] {

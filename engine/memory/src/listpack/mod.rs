@@ -20,9 +20,9 @@ use item::{back_width, decode, head_and_text, length_behind, step};
 pub const HEAD_BYTES: usize = 2;
 /// Bytes that a listpack has only in a snapshot: the total length (4) and the end mark (1).
 pub const FILE_EXTRA_BYTES: usize = 5;
-/// The size of the smallest element: its head, and the length after it.
+/// The size of the smallest element: one byte of header and one of back-length.
 const ITEM_BYTES_MIN: usize = 2;
-/// The stored count of a listpack with this many elements or more.
+/// The count in the header saturates at this value: the real number of elements is this or more.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 
 /// An empty listpack.
@@ -264,7 +264,8 @@ pub fn remove(buffer: &mut impl Splice, from: usize, to: usize, count: usize) {
 fn count_changed(buffer: &mut impl Splice, added: usize, removed: usize) {
     let bytes = buffer.bytes();
     let count = match u16::from_le_bytes([bytes[0], bytes[1]]) {
-        // An unknown count stays unknown when elements are added. After a removal the number may fit again.
+        // An unknown count stays unknown when elements are added. After a removal, the real count may fit into the
+        // header again.
         COUNT_UNKNOWN if removed == 0 => return,
         COUNT_UNKNOWN => Listpack::new(bytes).iter().count(),
         count => usize::from(count) + added - removed,

@@ -10,7 +10,7 @@ use crate::long_strings::LongStrings;
 /// The largest field or value that is stored in the block, in bytes.
 pub(super) const INLINE_MAX: usize = 511;
 
-/// If the first byte is at least this, the length has two bytes, and the first one has its upper bits.
+/// A first byte of this value or more starts a two-byte length, and holds the upper bits of that length.
 const TWO_BYTES: u8 = 0xf0;
 /// The marker byte that precedes the index of a long string.
 const LONG: u8 = 0xff;
@@ -52,7 +52,7 @@ impl Part {
         }
     }
 
-    /// The index of the long string, if it is one.
+    /// The index in `LongStrings`, if this field or value is stored outside the block.
     pub(super) fn long_string(self, block: &[u8]) -> Option<u32> {
         if !self.is_long {
             return None;
@@ -177,7 +177,7 @@ impl Block {
         }
     }
 
-    /// Replaces the bytes `start..end` by `to` bytes of undefined content, and returns these for writing.
+    /// Replaces the bytes `start..end` by a gap that is `to` bytes long, and returns the gap for the caller to fill.
     pub(super) fn splice(&mut self, start: usize, end: usize, to: usize) -> &mut [u8] {
         let mut bytes = std::mem::take(&mut self.0).into_vec();
         let (old, from) = (bytes.len(), end - start);

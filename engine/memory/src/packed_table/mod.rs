@@ -42,7 +42,7 @@ pub enum Inserted {
     Replaced,
 }
 
-/// The hash function of the caller for fields or members: 64 bits, well mixed.
+/// The caller's hash function for fields or members. It must return 64 well-mixed bits.
 pub type Rehash<'a> = &'a dyn Fn(&[u8]) -> u64;
 
 /// A hash table of fields; see the documentation of this module. The argument `hash` is always the hash of
@@ -94,7 +94,7 @@ impl PackedTable {
         self.table.bytes() + self.block_bytes + self.longs.bytes()
     }
 
-    /// How many buckets have 0, 1, 2 and so on fields. Cost: a pass over the table.
+    /// A histogram: how many buckets have 0, 1, 2, ... fields. Cost: a pass over the table.
     pub fn bucket_fill(&self) -> Vec<usize> {
         self.table.bucket_fill(fill(self.shape))
     }

@@ -19,7 +19,7 @@ impl Slots {
     }
 }
 
-/// The index; see the documentation of this module.
+/// A hash index that maps the hash of a member to the leaf that stores it.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     table: LinearHash<Slots>,
@@ -58,7 +58,7 @@ impl Index {
         self.table.bytes() + self.slot_bytes
     }
 
-    /// How many buckets have 0, 1, 2 and so on slots.
+    /// A histogram: how many buckets have 0, 1, 2, ... slots.
     pub(super) fn bucket_fill(&self) -> Vec<usize> {
         self.table.bucket_fill(fill)
     }
@@ -117,7 +117,7 @@ impl Index {
         }
     }
 
-    /// Changes the leaf in a slot of `hash` from `from` to `to`.
+    /// Records that a member with this `hash` has moved from leaf `from` to leaf `to`.
     pub(super) fn rename(&mut self, hash: u64, from: u32, to: u32) {
         let address = self.table.address(hash);
         let slots = &mut self.table.at_mut(address).0;

@@ -12,7 +12,7 @@ use crate::chunked_vec::heap_bytes;
 /// The capacity of an inner node grows by this many children.
 const STEP: usize = 8;
 
-/// Separates a child from the previous one: a score and the beginning of a member.
+/// The boundary between a child and the previous child: a score and a prefix of a member.
 pub(super) type Separator = (f64, Box<[u8]>);
 
 /// The shortest separator between two neighbouring members, which are given with their scores.
@@ -26,7 +26,7 @@ pub(super) fn separator(left: (f64, &[u8]), right: (f64, &[u8])) -> Separator {
     (right.0, right.1[..=common].into())
 }
 
-/// An inner node; see the documentation of this module.
+/// An inner node of the tree: its children, their member counts, and the separators between them.
 #[derive(Debug)]
 pub(super) struct InnerNode {
     pub(super) parent: u32,
@@ -120,7 +120,7 @@ impl InnerNode {
         found.expect("a node is a child of its parent")
     }
 
-    /// The position of the child that has `(score, member)`, or would have it.
+    /// The position of the child that contains `(score, member)`, or into which it would be inserted.
     pub(super) fn child_for(&self, score: f64, member: &[u8]) -> usize {
         let scores = &self.scores[1..];
         let low = scores.partition_point(|&held| held < score);
@@ -138,7 +138,8 @@ impl InnerNode {
         })
     }
 
-    /// The position of the child with the member of this rank, and the rank within this child.
+    /// Finds the member with this rank. Returns the position of the child that contains it, and its rank within that
+    /// child.
     pub(super) fn ranked(&self, rank: u64) -> (usize, u64) {
         let mut rest = rank;
         let last = self.len() - 1;

@@ -22,13 +22,13 @@ const LONG: u8 = 0xff;
 const INDEX_BYTES: u8 = 4;
 const SCORE: usize = size_of::<f64>();
 const LINE: usize = 64;
-/// How many tags are compared at a time.
+/// How many tags (one hash byte per member) a search compares at a time.
 const CHUNK: usize = 16;
 /// How many cache lines are prefetched at most: enough for a leaf with short members.
 const LINES: usize = 20;
-/// Bytes for each member in the first three sections.
+/// Bytes that each member needs besides its text: tag, size and score.
 const HEAD: usize = 2 + SCORE;
-/// The sections grow and shrink by this many members.
+/// The arrays of tags, sizes and scores grow and shrink by this many members.
 const STEP: usize = 8;
 
 /// A leaf with its links to other nodes.
@@ -45,7 +45,7 @@ pub(super) struct Leaf {
     pub(super) next: u32,
 }
 
-/// How many bytes a member with this stored size takes in the members section.
+/// How many bytes a member takes in the block, given its size byte. A long member takes only its index.
 #[inline]
 fn held(size: u8) -> u8 {
     if size == LONG { INDEX_BYTES } else { size }
@@ -98,7 +98,7 @@ impl Leaf {
         &self.block[..usize::from(self.used)]
     }
 
-    /// Reallocates the block if this number of used bytes needs another size class.
+    /// Reallocates the block if `used` bytes need a different size class.
     #[inline]
     fn fit(&mut self, used: usize) {
         let room = heap_bytes(used);
@@ -116,7 +116,7 @@ impl Leaf {
         self.block = block.into_boxed_slice();
     }
 
-    /// The number of members for which the sections have room.
+    /// The capacity of the arrays of tags, sizes and scores, in members.
     #[inline]
     const fn room(&self) -> usize {
         self.len().next_multiple_of(STEP)
@@ -147,7 +147,7 @@ impl Leaf {
     /// The offset of member `at` in the block. `at` may be the number of members; then this is the end.
     #[inline]
     pub(super) fn offset(&self, at: usize) -> usize {
-        // With a sum of 32 bits, the compiler can add many sizes at a time.
+        // Summing in 32 bits lets the compiler vectorize the loop.
         let bodies: u32 = self.sizes()[..at]
             .iter()
             .map(|&size| u32::from(held(size)))
@@ -155,13 +155,13 @@ impl Leaf {
         HEAD * self.room() + bodies as usize
     }
 
-    /// How many bytes member `at` takes in the members section.
+    /// How many bytes member `at` takes in the block, not counting its tag, size and score.
     #[inline]
     pub(super) fn held(&self, at: usize) -> usize {
         usize::from(held(self.sizes()[at]))
     }
 
-    /// The index of the long string, if member `at` is one.
+    /// The index in `LongStrings`, if member `at` is stored outside the block.
     pub(super) fn long_string(&self, at: usize) -> Option<u32> {
         (self.sizes()[at] == LONG).then(|| self.long_string_at(self.offset(at)))
     }
@@ -171,7 +171,7 @@ impl Leaf {
         u32::from_le_bytes(bytes.expect("an index has four bytes"))
     }
 
-    /// Member `at`, whose offset is known.
+    /// The bytes of member `at`, for a caller that already knows its offset in the block.
     #[inline]
     pub(super) fn member_at<'a>(
         &'a self,
@@ -216,7 +216,7 @@ impl Leaf {
         (self.score(at), self.member(at, longs))
     }
 
-    /// The first member from `from` on with this tag.
+    /// The position of the first member with this tag, at position `from` or later.
     #[inline]
     fn next_tagged(&self, tag: u8, from: usize) -> Option<usize> {
         let tags = self.tags();
@@ -269,7 +269,7 @@ impl Leaf {
         low + first_false(ties, |at| self.member(low + at, longs) < member)
     }
 
-    /// The number of members at the beginning for which `holds` is true.
+    /// The number of leading members for which the predicate `holds` is true.
     pub(super) fn partition(
         &self,
         holds: &dyn Fn(f64, &[u8]) -> bool,
@@ -346,8 +346,7 @@ impl Leaf {
         self.len -= 1;
     }
 
-    /// Changes the score of member `from` and moves it to position `to`, which is counted without this
-    /// member.
+    /// Changes the score of member `from` and moves it, so that it ends up at position `to`.
     pub(super) fn shift(&mut self, from: usize, to: usize, score: f64) {
         let room = self.room();
         let (low, high) = (from.min(to), from.max(to));
@@ -370,8 +369,8 @@ impl Leaf {
         self.block[2 * room + SCORE * to..][..SCORE].copy_from_slice(&score.to_le_bytes());
     }
 
-    /// Builds a block from ranges of members of some leaves. Returns it with the number of members and of
-    /// used bytes.
+    /// Builds one block from the given ranges of members. Returns the block, its number of members, and its used
+    /// bytes.
     fn gather(parts: &[(&Self, Range<usize>)]) -> (Box<[u8]>, u8, u16) {
         let len: usize = parts.iter().map(|(_, range)| range.len()).sum();
         let body = |leaf: &Self, range: &Range<usize>| {
@@ -410,7 +409,7 @@ impl Leaf {
         (self.block, self.len, self.used) = Self::gather(&parts);
     }
 
-    /// Moves the members from `at` on to the beginning of `right`.
+    /// Moves the members at position `at` and later to the beginning of `right`.
     pub(super) fn give_right(&mut self, at: usize, right: &mut Self) {
         let parts = [(&*self, at..self.len()), (&*right, 0..right.len())];
         (right.block, right.len, right.used) = Self::gather(&parts);

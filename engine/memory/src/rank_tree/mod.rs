@@ -77,7 +77,7 @@ impl RankTree {
         self.tree.bytes() + self.index.bytes()
     }
 
-    /// How many buckets of the index have 0, 1, 2 and so on members. Cost: a pass over the index.
+    /// A histogram: how many buckets of the index have 0, 1, 2, ... members. Cost: a pass over the index.
     pub fn bucket_fill(&self) -> Vec<usize> {
         self.index.bucket_fill()
     }
@@ -339,10 +339,10 @@ impl RankTree {
         iter::Backward::new(&self.tree, self.tree.ranked(end))
     }
 
-    /// The number of members at the beginning for which `holds` is true. It must be false for all members
-    /// after the first one for which it is false.
+    /// The number of leading members for which the predicate `holds` is true. Once it is false for a member, it must
+    /// be false for all later members.
     ///
-    /// `holds` is also called for values between two members: a score with a prefix of a member, or with no
+    /// `holds` is also called for separators that are not members: a score with a prefix of a member, or with no
     /// bytes.
     pub fn partition_point(&self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
         self.tree.partition(holds)

@@ -10,10 +10,10 @@ use crate::arena::NONE;
 /// A leaf with fewer members than this is joined or balanced with a neighbour.
 const LEAF_MIN: usize = LEAF_MAX / 4;
 const INNER_MIN: usize = INNER_MAX / 4;
-/// Two neighbours that have no more members than this together are joined.
+/// Two neighbouring leaves are joined if together they have at most this many members.
 const LEAF_JOINED: usize = LEAF_MAX * 3 / 4;
 const INNER_JOINED: usize = INNER_MAX * 3 / 4;
-/// Freeing an inner node counts as much work as freeing this many members.
+/// The cost of freeing an inner node, as a number of freed members.
 const INNER_WORK: u32 = 16;
 
 impl Tree {
@@ -23,7 +23,7 @@ impl Tree {
         self.count(spot.leaf, -1);
     }
 
-    /// Removes a member from its leaf, without updating the counts.
+    /// Removes a member from its leaf, without updating the member counts in the inner nodes.
     pub(super) fn leave_leaf(&mut self, spot: Spot) {
         let leaf = self.leaves.get_mut(spot.leaf);
         if let Some(index) = leaf.long_string(spot.at) {
@@ -261,8 +261,8 @@ impl Tree {
         }
     }
 
-    /// Frees one inner node, or one leaf if there are no inner nodes left. Returns the work, in members. For
-    /// freeing the whole tree only.
+    /// One step of freeing the whole tree: frees an inner node, or a leaf if no inner node is left. Returns the
+    /// cost, as a number of freed members.
     pub(super) fn drop_last(&mut self) -> u32 {
         if let Some(cell) = self.inners.take_last() {
             self.inner_bytes -= cell.as_ref().map_or(0, InnerNode::bytes);

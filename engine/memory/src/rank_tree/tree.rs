@@ -24,7 +24,7 @@ pub(super) struct Spot {
     pub(super) at: usize,
 }
 
-/// Members that have moved from leaf `from` to leaf `to`, where they are in `range` now.
+/// Describes members that have moved from leaf `from` to leaf `to`. `range` is their new position in `to`.
 #[derive(Clone, Debug)]
 pub(super) struct Moved {
     pub(super) from: u32,
@@ -41,7 +41,7 @@ enum Edge {
     Last,
 }
 
-/// The tree; see the documentation of this module.
+/// The B+ tree of a sorted set: its leaves and inner nodes, without the hash index.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     pub(super) leaves: Arena<Leaf>,
@@ -113,7 +113,7 @@ impl Tree {
         }
     }
 
-    /// The leaf that has `(score, member)`, or would have it.
+    /// The leaf that contains `(score, member)`, or into which it would be inserted.
     pub(super) fn leaf_of(&self, score: f64, member: &[u8]) -> u32 {
         self.descend(|inner| inner.child_for(score, member))
     }
@@ -137,7 +137,7 @@ impl Tree {
         Spot { leaf, at }
     }
 
-    /// The number of members at the beginning for which `holds` is true.
+    /// The number of leading members for which the predicate `holds` is true.
     pub(super) fn partition(&self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
         let mut before = 0;
         let leaf = self.descend(|inner| {
@@ -174,8 +174,8 @@ impl Tree {
         }
     }
 
-    /// Updates the counts after a member has moved from one leaf to another, up to the first node that is
-    /// above both leaves.
+    /// Updates the member counts after a member has moved from leaf `from` to leaf `to`, up to their common
+    /// ancestor.
     fn count_move(&mut self, from: u32, to: u32) {
         let mut above = (self.count_leaf(from, -1), self.count_leaf(to, 1));
         while above.0 != above.1 {
@@ -210,7 +210,7 @@ impl Tree {
         self.count(spot.leaf, 1);
     }
 
-    /// Inserts a member into a leaf, without updating the counts.
+    /// Inserts a member into a leaf, without updating the member counts in the inner nodes.
     fn enter_leaf(&mut self, spot: Spot, tag: u8, score: f64, member: &[u8]) {
         let leaf = self.leaves.get_mut(spot.leaf);
         debug_assert!(leaf.len() < LEAF_MAX, "the leaf has room");
@@ -325,8 +325,8 @@ impl Tree {
         }
     }
 
-    /// In the parent of leaf `old`, replaces it by the two leaves in `sides`; one of them is `old` itself. Then
-    /// splits inner nodes that have too many children.
+    /// Replaces leaf `old` in its parent by the two leaves in `sides`, one of which is `old` itself. Then splits
+    /// inner nodes that have too many children.
     fn enter(&mut self, old: u32, sides: [u32; 2], separator: Separator, edge: Edge) {
         let counts = sides.map(|side| self.leaf(side).len() as u64);
         let mut node = self.leaf(old).parent;
@@ -374,7 +374,7 @@ impl Tree {
         self.inners.get_mut(old).parent = root;
     }
 
-    /// Sets the parent of all children of an inner node to this node.
+    /// Makes the inner node `id` the recorded parent of all its children.
     pub(super) fn adopt(&mut self, id: u32) {
         let inner = self.inners.get(id);
         if inner.level == 0 {

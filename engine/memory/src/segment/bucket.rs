@@ -49,8 +49,8 @@ impl Bucket {
         self.words[7].set(others | (u64::from(tag) << shift));
     }
 
-    /// A mask of the slots whose fingerprint is `tag`: each has the high bit of its byte set. A byte above a true
-    /// match can be a false positive, so the caller must compare the slots as well.
+    /// A mask with the high bit set in the byte of each slot whose fingerprint is `tag`. Bytes above a true match
+    /// can be false positives, so the caller must compare the slots as well.
     #[inline]
     pub(super) fn matches(&self, tag: u8) -> u64 {
         let x = self.meta() ^ (u64::from(tag) * LOW_BITS);
@@ -62,7 +62,7 @@ impl Bucket {
         (0..BUCKET_SLOTS).find(|&slot| self.words[slot].get() == 0)
     }
 
-    /// The slot of `probe` that `is_key` accepts.
+    /// Finds the slot that matches the hash `probe` and for which `is_key` returns true.
     #[inline]
     pub(super) fn find(
         &self,
@@ -82,19 +82,19 @@ impl Bucket {
         None
     }
 
-    /// Whether any item of this home bucket is in another bucket.
+    /// Whether any item of this home bucket has overflowed to the next bucket or the stash.
     #[inline]
     pub(super) fn has_displaced(&self) -> bool {
         self.meta() >> NEXT_COUNT_SHIFT != 0
     }
 
-    /// How many items of this home bucket are in the next bucket.
+    /// How many items of this home bucket have overflowed to the next bucket.
     #[inline]
     pub(super) fn next_count(&self) -> u64 {
         (self.meta() >> NEXT_COUNT_SHIFT) & 7
     }
 
-    /// How many items of this home bucket are in the stash.
+    /// How many items of this home bucket have overflowed to the stash, the segment's shared overflow buckets.
     #[inline]
     pub(super) fn stash_count(&self) -> u64 {
         self.meta() >> STASH_COUNT_SHIFT

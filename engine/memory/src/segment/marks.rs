@@ -5,18 +5,18 @@ use std::ptr::NonNull;
 
 use super::{Place, SLOTS};
 
-/// The marks of one segment, by the position of the slot. All zero bytes are valid.
+/// The eviction marks of one segment, one for each slot. Zeroed memory is a valid value.
 #[repr(transparent)]
 pub(crate) struct Marks([Cell<u16>; SLOTS]);
 
-/// A reference to marks. They live as long as the segment that has the reference.
+/// A pointer to the eviction marks of a segment. It is valid as long as that segment holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MarksRef(NonNull<Marks>);
 
 impl MarksRef {
     /// # Safety
     ///
-    /// `marks` is initialised, and is not freed before the last use of this and its copies.
+    /// `marks` is initialised, and is not freed while the returned pointer or a copy of it is in use.
     pub(crate) unsafe fn new(marks: NonNull<Marks>) -> Self {
         Self(marks)
     }

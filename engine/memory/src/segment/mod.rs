@@ -58,14 +58,14 @@ impl Place {
     }
 }
 
-/// One segment; all zero bytes are a valid empty segment of depth 0.
+/// One segment of the hash table. Zeroed memory is a valid empty segment of depth 0.
 #[repr(C, align(64))]
 pub(crate) struct Segment {
     buckets: [Bucket; BUCKETS],
     access_clock: [Cell<u16>; SLOTS],
     head: Cell<u64>,
     marks: Cell<Option<MarksRef>>,
-    /// The number of a capture, and a bit set of the home buckets that it has captured.
+    /// The sequence number of a capture, and a bit set of the home buckets that this capture has already read.
     captured: Cell<(u64, u64)>,
 }
 
@@ -103,7 +103,7 @@ impl Segment {
         self.buckets[place.bucket].slot(place.slot)
     }
 
-    /// The prefix of the item at `place`.
+    /// The hash prefix of the item at `place`.
     #[inline]
     pub(crate) fn prefix(&self, place: Place) -> u32 {
         self.slot(place)
@@ -117,7 +117,7 @@ impl Segment {
             .locator(self.buckets[place.bucket].tag(place.slot))
     }
 
-    /// The marks of all slots, if they exist.
+    /// The eviction marks of all slots; `None` if the segment has no marks.
     #[inline]
     pub(crate) fn marks(&self) -> Option<MarksRef> {
         self.marks.get()
@@ -175,7 +175,7 @@ impl Segment {
         word.set(Slot(word.get()).with_id(id).0);
     }
 
-    /// Looks for the item of `probe` that `is_key` accepts.
+    /// Finds the item that matches the hash `probe` and for which `is_key` returns true.
     #[inline]
     pub(crate) fn find(
         &self,
@@ -234,7 +234,7 @@ impl Segment {
         bucket.cast()
     }
 
-    /// Prefetches what [`Self::each_of_home`] reads, except for the stash, which it seldom needs.
+    /// Prefetches the memory that [`Self::each_of_home`] reads, except for the stash, which is rarely needed.
     pub(crate) fn prefetch_home(&self, home: usize) {
         line(self.home_line(home));
         line(self.home_line(next_home(home)));
@@ -291,7 +291,7 @@ impl Segment {
         Some(from)
     }
 
-    /// Frees a slot of `next`: moves one of its own items to the bucket after it.
+    /// Frees a slot in bucket `next`: moves an item whose home bucket is `next` to the following bucket.
     fn move_own_item_on(&self, next: usize) -> Option<Place> {
         let after = next_home(next);
         let room = self.buckets[after].free_slot()?;
@@ -383,7 +383,7 @@ impl Segment {
         other.copy_mark(to, self, from);
     }
 
-    /// Calls `visit` with the place of every item.
+    /// Calls `visit` with the position of every item.
     pub(crate) fn each(&self, mut visit: impl FnMut(Place)) {
         for bucket in 0..BUCKETS {
             for slot in 0..BUCKET_SLOTS {
@@ -395,7 +395,7 @@ impl Segment {
         }
     }
 
-    /// Calls `visit` with the place of every item whose home is `home`.
+    /// Calls `visit` with the position of every item whose home bucket is `home`.
     pub(crate) fn each_of_home(&self, home: usize, mut visit: impl FnMut(Place)) {
         debug_assert!(home < HOME_BUCKETS, "the stash is home to no key");
         let mut look = |bucket: usize| {
@@ -427,7 +427,7 @@ impl Segment {
         }
     }
 
-    /// Asserts the invariants, and that all items belong to `prefix` (left-aligned in 28 bits).
+    /// Asserts the invariants, and that the hash of every item begins with `prefix` (left-aligned in 28 bits).
     pub(crate) fn check(&self, prefix: u32) {
         let depth = self.depth();
         let mut near = [0; HOME_BUCKETS];

@@ -48,8 +48,8 @@ impl Segment {
         }
     }
 
-    /// Moves items from other buckets back to their home bucket, or from the stash to the next bucket, where
-    /// there is room.
+    /// Moves overflowed items closer to their home bucket, where there is room: into the home bucket itself, or from
+    /// the stash into the next bucket.
     fn move_items_home(&self) {
         for home in 0..HOME_BUCKETS {
             let next = next_home(home);
@@ -62,7 +62,8 @@ impl Segment {
         }
     }
 
-    /// Moves the items of `home` that are in `bucket` to the first of `targets` that has room.
+    /// Moves the items that have overflowed from bucket `home` into `bucket` to the first of `targets` that has
+    /// room.
     fn fetch(&self, home: usize, bucket: usize, targets: &[usize]) {
         for slot in 0..BUCKET_SLOTS {
             let from = Place { bucket, slot };
@@ -84,8 +85,8 @@ impl Segment {
         }
     }
 
-    /// Copies all items of `buddy`, whose prefix differs only in the last bit, into this segment. The depth
-    /// is one less then. Does not change `buddy`.
+    /// Copies all items of `buddy`, whose prefix differs only in the last bit, into this segment, and lowers the
+    /// depth by one. Does not change `buddy`.
     ///
     /// Returns whether it succeeded. If there is no room for an item, nothing has changed.
     pub(crate) fn absorb(&self, buddy: &Self) -> bool {

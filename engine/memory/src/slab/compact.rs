@@ -21,7 +21,7 @@ struct Cells {
     used: usize,
 }
 
-/// The cells of all size classes.
+/// The numbers of total and of used cells for each size class.
 #[derive(Debug)]
 pub(crate) struct Census([Cells; CLASSES]);
 
@@ -38,8 +38,8 @@ fn cells_of(page: &Page) -> usize {
 }
 
 impl Slab {
-    /// Adds the cells of `count` pages, from number `first` on, to `census`. Returns the next number, or `None`
-    /// after the last page.
+    /// Adds the cells of `count` pages, starting at page `first`, to `census`. Returns the next page number, or
+    /// `None` after the last page.
     pub(crate) fn count_cells(
         &self,
         first: usize,
@@ -58,8 +58,8 @@ impl Slab {
         (end < self.pages.len()).then_some(end)
     }
 
-    /// Chooses pages to be emptied, among `count` pages from number `first` on. The other pages of the class
-    /// must have room for their records. Returns the next number, or `None` after the last page.
+    /// Checks `count` pages, starting at page `first`, and chooses those to be emptied. Their records must fit into
+    /// the other pages of their size class. Returns the next page number, or `None` after the last page.
     pub(crate) fn choose_pages(
         &mut self,
         first: usize,
@@ -130,7 +130,7 @@ impl Slab {
 
     /// Chooses chunks to be emptied. Returns whether there are any.
     pub(crate) fn choose_chunks(&mut self) -> bool {
-        // Do not use `any`, which stops at the first pool that returns true: all pools must choose.
+        // Every pool must choose its chunks, so do not use `any`, which stops at the first true.
         let chosen = self.pools.iter_mut().map(|pool| pool.choose_chunks());
         chosen.fold(false, |any, has_some| any | has_some)
     }

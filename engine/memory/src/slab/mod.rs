@@ -31,7 +31,7 @@ use crate::pages::{ChunkKind, PageSource};
 pub struct EntryId(u64);
 
 impl EntryId {
-    /// How many bits are significant.
+    /// The number of bits in a record id.
     pub const BITS: u32 = 38;
 
     /// The id as a number, less than 2^38 and never 0.
@@ -73,7 +73,7 @@ const LARGE_ALIGN: usize = 8;
 const NO_CELL: u16 = u16::MAX;
 const NO_PAGE: u32 = 0;
 const TIERS: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
-/// A class moves on from pages of size `TIERS[i]` to larger ones once its pages total `TIER_ENDS[i]` bytes.
+/// A size class uses pages of size `TIERS[i]` until its pages total `TIER_ENDS[i]` bytes; then it uses larger pages.
 const TIER_ENDS: [usize; 2] = [16 << 10, 128 << 10];
 
 /// The size class for records of `bytes` bytes.
@@ -153,7 +153,7 @@ pub(crate) struct Slab {
     live_bytes: usize,
     large: usize,
     large_bytes: usize,
-    /// The present time in unix milliseconds, which the owner of the store sets.
+    /// The current time in unix milliseconds. The owner of the store keeps it up to date.
     pub(crate) clock: Rc<Cell<u64>>,
 }
 
@@ -183,7 +183,7 @@ impl Slab {
         self.live_bytes
     }
 
-    /// Number and bytes of the records with their own heap blocks.
+    /// The number of records that are too large for a page, and the total size of their heap blocks.
     pub(crate) fn large(&self) -> (usize, usize) {
         (self.large, self.large_bytes)
     }
@@ -225,7 +225,7 @@ impl Slab {
         }
     }
 
-    /// The memory that `id` costs, in bytes: its block, or its share of its page.
+    /// The memory that the record `id` takes, in bytes: its heap block, or its share of its page.
     pub(crate) fn footprint(&self, id: EntryId) -> usize {
         let page = &self.pages[id.page()];
         match page.class {
@@ -332,7 +332,7 @@ impl Slab {
         }
     }
 
-    /// The first page of the list to which `page` belongs.
+    /// The head of the list to which `page` belongs.
     fn first_of(&mut self, page: Page) -> &mut u32 {
         let class = &mut self.classes[usize::from(page.class)];
         match page.is_leaving {
@@ -368,7 +368,7 @@ impl Slab {
         }
     }
 
-    /// Gives a class a page with free cells: takes back a page that a compaction is emptying, or allocates a new
+    /// Provides a page with free cells for `class`: reuses a page that a compaction is emptying, or allocates a new
     /// one.
     #[cold]
     fn open_page(&mut self, class: usize) {

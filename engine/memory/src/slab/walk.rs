@@ -1,10 +1,10 @@
-//! Iterates over all records of a slab in the order of their memory.
+//! Iterates over all records of a slab in memory order.
 //!
-//! The pages come by number, and the cells of a page by address. To find out which cells are free, the
-//! iteration first copies the free list of a page into a bitmap. Large records come last. The order does not
-//! depend on addresses.
-//! Cost: memory is read forwards and prefetched, so that no record waits for memory. A page with free cells
-//! costs one more pass over these.
+//! Pages are visited by number, and the cells of a page by address. To find out which cells are free, the iteration
+//! first copies the free list of a page into a bitmap. Large records come last. The order does not depend on the
+//! addresses of the pages.
+//! Cost: memory is read forwards and prefetched, so that there are few cache misses. A page with free cells costs
+//! one more pass over its free list.
 
 use std::ptr::NonNull;
 
@@ -17,7 +17,7 @@ use crate::prefetch::line;
 const AHEAD: usize = 512;
 const WORDS: usize = TIERS[2] / UNIT / 64;
 
-/// A bitmap of the free cells of a page: one bit for each unit, set if a free cell begins there.
+/// A bitmap of the free cells of a page: one bit for every four bytes, set if a free cell begins there.
 #[derive(Debug)]
 struct Freed {
     bits: [u64; WORDS],
@@ -88,7 +88,7 @@ impl Slab {
         );
     }
 
-    /// Calls `visit` with the id and address of every record, until it fails.
+    /// Calls `visit` with the id and address of every record. Stops at the first error.
     pub(crate) fn each<E>(
         &self,
         visit: &mut impl FnMut(EntryId, NonNull<u8>) -> Result<(), E>,
@@ -145,13 +145,13 @@ impl Slab {
         self.numbers(is_small)
     }
 
-    /// The numbers of the large records.
+    /// The page numbers of the large records, each of which has a heap block of its own.
     fn large_pages(&self) -> impl Iterator<Item = u32> {
         self.numbers(|page: &Page| page.live > 0 && page.class == LARGE)
     }
 
     fn numbers(&self, is_one: impl Fn(&Page) -> bool) -> impl Iterator<Item = u32> {
-        // No page has the number 0; its entry in the table is a copy of another one.
+        // Skip entry 0 of the page table: it is only a placeholder.
         let pages = self.pages.iter().enumerate().skip(1);
         pages
             .filter(move |(_, page)| is_one(page))

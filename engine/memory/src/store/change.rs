@@ -38,14 +38,14 @@ impl<'a, T> VacantEntry<'a, T> {
         }
     }
 
-    /// Sets the access clock and the mark that the new entry begins with.
+    /// Sets the initial access clock and eviction mark of the new entry.
     #[inline]
     #[must_use]
     pub fn with_access(self, access: AccessBits) -> Self {
         Self { access, ..self }
     }
 
-    /// Inserts the key with the low four bits of `tag`.
+    /// Inserts the key. Only the low four bits of `tag` are stored.
     #[inline]
     pub fn insert(self, tag: u8, body: NewBody<'_, T>, deadline: Option<u64>) -> EntryMut<'a, T> {
         let (segment, place) = self.store.insert(self.probe, self.key, tag, body, deadline);
@@ -81,7 +81,7 @@ impl<T> EntryMut<'_, T> {
         unsafe { RecordMut::new(self.at) }
     }
 
-    /// Sets the low four bits of `tag`.
+    /// Sets the record's tag. Only the low four bits of `tag` are stored.
     #[inline]
     pub fn set_tag(&mut self, tag: u8) {
         self.count_tag(tag);
@@ -94,7 +94,7 @@ impl<T> EntryMut<'_, T> {
         drop(self.replace(tag, body));
     }
 
-    /// Replaces tag and body; the deadline stays. Returns the object it held, if any.
+    /// Replaces tag and body, and keeps the deadline. Returns the old body if it was an object.
     #[inline]
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
         self.count_tag(tag);
@@ -157,8 +157,8 @@ impl<T> EntryMut<'_, T> {
     }
 
     /// Notes that the earliest deadline inside the value is `at`, so that [`Store::due_inside`] finds the entry.
-    /// Call it when the entry gets a tag from [`INNER_TAGS`](crate::INNER_TAGS) on, and when its earliest deadline
-    /// moves earlier.
+    /// Call it when the entry gets a tag of [`INNER_TAGS`](crate::INNER_TAGS) or higher, and when its earliest
+    /// deadline moves earlier.
     pub fn note_inner_deadline(&mut self, at: u64, earliest: Earliest<T>) {
         debug_assert_eq!(
             earliest(self.as_ref()),
@@ -174,7 +174,7 @@ impl<T> EntryMut<'_, T> {
             .note_earliest(&mut store.table, locator, at, earliest);
     }
 
-    /// The bytes in place, if the body is bytes.
+    /// The body, for changing it in place; `None` if the body is not bytes.
     #[inline]
     pub fn bytes_mut(&mut self) -> Option<&mut [u8]> {
         let plan = self.record().plan();

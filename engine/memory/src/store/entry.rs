@@ -1,4 +1,4 @@
-//! The handle for changing one entry of a store, and its methods for reading. `change` has those for writing.
+//! The handle for changing one entry of a store. Its reading methods are here; its writing methods are in `change`.
 
 use std::fmt;
 use std::ptr::NonNull;
@@ -19,9 +19,11 @@ pub struct EntryMut<'a, T> {
 }
 
 impl<'a, T> EntryMut<'a, T> {
+    ///
+    ///
     /// # Safety
     ///
-    /// The store's directory names `segment`, and there is an item at `place`.
+    /// `segment` is in the store's directory, and there is an item at `place`.
     #[inline]
     pub(super) unsafe fn new(
         store: &'a mut Store<T>,
@@ -53,7 +55,7 @@ impl<'a, T> EntryMut<'a, T> {
         unsafe { Record::new(self.at) }
     }
 
-    /// The entry for reading.
+    /// A read-only handle for this entry.
     #[inline]
     pub fn as_ref(&self) -> EntryRef<'_, T> {
         self.store.table.entry_ref(self.segment(), self.place)
@@ -71,7 +73,7 @@ impl<'a, T> EntryMut<'a, T> {
         self.record().tag()
     }
 
-    /// The body.
+    /// The value of the entry: an integer, bytes or an object.
     #[inline]
     pub fn body(&self) -> Body<'_, T> {
         // SAFETY: a Store<T> has objects of T only; changing one takes `&mut self`.
@@ -102,7 +104,7 @@ impl<'a, T> EntryMut<'a, T> {
         self.id
     }
 
-    /// Bytes of the record: the size of its size class or of its own block.
+    /// Bytes allocated for the record: its size class, or its own block if it is too large for a slab.
     pub fn record_bytes(&self) -> usize {
         self.store.table.slab().capacity(self.id)
     }

@@ -14,7 +14,7 @@ pub enum Due<T> {
     Removed(Option<Box<T>>),
     /// No entry has expired.
     Nothing,
-    /// The steps are used up.
+    /// The work budget `steps` ran out before an expired entry was found.
     OutOfSteps,
 }
 
@@ -32,12 +32,11 @@ pub enum Draw<T> {
 /// The result of [`Store::due_inside`].
 #[derive(Debug)]
 pub enum DueInside<'a, T> {
-    /// Something inside this entry's value has expired. The caller removes the expired part, and notes the value's
-    /// next deadline.
+    /// An element of this entry's value has expired. The caller removes it, and reports the value's next deadline.
     Found(EntryMut<'a, T>),
     /// Nothing has expired in any entry.
     Nothing,
-    /// The steps are used up.
+    /// The work budget `steps` ran out before an expired element was found.
     OutOfSteps,
 }
 
@@ -53,10 +52,10 @@ impl<T> Store<T> {
         self.deadlines.memory() + self.inner_deadlines.memory()
     }
 
-    /// Removes one entry whose deadline is `now_ms` or earlier, after calling `seen` with it. The order is
-    /// about that of the deadlines.
+    /// Removes one entry whose deadline is `now_ms` or earlier, after calling `seen` with it. Entries are removed
+    /// roughly in the order of their deadlines.
     ///
-    /// Checking an item uses up 16 of `steps`, and moving one in the queue uses up one.
+    /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.
     pub fn remove_due(
         &mut self,
         now_ms: u64,
@@ -90,7 +89,7 @@ impl<T> Store<T> {
         self.deadlines.nearest_entry(&mut self.table, steps)
     }
 
-    /// About how many entries have expired at `now_ms`. Outdated items may be counted as well.
+    /// An estimate of how many entries have expired at `now_ms`. It may include outdated items of the queue.
     pub fn due_len(&self, now_ms: u64) -> usize {
         self.deadlines.due_len(now_ms)
     }
@@ -106,21 +105,21 @@ impl<T> Store<T> {
         self.deadlines.estimate_earliest(&self.table)
     }
 
-    /// A random entry with a deadline, nearly uniformly distributed. `None` if there is none. In rare cases
-    /// it is also `None` because all tried items are outdated.
+    /// A random entry with a deadline, nearly uniformly distributed. `None` if there is none, and in rare cases when
+    /// every attempt hits an outdated item of the queue.
     pub fn sample_with_deadline(&self, random: u64) -> Option<EntryRef<'_, T>> {
         self.deadlines.sample(&self.table, random)
     }
 
-    /// The number of entries that have deadlines inside, according to their tags.
+    /// The number of entries whose tag says that elements of their value have deadlines.
     #[must_use]
     pub const fn with_deadlines_inside(&self) -> usize {
         self.inner_deadlines.entries()
     }
 
-    /// The next entry in which something has expired at `now_ms`, roughly in the order of the deadlines.
+    /// The next entry with an element that has expired at `now_ms`, roughly in the order of the deadlines.
     ///
-    /// Looking at an entry uses up 16 of `steps`, and moving an item in the queue uses up one.
+    /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.
     pub fn due_inside(
         &mut self,
         now_ms: u64,
@@ -148,15 +147,15 @@ impl<T> Store<T> {
         self.inner_deadlines.lower_bound()
     }
 
-    /// Whether any entry has a deadline inside its value. Cost: checks queue items until one is not outdated; all of
-    /// them if no entry has such a deadline any more.
+    /// Whether any entry has a deadline inside its value. Cost: scans the queue up to the first item that is not
+    /// outdated, so the whole queue if the answer is false.
     #[must_use]
     pub fn has_deadlines_inside(&self, earliest: Earliest<T>) -> bool {
         self.inner_deadlines.has_any(&self.table, earliest)
     }
 
-    /// Asserts that each entry with a deadline inside has an item that comes early enough. Cost: a pass over
-    /// all entries.
+    /// Asserts that each entry with a deadline inside its value is queued for that time or earlier. Cost: a pass
+    /// over all entries.
     ///
     /// # Panics
     /// When the invariant is broken.
@@ -164,10 +163,10 @@ impl<T> Store<T> {
         self.inner_deadlines.check(&self.table, earliest);
     }
 
-    /// Keeps an index of the entries by group from now on. The store must be empty.
+    /// Enables the index of entries by group. The store must be empty.
     ///
-    /// `group_of`: the group of a key, below [`GROUPS`](crate::GROUPS). The hash of each key must name the same group; see
-    /// [`hash_with_group`](crate::hash_with_group).
+    /// `group_of` returns the group of a key, below [`GROUPS`](crate::GROUPS). The hash of each key must contain the
+    /// same group; see [`hash_with_group`](crate::hash_with_group).
     pub fn index_groups(&mut self, group_of: fn(&[u8]) -> u16) {
         debug_assert!(self.is_empty(), "the index would not have these entries");
         self.groups = Some(Groups::new(group_of));
@@ -183,11 +182,11 @@ impl<T> Store<T> {
         self.groups.as_ref().map_or(0, Groups::memory)
     }
 
-    /// Calls `visit` for up to about `most` entries of a group, and returns the cursor for the next call; 0 at the end.
-    /// A call visits 128 entries at most, and can visit none before the end.
+    /// Calls `visit` for up to about `most` entries of a group, and returns the cursor for the next call; 0 at the
+    /// end. A call visits at most 128 entries, and may visit none although the scan is not finished.
     ///
-    /// `cursor`: 0 to start, then the result of the last call. Any other number is harmless. Every entry that is in the
-    /// store from the first call to the last is visited exactly once.
+    /// `cursor`: 0 to start, then the result of the last call. Any other number is harmless. Every entry that is in
+    /// the store from the first call to the last is visited exactly once.
     pub fn scan_group(
         &self,
         group: u16,

@@ -141,8 +141,8 @@ impl<T> Store<T> {
         position
     }
 
-    /// Lets a running capture take the record at `place` before it changes. Not needed if a lookup by key has found
-    /// the record.
+    /// Passes the record at `place` to a running capture before the record changes. A lookup by key does this
+    /// itself.
     #[inline]
     fn before_change_at(&self, segment: &Segment, place: Place) {
         if self.is_capturing() {
@@ -151,11 +151,12 @@ impl<T> Store<T> {
         }
     }
 
-    /// Removes the entry at `place`, and returns its object. A running capture must have seen the entry.
+    /// Removes the entry at `place`, and returns its object. If a capture is running, it must already have the
+    /// entry.
     ///
     /// # Safety
     ///
-    /// The directory names `segment`, and there is an item at `place`. The segment may be freed by this call.
+    /// `segment` is in the directory, and there is an item at `place`. The segment may be freed by this call.
     #[inline]
     unsafe fn remove_at(&mut self, segment: NonNull<Segment>, place: Place) -> Option<Box<T>> {
         // SAFETY: by the caller's promise; the reference is not used after the slot is removed.
@@ -211,8 +212,8 @@ impl<T> Store<T> {
         self.table.set_marks(wanted, newcomers);
     }
 
-    /// Adds or removes the marks of further segments, up to about `steps` entries. Calls `visit` for their
-    /// entries, so that over all calls it sees every entry that existed from the first call on. Returns
+    /// Continues to add or remove eviction marks, segment by segment, for about `steps` entries, and calls `visit`
+    /// for these entries. Over all calls, it visits every entry that has existed since the first call. Returns
     /// whether all segments are done.
     pub fn update_marks(
         &mut self,
@@ -239,8 +240,8 @@ impl<T> Store<T> {
         self.captures.is_running()
     }
 
-    /// Whether the running capture is in the middle of a long record. Until it ends, the same receiver must not get
-    /// a part of another record.
+    /// Whether the running capture has passed only part of a long record. Until that record is complete, its
+    /// receiver must not get a part of another record.
     pub fn is_capturing_record(&self) -> bool {
         self.captures.has_begun_record()
     }
@@ -256,8 +257,8 @@ impl<T> Store<T> {
         self.captures.show_some(&self.table, goes_on);
     }
 
-    /// Continues the pass of compaction, or begins one, for about `steps` steps, and subtracts those that it took. Returns
-    /// the number of records that it moved. Call it until [`Table::is_compacting`] is false.
+    /// Continues or begins a compaction pass, does about `steps` steps of work, and subtracts them from `steps`.
+    /// Returns the number of moved records. Call it until [`Table::is_compacting`] is false.
     pub fn compact(&mut self, steps: &mut u32) -> usize {
         self.table.compact(steps)
     }
@@ -291,8 +292,8 @@ impl<T> Store<T> {
         unsafe { old.table.discard_in_memory_order(visit) }
     }
 
-    /// Frees up to `budget` records, and subtracts their number from `budget`. Gives their objects to
-    /// `discard`. Once all records with objects or own blocks are freed, the rest is freed at once.
+    /// Frees up to `budget` records, and subtracts their number from `budget`. Gives their objects to `discard`.
+    /// When no record with an object or its own heap block is left, frees all the rest at once.
     ///
     /// This frees a large store in slices: call it until the store is empty.
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {

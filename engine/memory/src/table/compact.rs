@@ -13,39 +13,39 @@ use crate::slab::{Census, Slab};
 
 /// The number of pages that one slice examines.
 const PAGES_PER_SLICE: usize = 512;
-/// The steps for that.
+/// The cost of examining `PAGES_PER_SLICE` pages, in steps of the work budget.
 const PAGES_STEPS: u32 = 512;
-/// The steps for looking at all records of a segment.
+/// The cost of checking all records of a segment, in steps of the work budget.
 const SEGMENT_STEPS: u32 = 256;
-/// The steps for moving one record, which is rarely in the processor's cache.
+/// The cost of moving one record, in steps of the work budget. The record is rarely in the processor's cache.
 const RECORD_STEPS: u32 = 32;
-/// Bytes that are copied in one step.
+/// Copying this many bytes costs one step of the work budget.
 const BYTES_PER_STEP: usize = 32;
 /// Bytes of pages that one slice moves.
 const MOVED_BYTES_PER_SLICE: usize = 64 << 10;
 
-/// The steps for copying `bytes` bytes.
+/// The cost of copying `bytes` bytes, in steps of the work budget.
 fn copy_steps(bytes: usize) -> u32 {
     u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX)
 }
 
-/// How far a pass has come.
+/// The phase of a compaction pass, with the position at which it continues.
 #[derive(Debug)]
 enum Stage {
-    /// Counts cells, from this page on.
+    /// Counts the cells of each size class, continuing at this page number.
     Counting(usize, Box<Census>),
-    /// Chooses the pages to be emptied, from this page on.
+    /// Chooses the pages to be emptied, continuing at this page number.
     Choosing(usize, Box<Census>),
-    /// Moves the records of the chosen pages; the table is walked from this prefix on.
+    /// Moves the records out of the chosen pages, continuing at the segment with this hash prefix.
     MovingRecords(u32),
-    /// Moves the pages of the chosen chunks, from this page on.
+    /// Moves the pages out of the chosen chunks, continuing at this page number.
     MovingPages(usize),
 }
 
 /// The compaction of one table.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
-    /// `None` between two passes.
+    /// The phase of the running compaction pass; `None` if no pass is running.
     stage: Option<Stage>,
 }
 
@@ -75,7 +75,7 @@ impl Compaction {
     }
 }
 
-/// Does one slice; returns how to continue, or `None` at the end of the pass.
+/// Does one slice of the compaction pass. Returns the next stage, or `None` at the end of the pass.
 fn compact_slice(
     directory: &Directory,
     slab: &mut Slab,
@@ -128,8 +128,8 @@ fn begin_moving_pages(slab: &mut Slab) -> Option<Stage> {
     slab.choose_chunks().then_some(Stage::MovingPages(1))
 }
 
-/// Moves the records of one segment that are in chosen pages. Returns their number and their bytes, and the
-/// prefix of the next segment.
+/// Moves the records of one segment out of the pages that are being emptied. Returns the number of moved records,
+/// their size in bytes, and the prefix of the next segment.
 fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, usize, Option<u32>) {
     let Some((segment, end)) = directory.at(prefix) else {
         return (0, 0, None);

@@ -25,7 +25,7 @@ pub enum Among {
 }
 
 impl<T> Table<T> {
-    /// The entry with this locator. If there are two, this always returns the same one.
+    /// The entry with this locator. If several keys share the locator, the same entry is returned each time.
     pub fn find_at(&self, locator: Locator, among: Among) -> Option<EntryRef<'_, T>> {
         let (segment, place) = self.place_at(locator, among)?;
         Some(self.entry_ref(segment, place))
@@ -40,7 +40,7 @@ impl<T> Table<T> {
         Some((segment, place))
     }
 
-    /// Calls `visit` with the place of every entry at `locator`.
+    /// Calls `visit` with the position of every entry that has this locator.
     pub(crate) fn each_located<'a>(
         &'a self,
         locator: Locator,
@@ -66,7 +66,7 @@ impl<T> Table<T> {
         each_in_segment(segment, locator, |place| visit(self, segment, place));
     }
 
-    /// Calls `visit` with the place of every entry.
+    /// Calls `visit` with the position of every entry.
     pub(crate) fn each_place(&self, mut visit: impl FnMut(&Segment, Place)) {
         for (_, segment) in self.directory.all_segments() {
             segment.each(|place| visit(segment, place));
@@ -87,7 +87,8 @@ impl<T> Table<T> {
         }
     }
 
-    /// Second step, some time after the first: loads the record, whose address is in the bucket.
+    /// Second step of prefetching a key, a while after `prefetch_bucket`: loads the record that the bucket points
+    /// to.
     #[inline]
     pub fn prefetch_record(&self, hash: u64) {
         let probe = Probe::new(hash);

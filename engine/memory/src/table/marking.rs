@@ -15,7 +15,7 @@ use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
 use crate::segment::{Marks, MarksRef};
 
-/// When the queue of new entries is empty, it keeps its memory up to this capacity.
+/// An empty queue of new entries keeps its allocation if its capacity is at most this.
 const NEWCOMERS_KEPT: usize = 1024;
 
 /// The access clock and the mark of an entry.
@@ -23,15 +23,15 @@ const NEWCOMERS_KEPT: usize = 1024;
 pub struct AccessBits {
     /// The access clock.
     pub clock: u16,
-    /// The mark, if there are marks.
+    /// The eviction mark, if the table stores marks.
     pub mark: u16,
 }
 
-/// The marks of one store.
+/// The eviction marks of one store: sixteen bits for each entry.
 pub(super) struct Marking {
     cells: CellPool,
     is_on: bool,
-    /// All segments before this prefix have marks if `is_on` is set, and have none otherwise.
+    /// The progress of adding or removing marks: segments before this prefix have marks exactly if `is_on` is set.
     done: u32,
     tells: Newcomers,
     newcomers: VecDeque<Locator>,
@@ -84,7 +84,7 @@ impl Marking {
         self.newcomers = VecDeque::new();
     }
 
-    /// Asserts that the segment from `prefix` on has marks if it must have them.
+    /// Asserts that the segment at `prefix`, if it has been updated already, has marks exactly if marks are on.
     pub(super) fn check_segment(&self, prefix: u32, has_marks: bool) {
         assert!(
             prefix >= self.done || has_marks == self.is_on,
@@ -119,7 +119,7 @@ pub enum Newcomers {
 }
 
 impl<T> Table<T> {
-    /// Whether the entries have marks, or will get them.
+    /// Whether eviction marks are enabled. Some segments may not have got theirs yet.
     #[inline]
     pub(crate) fn has_marks(&self) -> bool {
         self.marking.is_on
@@ -178,8 +178,8 @@ impl<T> Table<T> {
         true
     }
 
-    /// Applies `aged` to the access clocks of some segments, from `prefix` on. Returns the prefix for the
-    /// next call; 0 is both the start and the end. Each segment uses up one of `steps`.
+    /// Replaces each access clock by `aged(clock)`, segment by segment, starting at `prefix`. Returns the prefix for
+    /// the next call; 0 is both the start and the end. Each segment uses up one of `steps`.
     pub fn age(&self, prefix: u32, steps: &mut u32, aged: &dyn Fn(u16) -> u16) -> u32 {
         let mut prefix = prefix % PREFIX_END;
         while *steps > 0

@@ -10,10 +10,11 @@ use crate::entry_ref::EntryRef;
 use crate::record::Record;
 
 impl<T> Table<T> {
-    /// Calls `visit` exactly once for every entry, until it fails. The order depends on earlier writes. The
-    /// access clock of these entries is 0, and setting it has no effect.
+    /// Calls `visit` exactly once for every entry, and stops at the first error. The order depends on earlier
+    /// writes. The access clock of these entries reads as 0, and setting it has no effect.
     ///
     /// # Errors
+    ///
     /// The first error of `visit`.
     pub fn each_in_memory_order<E>(
         &self,

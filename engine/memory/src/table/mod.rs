@@ -31,7 +31,7 @@ pub use locate::Among;
 use marking::Marking;
 pub use marking::{AccessBits, Newcomers};
 
-/// Two neighbouring segments merge when they have no more items than this together: a quarter of a segment.
+/// Two neighbouring segments merge when together they have at most this many items: a quarter of a segment.
 const MERGE_COUNT: usize = SLOTS / 4;
 /// A shrinking segment tries to merge each time this many items were removed.
 const MERGE_LOOK: usize = 8;
@@ -172,7 +172,7 @@ impl<T> Table<T> {
         self.slab.chunk_bytes() + self.cells.chunk_bytes() + self.marking.chunk_bytes()
     }
 
-    /// Number of records that have an object.
+    /// The number of records whose value is a boxed object.
     pub fn objects(&self) -> usize {
         self.objects
     }
@@ -191,7 +191,7 @@ impl<T> Table<T> {
         Some(self.entry_ref(segment, place))
     }
 
-    /// The segment and the place of `key`.
+    /// Finds `key`, and returns its segment and its position there.
     #[inline]
     pub(crate) fn search(&self, probe: Probe, key: &[u8]) -> Option<Position> {
         let pointer = self.directory.pointer(probe)?;
@@ -337,12 +337,12 @@ impl<T> Table<T> {
         self.largest_step = self.largest_step.max(2);
     }
 
-    /// Removes the slot at `place`, whose record was freed already. Merges the segment with its neighbour if
-    /// both have few items, after calling `before_merge` with each of the two.
+    /// Removes the slot at `place`, whose record was freed already. Merges the segment with its neighbour if both
+    /// have few items, after calling `before_merge` with each of the two.
     ///
     /// # Safety
     ///
-    /// The directory names `segment`, and there is an item at `place`. The segment may be freed by this call.
+    /// `segment` is in the directory, and there is an item at `place`. The segment may be freed by this call.
     pub(crate) unsafe fn remove_slot(
         &mut self,
         segment: NonNull<Segment>,
@@ -443,8 +443,9 @@ impl<T> Table<T> {
         }
     }
 
-    /// Frees up to `budget` records, subtracts their number from `budget`, and calls `freed` for each one. Returns true
-    /// when no record with an object or its own block is left: then the rest is freed at once, without `freed`.
+    /// Frees up to `budget` records, subtracts their number from `budget`, and calls `freed` for each one. When no
+    /// record with an object or its own heap block is left, frees the rest without calling `freed`, and returns
+    /// true.
     pub(crate) fn drain(&mut self, budget: &mut u32, mut freed: impl FnMut(Freed<T>)) -> bool {
         while let Some((segment, end)) = self.directory.at(self.drained)
             && self.objects + self.slab.large().0 > 0
@@ -483,7 +484,7 @@ impl<T> Table<T> {
             .advance(&self.directory, &mut self.slab, steps)
     }
 
-    /// Frees all memory at once. Records with objects or own blocks must have been freed before.
+    /// Frees all memory at once. Records with an object or their own heap block must have been freed before.
     fn reset(&mut self) {
         debug_assert!(
             self.objects == 0 && self.slab.large().0 == 0,

@@ -17,12 +17,12 @@ const DEPTH_SHIFT: u32 = 6;
 const PREFIX_SHIFT: u32 = 11;
 /// The largest number of items with the same home bucket: they fill it, the next bucket and the stash.
 const HOME_ITEMS_MAX: usize = BUCKET_SLOTS * (2 + BUCKETS - HOME_BUCKETS);
-/// How many random slots `sample` tries before it takes the next used one.
+/// How many random slots `sample` tries. If all are empty, it searches forwards for a used slot.
 const DRAWS: u64 = 64;
 
 impl<T> Table<T> {
-    /// Calls `visit` exactly once for every entry, with its access clock, until it fails. Where the clock does not
-    /// matter, [`Self::each_in_memory_order`] is several times as fast.
+    /// Calls `visit` exactly once for every entry, and stops at the first error. If the caller does not need the
+    /// access clocks, [`Self::each_in_memory_order`] is several times as fast.
     ///
     /// # Errors
     /// The first error of `visit`.
@@ -59,9 +59,9 @@ impl<T> Table<T> {
         let Some((segment, _)) = self.directory.at(start) else {
             return 0;
         };
-        // The range must be in one segment and start at a multiple of its size. If the segment was split
-        // since the last call, the range becomes the first half, and the second half starts at bucket 0
-        // again.
+        // The cursor's range of prefixes must lie in one segment and start at a multiple of its size. If the segment
+        // was split since the last call, the scan continues in the first half, and later scans the second half from
+        // bucket 0.
         let aligned = PREFIX_BITS - start.trailing_zeros().min(PREFIX_BITS);
         let depth = depth.min(PREFIX_BITS).max(segment.depth()).max(aligned);
         let end = start + (1 << (PREFIX_BITS - depth));
@@ -86,10 +86,10 @@ impl<T> Table<T> {
         u64::from(end % PREFIX_END) << PREFIX_SHIFT
     }
 
-    /// A random entry, nearly uniformly distributed; `None` only if the store is empty. The same
-    /// `random` gives the same entry of the same store.
+    /// A random entry, nearly uniformly distributed; `None` only if the store is empty. The same `random` gives the
+    /// same entry of the same store.
     ///
-    /// Chooses a segment with a probability by its share of the keys, then random slots until one is used.
+    /// Chooses a segment, weighted by its share of the keys, then tries random slots until it hits a used one.
     pub fn sample(&self, random: u64) -> Option<EntryRef<'_, T>> {
         let segment = self.draw_segment(random)?;
         let mut position = 0;
@@ -130,7 +130,7 @@ impl<T> Table<T> {
         }
     }
 
-    /// Second step, some time after the first: loads the marks.
+    /// Second step of prefetching for `sample_run`, a while after `prefetch_run`: loads the eviction marks.
     pub fn prefetch_run_marks(&self, random: u64) {
         if let Some((segment, _)) = self.directory.at(Probe::new(random).prefix())
             && let Some(marks) = segment.marks()
@@ -166,13 +166,13 @@ impl<T> Table<T> {
     }
 }
 
-/// A random position in a segment, taken from number `draw` of the pseudo-random sequence with the seed `random`.
+/// A random position in a segment, from the `draw`th pseudo-random number for the seed `random`.
 fn drawn_position(random: u64, draw: u64) -> usize {
     let bits = mix(!random, draw);
     index(((bits >> 32) * SLOTS as u64) >> 32)
 }
 
-/// All places of a segment, from `position` to the end, then from the start.
+/// All slot positions of a segment, starting at `position` and wrapping around.
 fn places_from(position: usize) -> impl Iterator<Item = Place> {
     (position..SLOTS).chain(0..position).map(Place::at)
 }

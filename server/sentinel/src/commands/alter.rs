@@ -17,7 +17,7 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
                               the deny-scripts-reconfig configuration directive in your Sentinel \
                               configuration";
 
-/// The option of SENTINEL CONFIG that the process handles, and not the sentinel.
+/// The option of SENTINEL CONFIG for the log level. The host process stores it, unlike the other options.
 const LOGLEVEL: &str = "loglevel";
 
 fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {
@@ -50,8 +50,8 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Err(error("Duplicate master name."));
     }
     let primary = PrimaryConfig {
-        // SENTINEL REMOVE forgets the votes about a primary. So if the primary is added again, assume a vote in the
-        // current epoch: this sentinel must not vote twice in one epoch.
+        // Assume a vote in the current epoch: SENTINEL REMOVE may have erased one for this primary, and a sentinel
+        // must not vote twice in one epoch.
         leader_epoch: watcher.world.epoch(),
         ..PrimaryConfig::new(name, address, settings)
     };
@@ -115,7 +115,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Changes all options, or none.
+/// SENTINEL SET: changes all given options, or none if one is refused.
 pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let group = named(watcher, call)?.group();
     let (id, mut settings) = (group.id(), group.settings().clone());

@@ -78,8 +78,8 @@ fn down_times(down: Option<Micros>, agreed: Option<Micros>, world: &World) -> Fi
         .collect()
 }
 
-/// Describes a primary. During a failover this is the promoted replica, as soon as there is one: some client
-/// libraries read the address and the down flags from this reply.
+/// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some
+/// client libraries read the address and the down flags from this reply.
 pub(super) fn primary(watch: &Watch, world: &World) -> Fields {
     let (group, election, failover) = (watch.group(), watch.election(), watch.running_failover());
     let server = watch.current_primary();
@@ -186,7 +186,7 @@ fn is_disconnected(node: &Node, world: &World) -> bool {
     node.is_login_refused || !node.is_connected(world)
 }
 
-/// Describes another sentinel, which watches `shared` of this sentinel's primaries.
+/// Describes another sentinel. `shared` is the number of primaries that both sentinels watch.
 pub(super) fn peer(
     watch: &Watch,
     peer: &Peer,

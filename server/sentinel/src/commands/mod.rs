@@ -1,4 +1,4 @@
-//! The commands that a sentinel serves. Most are those of a server; the handlers here are the sentinel's own.
+//! The commands that a sentinel serves. Most use the handlers of an ordinary server; this module has the others.
 
 mod alter;
 mod describe;
@@ -24,7 +24,7 @@ struct Call<'a> {
     reply: Reply<'a>,
 }
 
-/// Borrows the watcher from the engine's host. The host cannot be used until the borrow ends.
+/// Borrows the sentinel's `Watcher` from the engine's host. The host cannot be used until the borrow ends.
 fn watcher_of(host: &dyn Host) -> RefMut<'_, Watcher> {
     let watcher = host
         .sentinel()
@@ -57,7 +57,7 @@ fn text(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-/// The watch of the primary that a subcommand of SENTINEL names first.
+/// Looks up the watched primary whose name is the first argument of a SENTINEL subcommand.
 fn named<'w>(watcher: &'w Watcher, call: &Call<'_>) -> Result<&'w Watch, CmdError> {
     let found = watcher.by_name(call.args.get(2));
     found.ok_or(CmdError::fixed("ERR No such master with that name"))

@@ -81,7 +81,7 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Err(CmdError::NotInteger);
     };
     let address = Address::read(call.args.get(2), call.args.get(3)).ok();
-    // A new hostname is not resolved yet, so nothing is found. The other sentinel will ask again.
+    // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
     let found = address.and_then(|address| watcher.by_address(&address));
     let found = found.map(|watch| (watch.group().id(), watch.group().primary().is_up()));
     let is_down = matches!(found, Some((_, false))) && !watcher.world.tilt.is_on();

@@ -72,7 +72,7 @@ pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Receives the hello of another sentinel.
+/// Handles PUBLISH, with which another sentinel sends its hello message to this one.
 pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if call.args.get(1) != HELLO_CHANNEL {
         return Err(error(

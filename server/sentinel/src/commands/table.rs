@@ -1,4 +1,4 @@
-//! The command table of a sentinel: rows of servers, some with another handler, and SENTINEL.
+//! The command table of a sentinel: SENTINEL, and some commands of an ordinary server, a few with another handler.
 
 use super::{alter, query, serve, server};
 use dovetail_acl::Catalog;
@@ -38,7 +38,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     ],
 ];
 
-/// The commands of a sentinel, as ACL rules name them.
+/// The catalog of a sentinel's commands, against which ACL rules are checked.
 #[must_use]
 pub fn catalog() -> Catalog {
     CommandTable::new(FAMILIES).catalog()
@@ -124,12 +124,12 @@ const fn position(specs: &[Spec], name: &str) -> usize {
     at
 }
 
-/// The row that a server has for a command.
+/// The entry of the command `name` in an ordinary server's table `specs`.
 const fn row(specs: &[Spec], name: &str) -> Spec {
     specs[position(specs, name)]
 }
 
-/// The same with another handler.
+/// The entry of the command `name` in `specs`, with `run` as its handler.
 const fn replaced(specs: &[Spec], name: &str, run: Handler) -> Spec {
     Spec {
         run,
@@ -137,7 +137,7 @@ const fn replaced(specs: &[Spec], name: &str, run: Handler) -> Spec {
     }
 }
 
-/// Runs the handler that a server has for this subcommand of ACL, and saves the users.
+/// Runs an ACL subcommand as an ordinary server does, then saves the users in the configuration file.
 fn change_users(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = ctx.commands.row(ctx.command).spec.name;
     (row(ACL.subcommands, name).run)(ctx, args)?;

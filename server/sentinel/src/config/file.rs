@@ -14,7 +14,7 @@ const RETRY_PAUSE: Micros = Micros::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
     is_unsaved: bool,
-    /// The `user` lines, once a client has changed the users that the file defines.
+    /// The `user` lines to write to the file; `None` until a client changes the ACL users.
     users: Option<Vec<Vec<u8>>>,
     /// Why the last attempt has failed, and the time of the next one.
     failure: Option<(HostError, Micros)>,
@@ -26,7 +26,7 @@ impl ConfigFile {
         self.is_unsaved = true;
     }
 
-    /// Notes that the file must define these users.
+    /// Stores the `user` lines that the next save writes to the configuration file.
     pub(crate) fn note_users(&mut self, lines: Vec<Vec<u8>>) {
         (self.users, self.is_unsaved) = (Some(lines), true);
     }

@@ -21,7 +21,7 @@ pub(crate) const ID_DIGITS: usize = 40;
 /// The options of the sentinel itself, as opposed to those of one primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// The address in hellos, if it differs from the one that other machines see.
+    /// `announce-ip`: the IP address that hello messages give for this sentinel, instead of the detected one.
     pub(crate) announce_ip: Option<String>,
     pub(crate) announce_port: Option<u16>,
     /// Whether servers may be given by hostname.
@@ -43,7 +43,7 @@ pub(crate) struct PrimaryConfig {
     pub(crate) settings: Settings,
     /// The epoch of the failover that gave the primary its address.
     pub(crate) config_epoch: u64,
-    /// The last epoch in which this sentinel has voted for a leader of this primary's failover.
+    /// The last epoch in which this sentinel voted on who leads a failover of this primary.
     pub(crate) leader_epoch: u64,
     pub(crate) replicas: Vec<Address>,
     /// Id and address of the other sentinels that watch the primary.
@@ -80,8 +80,8 @@ pub(crate) fn is_id(word: &[u8]) -> bool {
     !word.is_empty() && word.len() <= ID_DIGITS && word.iter().all(u8::is_ascii_alphanumeric)
 }
 
-/// Checks the name of a primary. It must fit into hellos, which are separated by commas, and into lines of
-/// the configuration file.
+/// Checks the name of a primary. It must not contain characters that separate the fields of hello messages or of the
+/// configuration file.
 ///
 /// # Errors
 /// When it contains a forbidden character.

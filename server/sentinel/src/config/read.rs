@@ -100,7 +100,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Raises the current epoch to the newest epoch of any vote or address, because an edited file may lack
+    /// Raises the current epoch to the highest `leader-epoch` or `config-epoch`, because an edited file may lack
     /// `current-epoch`. With an older epoch, this sentinel could not vote for itself, and the others would ignore
     /// its failovers.
     fn raise_epoch(&mut self) {
@@ -174,7 +174,7 @@ impl Config {
 }
 
 impl PrimaryConfig {
-    /// Reads a line of state that this sentinel has written before a restart.
+    /// Reads a line in which this sentinel saved its state, as opposed to a setting of the user.
     fn recall(&mut self, directive: &str, values: &[&[u8]]) -> Result<(), ErrorText> {
         let address = |host, port| Address::read(host, port).map_err(BadAddress::text);
         match (directive, values) {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Settings {
     /// The number of sentinels that must see the primary as down.
     pub(crate) quorum: u32,
-    /// The primary counts as down after being silent for this long.
+    /// `down-after-milliseconds`: the primary counts as down after this long without a valid reply.
     pub(crate) down_after: Micros,
     pub(crate) failover_timeout: Micros,
     /// How many replicas synchronize with a new primary at the same time.
@@ -196,7 +196,7 @@ impl Settings {
         rows.find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Sets an option; `words` must have as many words as the row says.
+    /// Sets the option of `row` to `words`, which must have the length `row.words`.
     pub(crate) fn set(&mut self, row: &Row, words: &[&[u8]]) -> Result<(), ErrorText> {
         debug_assert_eq!(words.len(), row.words, "the caller checks the number");
         (row.set)(self, words)
@@ -208,7 +208,7 @@ impl Settings {
         ROWS.iter().flat_map(of_row)
     }
 
-    /// The name of a command on this primary and its replicas.
+    /// The name under which this primary and its replicas know `command`, after `sentinel rename-command`.
     pub(crate) fn name_of<'a>(&'a self, command: &'a str) -> &'a str {
         let renamed = || self.renamed.get(&command.to_ascii_lowercase());
         match self.renamed.is_empty() {
@@ -232,7 +232,7 @@ impl Settings {
     }
 }
 
-/// A number of 1 or more.
+/// Parses the value of an option as a number of 1 or more.
 pub(crate) fn number(words: &[&[u8]]) -> Option<u32> {
     let number = std::str::from_utf8(words[0]).ok()?.parse().ok()?;
     (1..=i32::MAX.unsigned_abs())
@@ -255,7 +255,7 @@ fn span(words: &[&[u8]]) -> Result<Micros, ErrorText> {
     }
 }
 
-/// The path of a script; an empty one removes the script.
+/// Parses the path of a script. An empty word gives `None`, which removes the script.
 fn path(words: &[&[u8]]) -> Result<Option<String>, ErrorText> {
     let path = String::from_utf8(words[0].to_vec());
     let path = path.map_err(|_| "A script's name must be readable text.")?;

@@ -11,15 +11,15 @@ use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
 
-/// A down report of another sentinel is valid for this many ask periods.
+/// Another sentinel's report that the primary is down expires after this many times `ASK-PERIOD`.
 const DOWN_REPORT_PERIODS: u64 = 5;
 
-/// Which sentinels get a periodic request.
+/// Which of the other sentinels are sent IS-MASTER-DOWN-BY-ADDR now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
-    /// Those whose period is over.
+    /// Only the sentinels that were not asked within the last `ASK-PERIOD`.
     Due,
-    /// All of them.
+    /// All sentinels, however recently they were asked.
     Now,
 }
 
@@ -104,8 +104,8 @@ impl Election {
         }
     }
 
-    /// Stores another sentinel's reply: whether it sees the primary as down, and its vote. Returns whether the reply
-    /// counts.
+    /// Stores another sentinel's reply to IS-MASTER-DOWN-BY-ADDR: whether it sees the primary as down, and its vote.
+    /// Returns `false` if the reply is malformed or the sender is unknown.
     pub(crate) fn on_down_report(
         &mut self,
         from: PeerId,

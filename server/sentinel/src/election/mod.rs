@@ -22,7 +22,7 @@ pub(crate) struct PeerView {
     pub(crate) sdown_since: Option<Micros>,
     /// When the other sentinel last answered that the primary is down; `None` if its last answer was no.
     pub(crate) agreed_at: Option<Micros>,
-    /// The last vote of that sentinel.
+    /// The last vote that the other sentinel has reported.
     pub(crate) vote: Option<Vote>,
     /// When this sentinel last sent the other one a hello about this primary.
     hello_sent_at: Option<Micros>,
@@ -71,7 +71,7 @@ impl Election {
         }
     }
 
-    /// The other sentinels.
+    /// The state of each other sentinel that watches this primary.
     pub(crate) const fn views(&self) -> &BTreeMap<PeerId, PeerView> {
         &self.views
     }
@@ -98,7 +98,7 @@ impl Election {
         }
     }
 
-    /// Sends a hello directly to the other sentinels.
+    /// Publishes a hello message directly to the other sentinels, not through a watched server.
     pub(crate) fn send_hellos(
         &mut self,
         about: &Announcement<'_>,
@@ -130,12 +130,13 @@ impl Election {
         may_vote.then(|| std::mem::replace(&mut self.own_vote, Vote { candidate, epoch }))
     }
 
-    /// Withdraws a vote of which no other sentinel has learned. `before` is the result of [`Self::cast`].
+    /// Undoes a vote that no other sentinel has seen yet. `before` is the previous vote, as [`Self::cast`] returned
+    /// it.
     pub(crate) fn withdraw(&mut self, before: Vote) {
         self.own_vote = before;
     }
 
-    /// The state of the election of `epoch`.
+    /// Counts the votes of `epoch`, and returns whether the election is won, undecided or split.
     pub(crate) fn tally(
         &self,
         epoch: u64,
@@ -145,7 +146,7 @@ impl Election {
     ) -> ElectionState {
         let votes = self.views.values().filter_map(|view| view.vote.as_ref());
         let votes = votes.chain([&self.own_vote]).filter(|it| it.epoch == epoch);
-        // Sentinels without a connection will not vote.
+        // Expect further votes only from connected sentinels that have not voted yet.
         let views = self.views.iter();
         let to_come =
             views.filter(|(id, view)| view.vote.is_none() && peers.can_reach(**id, world));

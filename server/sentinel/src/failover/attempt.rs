@@ -16,23 +16,23 @@ use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
 
-/// How long the selection waits for replicas whose INFO is older than the failover.
+/// How long replica selection waits for a fresh INFO from replicas whose last INFO predates the failover.
 const INFO_WAIT_MAX: Micros = Micros::from_secs(1);
-/// How long the sentinel keeps trying to get a handover from a primary that does not answer or that refuses.
+/// How long the sentinel keeps retrying FAILOVER TO on a primary that does not answer or that refuses it.
 const PATIENCE: Micros = Micros::from_secs(10);
-/// The pause after the primary has refused to hand over.
+/// The pause before the next try after the primary has refused FAILOVER TO.
 const REFUSAL_PAUSE: Micros = Micros::from_millis(200);
 
 /// The stages of a failover, named after what they wait for.
 #[derive(Debug)]
 enum Stage {
-    /// Votes of the other sentinels.
+    /// Waits for the votes of the other sentinels.
     Election,
-    /// Waits for promises from enough replicas. This stage runs only if writes wait for replicas.
+    /// Waits until enough replicas have accepted FAILOVER FENCE. This stage runs only if writes wait for replicas.
     Fence(Fencing),
     /// Waits for recent INFO from the replicas, to select one.
     SelectReplica,
-    /// Waits for the primary to hand over to the selected replica.
+    /// Waits for the primary to pass its role to the selected replica with FAILOVER TO.
     Handover(ReplicaId, Handover),
     /// Waits for a connection to the selected replica, to promote it.
     SendPromotion(ReplicaId),
@@ -49,7 +49,8 @@ pub(crate) enum Cause {
     PrimaryDown,
     /// A client has sent SENTINEL FAILOVER.
     Request,
-    /// A client has sent SENTINEL FAILOVER with COORDINATED: the primary must hand over itself.
+    /// A client has sent SENTINEL FAILOVER with COORDINATED: only the primary may pass on its role, with FAILOVER
+    /// TO.
     CoordinatedRequest,
 }
 
@@ -64,27 +65,26 @@ pub(super) enum Step {
     Done(ServerId),
 }
 
-/// The end of an attempt that has failed, with its event.
+/// Ends a failed attempt: the event to emit, and when the next attempt may begin.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Abort(pub(super) LogEvent, pub(super) Retry);
 
 /// When an automatic failover may follow an attempt that has failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Retry {
-    /// After two failover timeouts.
+    /// After twice `failover-timeout`.
     Late,
     /// After a short random delay: the votes were split, so no other sentinel leads.
     Soon,
-    /// As soon as the primary is down: a client has requested the attempt.
+    /// Without a delay, as soon as the primary is down. Used if a client had requested the failed attempt.
     AtOnce,
 }
 
-/// The news that a replica has become the primary. It must be saved in the configuration file before it is
-/// announced.
+/// A replica has become the primary. The sentinel must save this in its configuration file before it announces it.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) struct Promotion {
-    /// Whether the old primary has handed over.
+    /// Whether the old primary passed on its role itself, with FAILOVER TO.
     is_handover: bool,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Attempt {
     refused_at: Option<Micros>,
 }
 
-/// What other parts may know.
+/// Read-only access for other modules.
 impl Attempt {
     pub(crate) const fn cause(&self) -> Cause {
         self.cause
@@ -133,7 +133,7 @@ impl Attempt {
         }
     }
 
-    /// The name that Redis has for the stage.
+    /// The name of the current stage, as Redis shows it in `failover-state`.
     pub(crate) const fn stage_name(&self) -> &'static str {
         match self.stage {
             Stage::Election => "wait_start",
@@ -167,7 +167,7 @@ impl Attempt {
         self.cause != Cause::PrimaryDown
     }
 
-    /// Takes one step.
+    /// Runs the current stage once. Returns whether to wait, to continue at once, or that the failover is done.
     pub(super) fn step(
         &mut self,
         group: &mut Group,
@@ -184,8 +184,7 @@ impl Attempt {
                     self.promote(best, group, world);
                     return Ok(Step::Next);
                 }
-                // If another sentinel leads in a newer epoch, the replicas are fenced for its failover: do not
-                // release them.
+                // Release the fenced replicas only if no newer epoch has begun: its leader needs them fenced.
                 if world.epoch() == self.epoch {
                     if !has_timed_out {
                         return Ok(Step::Wait);
@@ -252,7 +251,8 @@ impl Attempt {
             return Ok(Step::Wait);
         }
         let Some(best) = group.best_replica(self.is_requested(), world) else {
-            // The primary may have refused because the replica is not connected to it.
+            // No replica qualifies. After a refused FAILOVER TO, retry: the replica may still be connecting to the
+            // primary.
             if self.refused_at.is_some() && self.has_patience(world) {
                 self.select_again(group, world);
                 return Ok(Step::Wait);
@@ -273,7 +273,8 @@ impl Attempt {
         Ok(Step::Next)
     }
 
-    /// Whether to wait longer for a connected server whose INFO is older than the failover, or than the last refusal.
+    /// Whether to keep waiting for a connected server that has sent no INFO since the failover began, or since the
+    /// primary last refused FAILOVER TO.
     fn awaits_new_info(&self, group: &Group, world: &World) -> bool {
         let needed_since = self.refused_at.unwrap_or(self.started_at);
         let mut reachable = group
@@ -283,8 +284,8 @@ impl Attempt {
             && reachable.any(|node| node.info_received_at.is_none_or(|at| at < needed_since))
     }
 
-    /// Whether to wait longer until the primary can hand over. If the replica were promoted without it, the latest writes would
-    /// be lost. After another failover the connection to the primary is new; and a busy machine may be slow.
+    /// Whether to keep waiting until the primary can take FAILOVER TO; a promotion without it would lose the latest
+    /// writes. The primary may only be slow, or the connection to it may be new after another failover.
     fn awaits_primary(&self, group: &Group, world: &World) -> bool {
         let may_recover = self.is_requested()
             && group.primary().is_up()
@@ -294,12 +295,12 @@ impl Attempt {
         may_recover && (!group.can_hand_over(world) || self.refused_at.is_some_and(pauses))
     }
 
-    /// Whether there is still time to wait for the primary to hand over.
+    /// Whether there is still time to retry FAILOVER TO on the primary.
     fn has_patience(&self, world: &World) -> bool {
         world.since(self.started_at) <= PATIENCE
     }
 
-    /// Selects a replica after a pause, with new INFO.
+    /// Returns to the selection of a replica, which continues after a pause and with new INFO.
     fn select_again(&mut self, group: &mut Group, world: &mut World) {
         self.refused_at = Some(world.time());
         group.request_all_infos(world);
@@ -314,8 +315,8 @@ impl Attempt {
         group.emit(log_event::PLUS_STATE_SEND_SLAVEOF_NOONE, server, world);
     }
 
-    /// Handles a failed handover. Asks the primary again for some time, and then promotes the replica anyway, unless
-    /// the client asked for a COORDINATED failover.
+    /// Handles a failed FAILOVER TO. Retries it for some time, and then promotes the replica anyway, unless the
+    /// client asked for a COORDINATED failover.
     fn on_setback(
         &mut self,
         setback: Setback,
@@ -335,8 +336,9 @@ impl Attempt {
         Ok(())
     }
 
-    /// Ends the attempt if the promotion takes too long. With fencing, all stages share one timeout. Before it
-    /// expires, no other sentinel releases a fenced replica; afterwards, the leader must not act any more.
+    /// Aborts the attempt if the promotion takes too long. With FAILOVER FENCE, one timeout covers all stages,
+    /// because other sentinels may release the fenced replicas after that time, and this leader must have stopped by
+    /// then.
     fn check_timeout(&self, group: &Group, world: &World) -> Result<(), Abort> {
         let since = match group.uses_fencing() {
             true => self.started_at,
@@ -370,7 +372,7 @@ impl Attempt {
             world,
         );
         if promotion.is_handover {
-            // The replica is a primary already, but it must still rewrite its configuration file and close its
+            // FAILOVER TO has promoted the replica, but it must still rewrite its configuration file and close its
             // clients.
             group.send_replicaof(server, None, self.epoch, world);
         }
@@ -379,9 +381,10 @@ impl Attempt {
     }
 }
 
-/// Replies of the servers.
+/// Handlers for the replies of the servers.
 impl Attempt {
-    /// Advances the attempt after a server's reply to INFO. Returns the promotion if the reply completes it.
+    /// Advances the attempt after a server's reply to INFO. Returns a `Promotion` if the selected replica is now
+    /// primary.
     pub(super) fn follow_info(
         &mut self,
         server: ServerId,

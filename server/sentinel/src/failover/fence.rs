@@ -17,29 +17,29 @@ use dovetail_resp::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How long the leader waits for the remaining replicas once enough have promised. Requests without a
-/// valid promise are repeated in the same interval.
+/// How long the leader waits for the remaining replicas once enough have accepted FAILOVER FENCE. It is also the
+/// interval at which the command is sent again to replicas that have not accepted it.
 const PROMISE_WAIT: Micros = Micros::from_secs(1);
 
 /// The replies to FAILOVER FENCE so far.
 #[derive(Debug)]
 pub(super) struct Fencing {
     epoch: u64,
-    /// The offset of each replica that has promised; `None` for an error reply.
+    /// The replication offset with which each replica answered FAILOVER FENCE; `None` for an error reply.
     answers: BTreeMap<ReplicaId, Option<i64>>,
-    /// The number of promises that are needed.
+    /// The number of replicas that must accept FAILOVER FENCE.
     needed: usize,
     /// When the replicas were last asked.
     asked_at: Micros,
 }
 
-/// A valid reply to FAILOVER FENCE. Promises are ordered by their fields. If no server has all data of another, the
-/// server with the greatest promise has all acknowledged writes.
+/// A valid reply to FAILOVER FENCE. The order of the fields ranks the replicas: among servers whose replication
+/// histories have diverged, the highest-ranked one has all acknowledged writes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Promise {
-    /// The number of known copies on this replica's side. A side is a primary with the replicas that follow it.
-    /// There are two sides when an earlier leader has promoted a replica and then failed. Only the larger side can
-    /// have acknowledged writes since then.
+    /// The number of known servers on this replica's side, where a side is a primary and its replicas. There are two
+    /// sides if an earlier leader promoted a replica and then failed. Only the larger side can have acknowledged
+    /// writes since then.
     side: usize,
     is_primary: bool,
     offset: i64,
@@ -65,7 +65,7 @@ impl Fencing {
         Some(fencing)
     }
 
-    /// Sends FAILOVER FENCE, and INFO to verify the promise, to every replica that is not fenced for this epoch.
+    /// Sends FAILOVER FENCE to every replica that is not yet fenced for this epoch, then INFO to verify that it is.
     fn request_promises(&mut self, group: &mut Group, world: &mut World) {
         self.asked_at = world.time();
         let words = ["FAILOVER", "FENCE", &self.epoch.to_string()];
@@ -87,8 +87,8 @@ impl Fencing {
         self.answers.insert(replica, offset);
     }
 
-    /// Asks again for missing promises. Returns the replica to promote, once enough have promised and the others have
-    /// answered or timed out.
+    /// Repeats FAILOVER FENCE where needed. Returns the replica to promote once enough have accepted the command,
+    /// and the others have answered or timed out.
     pub(super) fn collect_promises(
         &mut self,
         waited: Micros,
@@ -105,9 +105,9 @@ impl Fencing {
         best_promise(group, &promises).filter(|_| is_complete)
     }
 
-    /// The valid promises: from replicas that are still fenced and have been in sync with the primary.
-    /// Others do not count: an earlier primary that has come back, for example, may have a high offset and
-    /// still lack acknowledged writes.
+    /// The replies to FAILOVER FENCE that count: those of replicas that are still fenced and have been in sync with
+    /// the primary. Another server, such as a former primary, may have a high offset and still lack acknowledged
+    /// writes.
     fn promises(&self, group: &Group, world: &World) -> Vec<Promise> {
         let stands = |(id, offset): (&ReplicaId, &Option<i64>)| {
             let replica = group.replicas().get(id)?;
@@ -115,8 +115,8 @@ impl Fencing {
             Some((*id, replica, (*offset).filter(|_| is_kept)?))
         };
         let mut valid: Vec<_> = self.answers.iter().filter_map(stands).collect();
-        // A replica that follows the primary promises only if it has been in sync. Others that share its
-        // replication id have been in sync, too, even if that was before this sentinel started.
+        // A replica of the primary accepts FAILOVER FENCE only if it has been in sync. So every server with the same
+        // replication id has been in sync too, even if that was before this sentinel started.
         let followers = valid
             .iter()
             .filter(|(_, replica, _)| group.is_with_primary(replica, world));
@@ -144,8 +144,8 @@ impl Fencing {
         valid.into_iter().map(promise).collect()
     }
 
-    /// Sends fenced replicas back to their primary. A replica that another leader has promoted meanwhile
-    /// stays as it is, because the next leader needs its data.
+    /// Makes fenced replicas follow their primary again. A replica that another leader has promoted meanwhile stays
+    /// as it is, because the next leader needs its data.
     pub(super) fn release_replicas(&self, group: &mut Group, world: &mut World) {
         for (id, offset) in &self.answers {
             if offset.is_some() && group.is_with_primary(&group.replicas()[id], world) {
@@ -156,7 +156,8 @@ impl Fencing {
     }
 }
 
-/// The primary that a replica follows, or the replica itself if it was promoted; `None` for the watched primary.
+/// The address of the primary that `replica` follows, or its own if it was promoted; `None` if it follows the
+/// watched primary.
 fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
     let info = &replica.node.server_info;
     let head = match info.role {
@@ -167,8 +168,8 @@ fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
     Some(head.map_or_else(String::new, |address| world.host_and_port(address)))
 }
 
-/// The replica that has all acknowledged writes. A server is never chosen if another server has all its data and
-/// more, whichever side it is on: an earlier leader may have promoted the other server for that reason.
+/// Chooses the replica that has all acknowledged writes: the one with the highest `Promise`. Skips a server if
+/// another one has all its data and more, because an earlier leader may have promoted that other server.
 fn best_promise(group: &Group, promises: &[Promise]) -> Option<ReplicaId> {
     let info = |it: &Promise| &group.node(ServerId::Replica(it.replica)).server_info;
     let includes =

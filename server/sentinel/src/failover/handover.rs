@@ -12,14 +12,16 @@ use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 
-/// For how long the primary pauses writes at most. Then it continues to serve as the primary.
+/// The longest time that the primary pauses writes for FAILOVER TO. After it, the primary aborts and keeps its role.
 const PAUSE_MAX: Micros = Micros::from_secs(5);
-/// The sentinel waits longer than the primary, so that it does not miss a handover that succeeds at the last moment.
+/// How long the sentinel waits for the result of FAILOVER TO. It exceeds the primary's pause, so a late success is
+/// seen.
 const RESULT_WAIT: Micros = Micros::from_secs(10);
-/// How often the sentinel asks both servers for their roles. Clients cannot write until it knows the new primary.
+/// How often the sentinel polls the primary and the replica for their roles. Clients cannot write until it sees the
+/// swap.
 const ROLE_PERIOD: Micros = Micros::from_millis(50);
 
-/// Why the primary has not handed over.
+/// Why FAILOVER TO has not made the selected replica the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Setback {
     /// The reason may be temporary: the replica has not connected to the primary yet, or was too slow to confirm the
@@ -27,19 +29,19 @@ pub(super) enum Setback {
     Refused,
     /// The primary is silent, does not know the command, or does not allow it to the user of this sentinel.
     Impossible,
-    /// Neither server shows a result in time.
+    /// Neither the primary nor the replica has reported a new role in time.
     NoResult,
 }
 
-/// A handover that the primary was asked for.
+/// The state of a FAILOVER TO that was sent to the primary.
 #[derive(Debug)]
 pub(super) struct Handover {
-    /// Whether the primary has begun.
+    /// Whether the primary has accepted FAILOVER TO.
     is_accepted: bool,
 }
 
 impl Handover {
-    /// Asks the primary to hand over to this replica; `None` if the primary cannot be asked.
+    /// Sends FAILOVER TO, so that the primary passes its role to the replica `to`; `None` if it cannot be sent.
     pub(super) fn request(
         to: ReplicaId,
         epoch: u64,
@@ -47,8 +49,8 @@ impl Handover {
         world: &mut World,
     ) -> Option<Self> {
         let address = world.announced(&group.node(ServerId::Replica(to)).address);
-        // During the pause, Redis postpones the hellos of the sentinels, and all their later commands. So the pause
-        // must end before the sentinels see the primary as down.
+        // While writes are paused, Redis postpones a sentinel's PUBLISH of a hello, and every PING behind it. So the
+        // pause must end before the sentinels see the primary as down.
         let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
         let (port, millis) = (
             address.port.to_string(),
@@ -61,7 +63,7 @@ impl Handover {
         is_sent.then_some(Self { is_accepted: false })
     }
 
-    /// Handles the primary's reply to FAILOVER TO. Returns the setback if the primary has refused.
+    /// Handles the primary's reply to FAILOVER TO. Returns the reason if the primary has refused.
     pub(super) fn note_reply(&mut self, value: &Value) -> Option<Setback> {
         let Value::Error(why) = value else {
             self.is_accepted = true;
@@ -80,8 +82,8 @@ impl Handover {
         self.is_accepted && info.role == Some(Role::Primary) && !info.is_handing_over
     }
 
-    /// Asks the replica and the primary for their roles; the replies end the handover. Gives up when the primary has had
-    /// enough time.
+    /// Polls the roles of the replica and the primary during FAILOVER TO. Returns a `Setback` once the wait has
+    /// timed out.
     pub(super) fn poll_roles(
         &self,
         to: ReplicaId,

@@ -102,7 +102,7 @@ impl Failover {
         self.attempt = Some(Attempt::new(self.last_epoch, cause, world.time()));
         world.adopt_epoch(self.last_epoch);
         group.emit(log_event::PLUS_TRY_FAILOVER, ServerId::Primary, world);
-        // The selection needs INFO that is newer than the failover.
+        // Request INFO now: the selection of a replica needs replies from after the start of the failover.
         group.request_all_infos(world);
     }
 
@@ -130,7 +130,7 @@ impl Failover {
         }
     }
 
-    /// Passes a server's reply to INFO to the attempt. Returns the promotion if the reply completes it.
+    /// Passes a server's reply to INFO to the attempt. Returns a `Promotion` if the selected replica is now primary.
     pub(crate) fn on_info(
         &mut self,
         server: ServerId,

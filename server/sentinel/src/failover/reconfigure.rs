@@ -66,7 +66,7 @@ impl Reconfiguration {
                 && group.node(ServerId::Replica(*id)).is_up()
         };
         let is_primary_left = group.primary().is_up() && !self.is_primary_told;
-        // If the new primary is down, too, this sentinel must be free to vote for the next failover.
+        // End the failover if the new primary is down too, so that this sentinel can vote for the next one.
         let is_lost = !group.node(self.promoted).is_up();
         let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));
         if is_primary_left {

@@ -5,25 +5,26 @@ use crate::server_info::{Copies, Role};
 use crate::world::World;
 
 impl Group {
-    /// How many copies must have a write before it is acknowledged; `None` if writes do not wait.
+    /// How many servers must have a write before the primary acknowledges it; `None` if writes do not wait for
+    /// replicas.
     pub(crate) fn copies(&self) -> Option<Copies> {
         self.nodes().find_map(|node| node.server_info.copies)
     }
 
-    /// Whether the replicas are fenced before one is promoted.
+    /// Whether a failover sends FAILOVER FENCE to the replicas before it promotes one.
     pub(crate) fn uses_fencing(&self) -> bool {
         self.copies().is_some()
     }
 
-    /// Whether a replica follows the primary, or followed it until the replica was fenced.
+    /// Whether a replica follows the primary, or followed it until FAILOVER FENCE stopped its replication.
     pub(crate) fn is_with_primary(&self, replica: &Replica, world: &World) -> bool {
         replica.node.server_info.role == Some(Role::Replica)
             && replica.node.follows(&self.primary.address, world)
     }
 
-    /// Whether a replica that follows another server may be redirected to the primary. If writes wait for a
-    /// majority, a former replica of the primary may have acknowledged writes that the primary lacks. So it is
-    /// redirected only if a majority follows the primary. If writes wait for all copies, the primary lacks none.
+    /// Whether a replica that follows another server may be sent back to the primary. If writes wait for a majority,
+    /// a former replica may hold acknowledged writes that the primary lacks, so it is sent back only if a majority
+    /// follows the primary. In all other cases the answer is yes.
     pub(crate) fn may_redirect(&self, replica: &Replica, world: &World) -> bool {
         let others = self.replicas.values();
         let with = others
@@ -36,8 +37,8 @@ impl Group {
         }
     }
 
-    /// Whether a replica has had the data of the primary. The replication id shows it even if that was before this
-    /// sentinel started: a replica that was promoted since then reports the id of its former primary, too.
+    /// Whether `replica` has ever been in sync with the primary. For the time before this sentinel started, the
+    /// replication ids show it: even a promoted replica still reports the id of its former primary.
     fn has_been_followed_by(&self, replica: &Replica) -> bool {
         let own_id = &self.primary.server_info.replication_ids[0];
         let known_ids = &replica.node.server_info.replication_ids;

@@ -25,7 +25,8 @@ const REPLICAS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) node: Node,
-    /// The run id with which this sentinel has last seen the replica in sync with the primary; `None` if never.
+    /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
+    /// did.
     synced_run_id: Option<String>,
 }
 
@@ -118,8 +119,8 @@ impl Group {
     /// The state of a server.
     ///
     /// # Panics
-    /// When the id is from before the last [`Self::restart_at`]. That call ends the connections and the failover,
-    /// which are the only holders of such ids.
+    /// When `server` is an id from before the last [`Self::restart_at`]. That cannot normally happen: only
+    /// connections and the failover hold such ids, and that call ends both.
     pub(crate) fn node(&self, server: ServerId) -> &Node {
         match server {
             ServerId::Primary => &self.primary,
@@ -199,8 +200,8 @@ impl Group {
         self.emit_with(event, server, "", world);
     }
 
-    /// Emits an event about a server, as clients parse it: `master NAME IP PORT`, or
-    /// `slave IP:PORT IP PORT @ NAME IP PORT`. `more` follows, and begins with a space unless it is empty.
+    /// Emits an event about a server, in the form that clients parse: `master NAME IP PORT`, or `slave IP:PORT IP
+    /// PORT @ NAME IP PORT`. `more` is appended; it must be empty or begin with a space.
     pub(crate) fn emit_with(
         &self,
         event: LogEvent,
@@ -254,8 +255,8 @@ impl Group {
 
 /// Commands to the servers.
 impl Group {
-    /// The periods for contact with a server. A replica is asked for INFO every second while `is_urgent`, or while
-    /// it is disconnected from its primary.
+    /// The timing for monitoring a server. A replica is asked for INFO every second while `is_urgent`, or while it
+    /// is disconnected from its primary.
     fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
         let usual = world.timers.info_period;
         let is_cut_off = self.node(server).server_info.primary_link_down_for;
@@ -269,7 +270,8 @@ impl Group {
         }
     }
 
-    /// Keeps contact with a server. `is_urgent`: the primary is down, or a failover runs.
+    /// Reconnects to a server if needed, and sends PING and INFO when due. `is_urgent`: the primary is down, or a
+    /// failover runs.
     pub(crate) fn maintain(&mut self, server: ServerId, is_urgent: bool, world: &mut World) {
         let periods = self.periods(server, is_urgent, world);
         let (node, settings) = self.node_mut(server);
@@ -278,7 +280,7 @@ impl Group {
         }
     }
 
-    /// A connection to a server is open.
+    /// Sets up a connection to a server that has just opened, and sends the first commands.
     pub(crate) fn greet_server(
         &mut self,
         server: ServerId,
@@ -291,7 +293,7 @@ impl Group {
         node.greet(kind, periods, settings, world);
     }
 
-    /// The part of a hello that describes this group, with `primary` as its primary.
+    /// The fields of a hello message that describe this group. They name `primary` as the primary.
     pub(crate) fn announcement(&self, primary: ServerId, world: &World) -> Announcement<'_> {
         Announcement {
             name: &self.name,
@@ -331,7 +333,7 @@ impl Group {
     }
 
     /// Sends a command, whose name is the first word; `false` if the server is not connected or too many replies are
-    /// missing.
+    /// pending.
     pub(crate) fn send_to(
         &self,
         server: ServerId,
@@ -363,8 +365,8 @@ impl Group {
         };
         let mut send = |request, words: &[&str]| self.send_to(server, request, words, world);
         if self.uses_fencing() {
-            // If the server has promised a newer epoch, the reply is an error and the transaction fails: late
-            // commands of an outdated leader have no effect.
+            // FAILOVER FENCE fails the transaction if the server is fenced for a newer epoch, so late commands of an
+            // outdated leader have no effect.
             let words = ["FAILOVER", "FENCE", &epoch.to_string()];
             send(PendingRequest::RoleChange, &words);
         }
@@ -380,9 +382,9 @@ impl Group {
     }
 }
 
-/// Replies of the servers, and their silence.
+/// Handles the replies of the servers, and detects servers that do not reply.
 impl Group {
-    /// A server has replied to PING.
+    /// Handles a server's reply to PING.
     pub(crate) fn apply_pong(&mut self, server: ServerId, value: &Value, world: &mut World) {
         let (node, settings) = self.node_mut(server);
         if node.on_pong(value, settings, world) && server == ServerId::Primary {

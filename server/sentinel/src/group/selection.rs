@@ -11,7 +11,8 @@ use std::cmp::Reverse;
 const SILENT_PINGS: u64 = 5;
 
 impl Group {
-    /// Whether the primary is up and can hand over its role. A group that uses fencing needs no handover.
+    /// Whether the primary is up and can pass on its role with FAILOVER TO. Always false if the group uses FAILOVER
+    /// FENCE.
     pub(crate) fn can_hand_over(&self, world: &World) -> bool {
         let silence_max = world.timers.ping_period.0.saturating_mul(SILENT_PINGS);
         self.primary.is_up()
@@ -20,8 +21,8 @@ impl Group {
             && !self.uses_fencing()
     }
 
-    /// The best replica to promote now. If a client requests the failover while the primary works, replicas without
-    /// a connection to the primary lack its latest writes.
+    /// The best replica to promote now. If a client has requested the failover and the primary still works, only
+    /// replicas connected to the primary qualify, because the others lack its latest writes.
     pub(crate) fn best_replica(&self, is_requested: bool, world: &World) -> Option<ReplicaId> {
         let selector = ReplicaSelector {
             now: world.time(),
@@ -39,7 +40,7 @@ impl Group {
     /// primary would follow it and discard its own data.
     fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
         let (info, own_info) = (&replica.node.server_info, &self.primary.server_info);
-        // A replica takes over the replication id of its primary when the first copy is complete.
+        // A shared replication id proves a copy: a replica adopts its primary's id when its first full resync ends.
         let is_shared = |id: &String| {
             let is_id = id.bytes().any(|digit| digit != b'0');
             is_id && own_info.replication_ids.contains(id)
@@ -49,14 +50,14 @@ impl Group {
         }
         let has_other_data = info.is_primary_link_up && !follows;
         let is_same_process = replica.synced_run_id.as_ref() == Some(&info.run_id);
-        // A replica that has restarted may have lost the id, but not its data. And a primary that has never answered
-        // this sentinel has no known id.
+        // The ids prove nothing in two cases: a restarted replica may have lost its id but not its data, and the id
+        // of a primary that has never answered this sentinel is unknown.
         let is_id_unknown = replica.has_been_in_sync() || own_info.replication_ids[0].is_empty();
         !has_other_data && (is_same_process || (is_id_unknown && info.has_data))
     }
 }
 
-/// What the selection needs besides the group.
+/// The inputs for selecting the replica to promote, apart from the `Group`.
 #[derive(Clone, Copy, Debug)]
 struct ReplicaSelector<'a> {
     now: Micros,
@@ -69,8 +70,8 @@ impl ReplicaSelector<'_> {
     /// For how long the primary has been down; `None` if it is up.
     fn down_for(self, group: &Group) -> Option<Micros> {
         let sdown_since = group.primary.sdown_since?;
-        // Count from the last reply, because a sentinel in TILT marks no node as down. From `sdown_since` alone, all
-        // replicas would seem to have lost the primary too early.
+        // Count from the primary's last reply. TILT delays `sdown_since`, and then all replicas would seem to have
+        // disconnected long before the primary failed, which disqualifies them.
         let last_reply = group.primary.last_valid_reply_at;
         let seen = self.now.minus(sdown_since.min(last_reply));
         if group.primary.info_received_at.is_some() {

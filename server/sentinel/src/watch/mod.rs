@@ -1,5 +1,5 @@
-//! The watch of one primary. It joins three parts, and decides in which order they act: the `Group` of the servers, the
-//! `Election` among the sentinels, and the `Failover`.
+//! Monitors one primary. It combines three parts, and decides in which order they act: the `Group` of the servers,
+//! the `Election` among the sentinels, and the `Failover`.
 
 mod repair;
 
@@ -21,9 +21,9 @@ use dovetail_seam::log_event;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FollowUp {
     Nothing,
-    /// A review at the end of the turn.
+    /// At the end of the turn, check again whether the primary is down and whether a failover can advance.
     Review,
-    /// Save the configuration file, then call [`Watch::announce_promotion`], and review the primary.
+    /// Save the configuration file, call [`Watch::announce_promotion`], then check the primary's state again.
     Save(Promotion),
 }
 
@@ -84,8 +84,8 @@ impl Watch {
         &self.group.node(self.current_primary()).address
     }
 
-    /// The lines for the configuration file. After a promotion they already name the new address, so that a restart
-    /// in the middle of the failover does not return to the old one.
+    /// The primary's state for the configuration file. After a promotion it already has the new address, so that a
+    /// restart in the middle of the failover does not return to the old one.
     pub(crate) fn to_config(&self, peers: &Peers) -> PrimaryConfig {
         let (group, address) = (&self.group, self.current_address());
         let others = group.nodes().map(|node| &node.address);
@@ -106,7 +106,7 @@ impl Watch {
         self.group.set_settings(settings);
     }
 
-    /// Whether a replica may have to be selected soon.
+    /// Whether the primary is objectively down or a failover runs, so that a replica may have to be selected soon.
     fn is_urgent(&self) -> bool {
         self.election.odown_since().is_some() || self.failover.attempt().is_some()
     }
@@ -123,7 +123,7 @@ impl Watch {
             .send_hellos(&about, Urgency::Due, peers, world);
     }
 
-    /// A connection to a server is open.
+    /// Sets up a connection to a server that has just opened.
     pub(crate) fn on_connected_to(
         &mut self,
         server: ServerId,
@@ -137,7 +137,7 @@ impl Watch {
         }
     }
 
-    /// A server has replied to a command.
+    /// Handles a server's reply to a command, and returns what the watcher must do next.
     pub(crate) fn on_server_reply(
         &mut self,
         server: ServerId,
@@ -238,7 +238,8 @@ impl Watch {
         }
     }
 
-    /// Switches to the address in the hello of another sentinel, if that address is newer or better.
+    /// Switches to the primary named in another sentinel's hello, if the hello has a newer configuration epoch, or
+    /// if the watched primary turns out to be a replica of that server.
     pub(crate) fn follow_hello(
         &mut self,
         about: &Announcement<'_>,
@@ -263,8 +264,8 @@ impl Watch {
         }
     }
 
-    /// Whether the configured primary is really a replica of `address`, which another sentinel watches. Without this
-    /// check, the two sentinels would never agree. Always false once a failover has chosen the address.
+    /// Whether the configured primary is in fact a replica of `address`, which another sentinel takes for the
+    /// primary. Without this check, the two would never agree. Always false once a failover has chosen the address.
     fn watches_replica_of(&self, address: &Address, world: &World) -> bool {
         let node = self.group.primary();
         self.group.config_epoch() == 0

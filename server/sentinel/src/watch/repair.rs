@@ -8,8 +8,7 @@ use crate::server_info::Role;
 use crate::world::World;
 use dovetail_seam::log_event;
 
-/// A replica is corrected only after this many hello periods, because a hello may bring a newer
-/// configuration.
+/// How many hello periods to wait before reconfiguring a replica, because a hello may bring a newer configuration.
 const REPAIR_HELLOS: u64 = 4;
 
 impl Watch {
@@ -58,8 +57,8 @@ impl Watch {
             && !self.failover.may_run_elsewhere(&self.group, world)
     }
 
-    /// Whether this sentinel may correct a server: the server has not changed for longer than the failover timeout,
-    /// or it is fenced for a finished failover of this sentinel.
+    /// Whether this sentinel may reconfigure a server. It may if the server is fenced for this sentinel's last
+    /// failover, or if its replication state has not changed for longer than `failover-timeout`.
     fn may_repair(&self, node: &Node, world: &World) -> bool {
         node.server_info.fenced_epoch == Some(self.failover.last_epoch())
             || world.since(node.unchanged_since) > self.group.settings().failover_timeout

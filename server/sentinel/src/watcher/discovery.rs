@@ -39,7 +39,7 @@ impl Watcher {
         if let Some(peer) = known {
             self.update_address(peer, hello);
         } else if let Some(other) = self.peers.at_address(&hello.address, &self.world) {
-            // The sentinel at this address has lost its configuration file, and has a new id.
+            // A new run id at a known address: that sentinel has lost its configuration file. Forget its old id.
             self.remove_peer(other);
         }
         let views = self.watches[&id].election().views();
@@ -88,24 +88,25 @@ impl Watcher {
         self.remove_idle_peers();
     }
 
-    /// The sentinels that share a primary with this one.
+    /// All other sentinels that watch at least one of this sentinel's primaries.
     pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
         let views = self.watches.values().map(|it| it.election().views());
         views.flat_map(|views| views.keys().copied()).collect()
     }
 
-    /// Forgets sentinels with which this one shares no primary any more.
+    /// Forgets the sentinels that no longer watch any of this sentinel's primaries.
     pub(super) fn remove_idle_peers(&mut self) {
         self.peers.keep_only(&self.all_voters(), &mut self.world);
         self.world.file.note_change();
     }
 
-    /// The watches of the primaries that another sentinel watches, too.
+    /// The watched primaries that the sentinel `peer` watches, too.
     pub(crate) fn shared_with(&self, peer: PeerId) -> impl Iterator<Item = &Watch> {
         self.watches.values().filter(move |it| is_shared(it, peer))
     }
 
-    /// Another sentinel counts as silent after the shortest `down-after-milliseconds` of the primaries that both watch.
+    /// The timing for monitoring `peer`. It uses the shortest `down-after-milliseconds` of the primaries that both
+    /// watch.
     pub(super) fn periods_of(&self, peer: PeerId) -> Periods {
         let shared = self.shared_with(peer);
         let shortest = shared.map(|it| it.group().settings().down_after).min();
@@ -115,7 +116,7 @@ impl Watcher {
         }
     }
 
-    /// Keeps contact with another sentinel.
+    /// Reconnects to another sentinel if needed, and sends it PING when due.
     pub(super) fn maintain_peer(&mut self, peer: PeerId) {
         let periods = self.periods_of(peer);
         if let Some(node) = self.peers.node_of(peer) {

@@ -1,9 +1,10 @@
-//! A sentinel without its clients: all watches, the other sentinels, and the configuration file that has them all.
+//! The monitoring half of a sentinel: the watched primaries, the other sentinels, and the configuration file that
+//! stores them.
 //!
-//! Shape: replies update the state and mark primaries in `to_review`. A timer sends what is due to every node. The end of
-//! the turn reviews the marked primaries and saves the file; only then do commands and replies leave.
-//! Invariant: a vote is on disk before another sentinel learns of it, so that a restarted sentinel cannot
-//! vote twice in one epoch.
+//! Shape: replies update the state and mark primaries in `to_review`. A timer sends what is due to every node. The
+//! end of the turn checks the marked primaries and saves the file; only then are commands and replies sent.
+//! Invariant: a vote is on disk before another sentinel learns of it, so that a restarted sentinel cannot vote twice
+//! in one epoch.
 
 mod discovery;
 mod replies;
@@ -30,13 +31,13 @@ pub(crate) struct Watcher {
     pub(crate) world: World,
     watches: BTreeMap<PrimaryId, Watch>,
     peers: Peers,
-    /// The primaries to review at the end of the turn, because their state has changed.
+    /// The primaries whose state has changed. The end of the turn checks whether they are down or need a failover.
     to_review: BTreeSet<PrimaryId>,
     next_tick_at: Micros,
     has_stopped: bool,
 }
 
-/// The course of the process.
+/// Startup, the work of each turn, and shutdown.
 impl Watcher {
     /// Watches the primaries of `config`.
     pub(crate) fn new(config: &Config, world: World) -> Self {
@@ -115,7 +116,7 @@ impl Watcher {
         watch.ask_peers(Urgency::Due, peers, world);
     }
 
-    /// A watch, and what its methods need.
+    /// Borrows the watch of primary `id` together with the `Peers` and the `World`, which its methods need.
     fn parts(&mut self, id: PrimaryId) -> (&mut Watch, &Peers, &mut World) {
         let watch = self.watches.get_mut(&id).expect("the primary is watched");
         (watch, &self.peers, &mut self.world)
@@ -185,8 +186,8 @@ impl Watcher {
         self.has_stopped
     }
 
-    /// Asserts what must be true between two turns. The rule of one leader per epoch concerns several sentinels, so
-    /// the simulation checks it.
+    /// Asserts the invariants that hold between two turns. That an epoch has only one leader involves several
+    /// sentinels, so the simulation checks that instead.
     pub(crate) fn check_invariants(&self) {
         self.world.connections.check();
         for watch in self.watches.values() {
@@ -199,7 +200,7 @@ impl Watcher {
     }
 }
 
-/// What commands may ask and change.
+/// The queries and changes that command handlers use.
 impl Watcher {
     pub(crate) fn watches(&self) -> impl ExactSizeIterator<Item = &Watch> {
         self.watches.values()
@@ -215,7 +216,7 @@ impl Watcher {
         all.find(|watch| watch.group().name().as_bytes() == name)
     }
 
-    /// The watch of the primary at an address. Resolving a new hostname takes time: until then nothing is found.
+    /// The watch of the primary at `address`. Returns `None` while a new hostname is still being resolved.
     pub(crate) fn by_address(&mut self, address: &Address) -> Option<&Watch> {
         if !self.world.is_resolved(address) {
             let _known_later = self.world.resolve_host(address);
@@ -263,7 +264,8 @@ impl Watcher {
         }
     }
 
-    /// Replaces the options. With a new user or password, this sentinel connects to the others again.
+    /// Replaces the sentinel's options. If `sentinel-user` or `sentinel-pass` changes, reconnects to the other
+    /// sentinels.
     pub(crate) fn change_options(&mut self, options: Options) {
         let old = &self.world.options;
         if (&old.peer_user, &old.peer_password) != (&options.peer_user, &options.peer_password) {

@@ -32,8 +32,7 @@ impl Watcher {
             (Event::Received { bytes, .. }, Some(ticket)) => self.on_received(ticket, bytes),
             (Event::EndOfInput { .. }, ticket) => connections.close_now(ticket),
             (Event::Closed { conn, .. }, _) => connections.on_closed(conn),
-            // Events about unsent bytes need no handling: the limit on commands without a reply also limits those
-            // bytes.
+            // Events about unsent output need no handling: the limit on pending commands keeps that output small.
             _ => {}
         }
         None

@@ -35,7 +35,7 @@ pub(crate) struct Request<'r> {
     pub(crate) word_bytes: u64,
 }
 
-/// Why there is no output.
+/// Why a conversion produced no output.
 #[derive(Debug)]
 pub(crate) enum ConvertError {
     /// A file or folder already exists at the output path.
@@ -44,7 +44,7 @@ pub(crate) enum ConvertError {
     Input(PathBuf, Unreadable),
     /// The snapshot is damaged, or has something that this version does not support.
     Snapshot(PathBuf, RdbError),
-    /// The log cannot be run, for this reason.
+    /// Replaying the commands of the log failed, for this reason.
     Log(String),
     /// A system call for the output failed. The text names the action.
     Output(&'static str, PathBuf, io::Error),
@@ -78,7 +78,8 @@ impl fmt::Display for ConvertError {
 impl std::error::Error for ConvertError {}
 
 impl ConvertError {
-    /// The exit code; `None` if only the user's consent is missing, which has a code of its own.
+    /// The status for the exit code; `None` if data would be lost without the user's consent, which has its own
+    /// code.
     pub(crate) fn status(&self) -> Option<Status> {
         match self {
             Self::Loss(_) => None,
@@ -101,7 +102,7 @@ pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
     let unreadable = |why| ConvertError::Input(request.input.to_owned(), why);
     let contents = if let Some(manifest) = manifest_at(request.input).map_err(unreadable)? {
         let output = match request.format {
-            // Redis 6 has its log in a single file.
+            // Redis 6 has no multi-part log, so write a single file.
             Format::Redis6 => Output::file(request.output)?,
             _ => Output::folder(request.output, &manifest)?,
         };

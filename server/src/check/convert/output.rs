@@ -9,11 +9,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-/// A file, or a folder with the files of a log. Dropping it removes what was written, unless it was finished.
+/// The output: a file, or a folder with the files of a log. Dropping it before `finish` removes what was written.
 #[derive(Debug)]
 pub(super) struct Output {
     target: PathBuf,
-    /// The file or folder while it is written.
+    /// The temporary path of the file or folder, until it is complete.
     temporary: PathBuf,
     /// The prefix of the file names of a log; `None` for a single file.
     log: Option<String>,
@@ -30,7 +30,7 @@ pub(super) fn ensure_free(path: &Path) -> Result<(), ConvertError> {
     }
 }
 
-/// A name beside `target` for an unfinished file of this process.
+/// A temporary path in the folder of `target`, unique to this process.
 pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     let name = &name[..name.floor_char_boundary(NAME_BYTES)];
@@ -41,7 +41,7 @@ pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
 const NAME_BYTES: usize = 128;
 
 impl Output {
-    /// A single file.
+    /// Starts an output that is a single file at `target`.
     pub(super) fn file(target: &Path) -> Result<Self, ConvertError> {
         let temporary = beside(target, "converted");
         Ok(Self {
@@ -52,7 +52,7 @@ impl Output {
         })
     }
 
-    /// A folder with the files of a log, which are named like those of `manifest`.
+    /// Starts an output that is a folder with a multi-part log. Its files are named like those of `manifest`.
     pub(super) fn folder(target: &Path, manifest: &Path) -> Result<Self, ConvertError> {
         let name = manifest.file_name().unwrap_or_default().to_string_lossy();
         let prefix = name.strip_suffix(".manifest").unwrap_or(&name).to_owned();
@@ -72,7 +72,7 @@ impl Output {
         self.log.is_some()
     }
 
-    /// The file for the snapshot.
+    /// Opens the file to which the snapshot is written.
     pub(super) fn open(&self) -> Result<FileSink, ConvertError> {
         let file = File::create_new(&self.file);
         let file =

@@ -37,7 +37,7 @@ use std::task::Poll;
 
 /// How many databases a log may use.
 const DATABASES: u32 = 1024;
-/// The start of the engine's log line about a function library that it cannot keep. The converter copies such libraries
+/// The prefix of the line that the engine logs when it skips a function library. The converter copies such libraries
 /// itself.
 const LIBRARY_SKIPPED: &str = "Skipped a function library";
 
@@ -82,14 +82,14 @@ fn libraries_in(base: &Path) -> Result<Vec<Vec<u8>>, Unreadable> {
             Ok(Event::Function(source)) => libraries.push(source.to_vec()),
             Ok(Event::Aux { .. }) => {}
             Err(ReadError::Source(error)) => return Err(Unreadable::Io("read", error)),
-            // The libraries come before the keys. The engine reports damage when it loads the file.
+            // Libraries come before the keys, so stop here. The engine reports any damage when it loads the file.
             Ok(_) | Err(ReadError::Rdb(_)) => return Ok(libraries),
         }
     }
 }
 
-/// Runs the commands of a log and writes the dataset to the file `snapshot`. Returns whether function libraries are
-/// missing there.
+/// Replays a log and writes the dataset to the file `snapshot`. Returns whether the engine skipped function
+/// libraries.
 fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bool, ConvertError> {
     let text = |path: &Path| {
         let text = path.to_str().map(Text::from);
@@ -123,7 +123,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
         if let Some(why) = engine.failure() {
             return Err(failed(why.to_owned()));
         }
-        // Each call loads a part of the files first.
+        // Each attempt loads a further part of the log, so retry until loading is done.
         if reply.starts_with(b"-LOADING") {
             continue;
         }

@@ -20,18 +20,18 @@ struct LeftOut {
     names: Vec<Excerpt>,
 }
 
-/// The contents of an output.
+/// Counts what a conversion has written and what it has left out.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
     /// Keys that were written.
     pub(super) keys: u64,
     /// Function libraries that were written.
     pub(super) libraries: u64,
-    /// Keys of which all elements have expired.
+    /// Keys that were left out because all their elements have expired.
     pub(super) expired: u64,
-    /// Keys with an empty collection.
+    /// Keys that were left out because their collection is empty.
     pub(super) empty: u64,
-    /// Whether the input had a position in a replication stream.
+    /// Whether the input stored a replication id and offset.
     pub(super) has_position: bool,
     left_out: BTreeMap<Omission, LeftOut>,
 }
@@ -54,7 +54,7 @@ impl Contents {
         self.left_out.keys().any(|what| is_loss(*what))
     }
 
-    /// A line for each loss.
+    /// One line of text for each kind of data that is lost.
     pub(super) fn losses(&self) -> String {
         let rows = self.left_out.iter();
         let losses = rows.filter(|(what, _)| is_loss(**what));
@@ -107,7 +107,7 @@ impl Contents {
 const fn is_loss(what: Omission) -> bool {
     match what {
         Omission::FieldDeadlines | Omission::MemberDeadlines | Omission::Functions => true,
-        // The stream would forget these ids soon anyway.
+        // A stream keeps its idempotency ids only for a short time anyway.
         Omission::IdempotentIds => false,
         // The server that loads the file computes new values for these.
         Omission::ConsumerActivity | Omission::StreamCounters => false,
@@ -147,7 +147,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
     format!("  left out: {elements}{place}: {names}{more}\n")
 }
 
-/// The servers that load a format.
+/// The names of the servers that can load `format`, for the report.
 const fn servers(format: Format) -> &'static str {
     match format {
         Format::Redis6 => "Redis 5.0 and later",

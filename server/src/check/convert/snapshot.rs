@@ -20,11 +20,11 @@ use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
-/// Keys that are read together.
+/// The number of keys that are read at a time.
 const KEYS_PER_BATCH: usize = 32;
 /// The hash that is used for every key. Any value works, because the store holds one key at a time.
 const ANY_HASH: u64 = 0;
-/// Fields about the file that are still true after the conversion. Others name the server or its replicas.
+/// The AUX fields that stay true after the conversion and are copied. Others describe the server or its replication.
 const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
 
 /// Converts the snapshot in `source`. Returns `None`, and writes nothing, if the commands of a log follow it.
@@ -65,7 +65,7 @@ impl Converted {
     }
 }
 
-/// Converts the snapshot in `source`, and adds the given function libraries, which it lacks.
+/// Converts the snapshot in `source`, and adds function libraries that it does not contain.
 pub(super) fn convert_with(
     request: &Request<'_>,
     source: SourceFile,
@@ -102,7 +102,7 @@ pub(super) fn convert_with(
     Ok(Converted {
         contents: converter.contents,
         writer: converter.writer,
-        // Other bytes after the end do not belong to the snapshot; servers ignore them.
+        // A command starts with `*`, an annotation with `#`. Servers ignore any other bytes after a snapshot.
         has_commands: matches!(next.first(), Some(b'*' | b'#')),
     })
 }
@@ -115,7 +115,7 @@ struct Converter {
     contents: Contents,
     /// Holds the key that is being converted, because the writer needs values in their in-memory form.
     store: Store<Value>,
-    /// The database that was selected and has no keys yet.
+    /// The database that the input has selected, until its header is written before its first key.
     next_db: Option<u64>,
 }
 
@@ -159,7 +159,8 @@ impl Converter {
         Ok(())
     }
 
-    /// Counts what is left out. Without the user's consent there will be no output, so nothing more is written.
+    /// Counts data that is left out. If the user has not agreed to the loss, stops writing: the output will be
+    /// discarded.
     fn leave_out(&mut self, omission: (Omission, u64), name: &[u8]) {
         let is_loss = self.contents.leave_out(omission, name);
         if is_loss && !self.allows_loss {

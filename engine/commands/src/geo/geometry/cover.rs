@@ -1,8 +1,8 @@
 //! Finds the ranges of scores that cover an area on the globe.
 //!
-//! Shape: a rectangle of cells is divided into a few blocks. The cells of a block have consecutive scores, so a
-//! sorted set finds them with one search. The blocks also contain cells outside of the rectangle, which a test of
-//! their column and row excludes.
+//! Shape: a rectangle of geohash cells is covered by a few blocks. The cells of a block have consecutive scores, so
+//! one range query on the sorted set finds them. The blocks also contain cells outside of the rectangle; these are
+//! filtered out by their column and row.
 
 use super::shape::Bounds;
 use super::{
@@ -10,7 +10,8 @@ use super::{
 };
 use std::ops::RangeInclusive;
 
-/// The maximum number of blocks that cover a rectangle. More blocks fit it more closely, but each costs a search.
+/// How many blocks (ranges of scores) may cover a rectangle. More blocks fit more closely, but each costs a range
+/// query.
 const BLOCKS_MAX: usize = 16;
 /// The bits of a cell's number: 27 for the column, and 27 for the row.
 const BITS: u32 = 54;
@@ -27,7 +28,7 @@ pub(in crate::geo) struct Area {
 impl Area {
     /// The rectangles that cover `bounds`: one, or two if the bounds cross the date line.
     pub(super) fn all_within(bounds: Bounds) -> impl Iterator<Item = Self> {
-        // Rounding may move a place to the next cell.
+        // Widen the area by one cell on each side, because rounding may put a point into the neighbouring cell.
         let row = |latitude: f64| cell(latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX), LATITUDE_MAX);
         let (south, north) = (row(bounds.south), row(bounds.north));
         let area = |west: f64, east: f64| Self {
@@ -55,7 +56,7 @@ impl Area {
             [Some(area(west, east)), None]
         };
         match areas {
-            // The two areas together go around the globe.
+            // The parts on both sides of the date line overlap, so use one rectangle around the whole globe.
             [Some(left), Some(right)] if left.west <= right.east => [Some(whole), None],
             areas => areas,
         }
@@ -75,7 +76,7 @@ impl Area {
         (self.west..=self.east).contains(&column) && (self.south..=self.north).contains(&row)
     }
 
-    /// All scores that a place can have.
+    /// The range of all scores that a valid position can have.
     pub(in crate::geo) fn all_scores() -> RangeInclusive<f64> {
         0.0..=score_of_bits(interleave(CELLS, CELLS))
     }
@@ -102,14 +103,15 @@ impl Area {
         })
     }
 
-    /// Writes the numbers of the blocks into `blocks`. Returns their count, and how many more bits a cell number has
-    /// than a block number.
+    /// Fills `blocks` with the blocks of cells that cover the rectangle. Returns their count, and the shift that
+    /// turns a block number into the number of its first cell.
     fn blocks(self, blocks: &mut [u64; BLOCKS_MAX]) -> (usize, u32) {
-        // Smaller blocks would be too many.
+        // Start with the smallest block size that could cover the rectangle with at most `BLOCKS_MAX` blocks.
         let mut bits = self.cells().ilog2().saturating_sub(BLOCKS_MAX.ilog2());
         loop {
             debug_assert!(bits <= BITS, "one block has all cells");
-            // The lowest bit belongs to the row.
+            // Split `bits` between column and row. The row gets the odd bit, because it has the lowest bit of a cell
+            // number.
             let (wide, high) = (bits / 2, bits.div_ceil(2));
             let columns = self.west >> wide..=self.east >> wide;
             let rows = self.south >> high..=self.north >> high;

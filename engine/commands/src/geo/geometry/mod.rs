@@ -1,8 +1,8 @@
-//! Places on the globe, without commands: the score of a place, and distances.
+//! Geometry for the GEO commands: converts between positions and scores, and computes distances.
 //!
-//! A score is the number of a cell. The world has 2^26 columns of longitudes and 2^26 rows of latitudes. The bits of
-//! column and row alternate, so cells near each other mostly have scores near each other. Not here: what lies in an
-//! area (`shape`), and which scores it has (`cover`).
+//! A score is the number of a cell in a grid of 2^26 columns (longitude) and 2^26 rows (latitude). The bits of
+//! column and row alternate, so cells near each other mostly have scores near each other. Not here: whether a point
+//! lies in an area (`shape`), and which scores cover an area (`cover`).
 
 mod cover;
 mod shape;
@@ -17,14 +17,14 @@ const LONGITUDE_MAX: f64 = 180.0;
 const LATITUDE_MAX: f64 = 85.051_128_78;
 /// The latitude of a pole.
 const POLE: f64 = 90.0;
-/// The number of columns, and of rows, of cells. A place at the upper limit, such as longitude 180, falls into one
-/// extra column.
+/// The number of columns, and of rows, in the geohash grid. The upper limit, such as longitude 180, gets one extra
+/// column.
 const CELLS: u32 = 1 << 26;
 const CELLS_F64: f64 = CELLS as f64;
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
-/// A place, in degrees.
+/// A position on the globe: longitude and latitude in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Point {
     pub(super) longitude: f64,
@@ -32,12 +32,12 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Whether a score can store this place.
+    /// Whether the longitude and the latitude are within the limits that GEOADD accepts.
     pub(super) fn is_on_map(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The score that stores this place.
+    /// Encodes this position as the score of a sorted set.
     pub(super) fn score(self) -> f64 {
         debug_assert!(self.is_on_map(), "{self:?} has no score");
         let column = cell(self.longitude, LONGITUDE_MAX);
@@ -55,8 +55,8 @@ impl Point {
         }
     }
 
-    /// The standard Geohash. Unlike scores it divides all latitudes up to the poles. Redis has bits for ten letters,
-    /// and the eleventh is always 0.
+    /// The standard Geohash string, as GEOHASH returns it. Unlike a score, it covers latitudes up to the poles. As
+    /// in Redis, the bits fill only ten characters, and the eleventh is always 0.
     pub(super) fn geohash(self) -> [u8; 11] {
         let column = cell(self.longitude, LONGITUDE_MAX);
         let bits = interleave(column, cell(self.latitude, POLE));
@@ -74,7 +74,7 @@ impl Point {
     }
 }
 
-/// The score of a cell, from its bits.
+/// Converts the number of a cell to a score.
 fn score_of_bits(bits: u64) -> f64 {
     // The conversion is exact below 2^53. Only places at longitude 180 exceed that. They lose their last bit, as in
     // Redis.
@@ -107,7 +107,8 @@ fn cell(degrees: f64, max: f64) -> u32 {
     ((degrees + max) / (2.0 * max) * CELLS_F64) as u32
 }
 
-/// The degrees in the middle of a column or a row. The order of the operations decides the last digit.
+/// The coordinate of the middle of a column or row, in degrees. Reordering the arithmetic would change the last
+/// digit.
 #[inline]
 fn middle(cell: u32, max: f64) -> f64 {
     let edge = |cell: f64| cell / CELLS_F64 * (2.0 * max) - max;
@@ -151,7 +152,7 @@ fn gather(bits: u64) -> u32 {
     (bits | bits >> 16) as u32
 }
 
-/// The place from which distances are measured.
+/// The center of a search, from which distances are measured.
 #[derive(Clone, Copy, Debug)]
 struct Center {
     point: Point,
@@ -162,7 +163,8 @@ struct Center {
     cos_latitude: f64,
 }
 
-/// The sines of half the angles to a place, and the cosine of its latitude.
+/// The inputs of the haversine formula for a point: the sines of half its differences in latitude and longitude from
+/// the center, and the cosine of its latitude.
 #[derive(Clone, Copy, Debug)]
 struct Sines {
     north: f64,
@@ -209,7 +211,7 @@ impl Center {
             return None;
         }
         let (north, east) = (small_sine(north), small_sine(east));
-        // The cosine of a sum.
+        // Get the cosine of the point's latitude from cos(a + b), with a the center's latitude and b the difference.
         let (sine, cosine) = (
             2.0 * north * (1.0 - north * north).sqrt(),
             1.0 - 2.0 * north * north,
@@ -233,8 +235,8 @@ impl Center {
         north * north + self.cos_latitude * cos_latitude * east * east
     }
 
-    /// Whether the haversine that `haversine` computes for `other` is at most `limit`. Sines take most of the time
-    /// of a search, so this computes exact sines only if the approximation cannot decide.
+    /// Whether `haversine`, applied to the sines of `other`, is at most `limit`. Exact sines are slow, so this
+    /// computes them only if an approximation is too close to `limit` to decide.
     #[inline]
     fn is_within(&self, limit: f64, other: Point, haversine: impl Fn(Sines) -> f64) -> bool {
         if limit >= 1.0 {
@@ -253,7 +255,7 @@ const SMALL_ANGLE: f64 = 0.3;
 /// The relative error of a haversine that [`Center::sines_nearby`] computes is less than this.
 const SINES_ERROR: f64 = 1e-12;
 
-/// The first terms of the series of the sine.
+/// Approximates the sine of a small angle by the first terms of its Taylor series.
 #[inline]
 fn small_sine(angle: f64) -> f64 {
     let square = angle * angle;
@@ -267,7 +269,7 @@ fn meters(haversine: f64) -> f64 {
     2.0 * EARTH_RADIUS_METERS * haversine.sqrt().min(1.0).asin()
 }
 
-/// The haversine for a distance in meters; infinite for half the globe and more.
+/// Converts a distance in meters to a haversine; infinite from half the earth's circumference on.
 fn haversine_of(meters: f64) -> f64 {
     let half_angle = meters / (2.0 * EARTH_RADIUS_METERS);
     debug_assert!(half_angle >= 0.0, "no distance is negative");

@@ -5,10 +5,10 @@ use super::{
     haversine_of,
 };
 
-/// A whole turn in degrees.
+/// A full circle, in degrees.
 const TURN: f64 = 360.0;
 
-/// An area with the place from which distances are measured.
+/// The area of a search, with the center from which distances are measured.
 #[derive(Clone, Debug)]
 pub(in crate::geo) struct Shape {
     center: Center,
@@ -17,13 +17,13 @@ pub(in crate::geo) struct Shape {
 
 #[derive(Clone, Debug)]
 enum Outline {
-    /// All places up to this haversine.
+    /// A circle. Its radius is given both as a haversine and in meters.
     Circle { haversine: f64, meters: f64 },
-    /// All places within one distance to the north or south of the center, and within another to the east or west.
+    /// A rectangle around the center (BYBOX).
     Rectangle {
-        /// In meters.
+        /// Half the height, in meters.
         north: f64,
-        /// As a haversine.
+        /// Half the width, as a haversine.
         east: f64,
     },
     /// A polygon. Neighbouring corners differ by at most 180 degrees, so a longitude may be beyond 180 or -180.
@@ -40,7 +40,7 @@ pub(super) struct Bounds {
 }
 
 impl Shape {
-    /// All places up to `radius` meters from `center`.
+    /// Creates a circle with `radius` meters around `center`.
     pub(in crate::geo) fn circle(center: Point, radius: f64) -> Self {
         Self {
             center: Center::new(center),
@@ -51,7 +51,8 @@ impl Shape {
         }
     }
 
-    /// A rectangle of `width` and `height` meters around `center`. The width is measured at the latitude of each place.
+    /// Creates a rectangle of `width` and `height` meters around `center`. The width is measured at the latitude of
+    /// each point that is tested.
     pub(in crate::geo) fn rectangle(center: Point, width: f64, height: f64) -> Self {
         Self {
             center: Center::new(center),
@@ -73,7 +74,8 @@ impl Shape {
         }
         let turned = nearest_turn(corners[0].longitude, last) - corners[0].longitude;
         if turned != 0.0 {
-            // The edges go around a pole. Close the polygon along the edge of the map: there are no places beyond.
+            // The polygon encircles a pole. Close it along the top or bottom edge of the map, beyond which no point
+            // can lie.
             let pole = POLE.copysign(corners.iter().map(|corner| corner.latitude).sum::<f64>());
             let (first, start) = (corners[0], corners[0].longitude);
             let corner = |longitude, latitude| Point {
@@ -95,7 +97,7 @@ impl Shape {
         }
     }
 
-    /// Whether the area has `point`.
+    /// Whether `point` lies in the area.
     #[inline]
     pub(in crate::geo) fn has(&self, point: Point) -> bool {
         let center = &self.center;
@@ -143,7 +145,8 @@ impl Shape {
             }
             Outline::Rectangle { north, east } => {
                 let up = (north / EARTH_RADIUS_METERS).to_degrees();
-                // A degree is shortest where the rectangle is nearest to a pole.
+                // A degree of longitude is shortest at the rectangle's edge nearest to a pole, so that edge spans
+                // the most degrees.
                 let nearest = (latitude.abs() + up).min(LATITUDE_MAX).to_radians();
                 let sine = east.sqrt() / nearest.cos();
                 let across = match sine < 1.0 {
@@ -175,7 +178,7 @@ fn nearest_turn(longitude: f64, other: f64) -> f64 {
     nearest
 }
 
-/// The place in the middle of all corners, as seen from the centre of the earth.
+/// The center of a polygon: the average direction of its corners, seen from the center of the earth.
 fn middle_of(corners: &[Point]) -> Point {
     let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
     for corner in corners {

@@ -58,7 +58,7 @@ pub(super) fn segfault(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     crash(ctx, "segfault")
 }
 
-/// Crashes the process. An engine without a process replies OK.
+/// Crashes the process. If the host has no process to crash, the reply is OK.
 fn crash(ctx: &mut Ctx<'_>, how: &str) -> Outcome {
     ctx.host.crash(how);
     ctx.reply.ok();

@@ -19,8 +19,8 @@ const FIRST_CLASS_BYTES: usize = 1 << 15;
 /// The number of size classes. The last class has no upper limit.
 const CLASSES: usize = 19;
 
-/// Replies: how many clients `maxmemory-clients` may close, and their memory, in the classes of Redis. This
-/// server needs no classes: it always closes the client that uses the most memory.
+/// Replies: the number and memory of the clients that `maxmemory-clients` may evict, grouped into the size buckets
+/// of Redis. The buckets are only for display: this server always evicts the client that uses the most memory.
 pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     // `auto` counts as disabled here, because that limit measures the memory of clients differently.
     let limit = ctx.config.limits.maxmemory_clients;
@@ -32,7 +32,7 @@ pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// A line for each class, from the memory of each client.
+/// Formats one line for each size class. `clients` yields the memory use of each client.
 fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
     let mut classes = [(0, 0); CLASSES];
     for bytes in clients {
@@ -56,7 +56,8 @@ fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
     text
 }
 
-/// Replies: the figure, or the setting before it was changed.
+/// Replies: the number that the allocator has for this name. If a new value is given, sets it and replies with the
+/// old one.
 pub(super) fn mallctl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
         Some(word) => AllocatorRequest::Set(integer(word)?),

@@ -352,7 +352,7 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn change_repl_id(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    // A new history without the previous id: replicas need a full resync.
+    // Start a new replication id and forget the previous one, so that replicas need a full resync.
     ctx.replication.history = History::new(ReplicationId::draw(ctx.rng));
     ctx.reply.ok();
     Ok(())
@@ -465,10 +465,11 @@ fn sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The longest sleep: one hour.
 const MICROS_MAX: f64 = 3.6e9;
-/// The stopwatch that measures commands may run slower than the clock by less than this share.
+/// The timer that measures command durations may run slower than the system clock, by less than this fraction.
 const STOPWATCH_ERROR: f64 = 0.001;
 
-/// How long to sleep, so that the stopwatch shows at least `seconds` as well.
+/// The microseconds that DEBUG SLEEP sleeps: slightly more than `seconds`, so that its measured duration is not
+/// less.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -497,9 +498,9 @@ fn stringmatch_test(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// The number of random patterns that DEBUG STRINGMATCH-TEST tries.
 const RANDOM_MATCHES: u32 = 10_000;
-/// The length of these patterns.
+/// The length of the random patterns of DEBUG STRINGMATCH-TEST.
 const PATTERN_BYTES: usize = 32;
-/// The letters of these patterns.
+/// The characters from which DEBUG STRINGMATCH-TEST builds its random patterns.
 const PATTERN_LETTERS: &[u8] = b"**?[]^-\\ab";
 
 /// Whether a word means "on": any number except 0.

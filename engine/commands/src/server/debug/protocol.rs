@@ -73,7 +73,8 @@ fn attribute(reply: &mut Reply<'_>) {
     reply.bulk(b"Some real reply following the attribute");
 }
 
-/// The push follows the reply, although the text says the opposite: client tests expect this order.
+/// Writes a reply and then a push message. Client tests expect this order, although the reply's text says the
+/// opposite.
 fn push(reply: &mut Reply<'_>) {
     reply.bulk(b"Some real reply following the push reply");
     reply.push(2);

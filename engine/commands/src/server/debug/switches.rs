@@ -7,7 +7,7 @@ use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::Args;
 
-/// Redis refuses a threshold for elements of lists from this size on.
+/// Redis refuses values of DEBUG QUICKLIST-PACKED-THRESHOLD from this size on.
 const PACKED_THRESHOLD_END: u64 = u32::MAX as u64;
 
 pub(super) fn aof_flush_sleep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

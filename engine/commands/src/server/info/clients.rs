@@ -1,4 +1,4 @@
-//! The section clients.
+//! The `clients` section of INFO.
 
 use super::{InfoFields, View};
 use dovetail_cluster::ClusterBus;
@@ -12,7 +12,7 @@ pub(super) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("watching_clients", watching);
 }
 
-/// Writes the figures about clients that need no iteration over the connections.
+/// Writes the client counters that are available without iterating over the connections.
 pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.observed.stats;
@@ -26,7 +26,7 @@ pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("maxclients", ctx.config.limits.maxclients);
     out.put("client_recent_max_input_buffer", stats.recent_max_input);
     out.put("client_recent_max_output_buffer", stats.recent_max_output);
-    // The connection of a running slow script is flagged as blocked, but it is not a blocked client.
+    // The client that runs a slow script has the blocked flag, but must not count in `blocked_clients`.
     let busy = usize::from(ctx.scripts.busy.is_some());
     out.put("blocked_clients", ctx.clients.blocked - busy);
     out.put("tracking_clients", ctx.tracking.clients());

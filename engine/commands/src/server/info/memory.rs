@@ -1,4 +1,4 @@
-//! The section memory.
+//! The `memory` section of INFO.
 
 use super::{InfoFields, View, human, ratio};
 use crate::server::memory::Usage;
@@ -93,7 +93,8 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         view.ctx.observed.stats.defrag_running,
     );
     out.put("mem_tracked_keys", usage.tracked_keys);
-    // Memory that the databases hold for new values. It is part of the resident memory, not of used_memory.
+    // Memory that the databases have reserved for future values. It counts as resident memory, but not in
+    // `used_memory`.
     out.put("mem_keyspace_idle", keyspace.idle_memory());
     let pending = keyspace.pending_free() + view.ctx.host.lazy_free_pending();
     out.put("lazyfree_pending_objects", pending);

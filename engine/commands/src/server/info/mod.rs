@@ -29,18 +29,18 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
         "Returns figures about the server, in sections.",
     )];
 
-/// The data that section functions read.
+/// The data from which the sections of INFO are written.
 pub(super) struct View<'a, 'c> {
     /// The context of the command.
     pub(super) ctx: &'a Ctx<'c>,
-    /// The current figures of the process.
+    /// The current statistics of the process.
     pub(super) facts: ProcessStats,
     /// The certificates for encrypted connections.
     pub(super) certificates: TlsCertificates,
 }
 
 impl<'a, 'c> View<'a, 'c> {
-    /// Reads the figures.
+    /// Collects the current data for INFO.
     pub(super) fn of(ctx: &'a mut Ctx<'c>) -> Self {
         collect_lookup_counts(ctx);
         let facts = ctx.facts();
@@ -66,7 +66,7 @@ impl InfoFields {
         let _ = write!(self.0, "{name}:{value}\r\n");
     }
 
-    /// Adds a number of bytes, and the same for humans as `name_human`.
+    /// Adds the field `name` with a number of bytes, and the field `name_human` with a form such as `1.50M`.
     fn put_size(&mut self, name: &str, bytes: u64) {
         self.put(name, bytes);
         self.put(format_args!("{name}_human"), human(bytes));
@@ -76,9 +76,9 @@ impl InfoFields {
 /// When a section is included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shown {
-    /// When no section is given.
+    /// The section is included even when INFO has no arguments.
     ByDefault,
-    /// Only with `all`, `everything` or its own name.
+    /// The section is included only if INFO names it, or is called with `all` or `everything`.
     WithAll,
     /// Only if the request names the section.
     ByName,
@@ -148,7 +148,7 @@ pub fn sections(ctx: &mut Ctx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool
     text
 }
 
-/// The lines `name:value` of all figures that can be read without walking over clients or keys.
+/// The `name:value` lines of all INFO fields that are available without iterating over clients or keys.
 pub(super) fn counters(view: &View<'_, '_>) -> String {
     let sections = [
         server::server,

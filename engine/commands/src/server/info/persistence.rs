@@ -1,4 +1,4 @@
-//! The section persistence.
+//! The `persistence` section of INFO.
 
 use super::{InfoFields, View};
 use dovetail_context::persist::{LoadProgress, SaveHistory};
@@ -81,7 +81,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let is_rewriting = persist.is_rewriting();
     out.put("aof_enabled", u8::from(persist.keeps_log()));
     out.put("aof_rewrite_in_progress", u8::from(is_rewriting));
-    // A log that a transaction has switched on begins at the end of the turn, with a rewrite.
+    // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the turn.
     let is_scheduled = persist.rewrite_scheduled || persist.switch_scheduled;
     out.put("aof_rewrite_scheduled", u8::from(is_scheduled));
     out.put("aof_last_rewrite_time_sec", seconds(record.last_secs));

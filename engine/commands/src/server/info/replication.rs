@@ -1,4 +1,4 @@
-//! The section replication. Tools and Sentinel depend on its field names.
+//! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
 use super::{InfoFields, View};
 use dovetail_config::ReplicationMode;

@@ -1,4 +1,4 @@
-//! The sections server and cpu.
+//! The `server` and `cpu` sections of INFO.
 
 use super::{InfoFields, View};
 use dovetail_context::command::ctx::TlsCertificates;

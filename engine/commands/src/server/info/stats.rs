@@ -107,7 +107,7 @@ fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("io_threaded_writes_processed", calls.threaded_replies);
 }
 
-/// Counters of the event loop and the poller; every poller counts the same way.
+/// Writes the counters of the event loop and the poller. They mean the same for every kind of poller.
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
@@ -192,7 +192,8 @@ pub(super) fn commandstats(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// The session of HOTKEYS, if there is one. The second field is how long the counting itself has taken, in milliseconds.
+/// Writes the state of HOTKEYS tracking, if there is a session, and the milliseconds that the tracking itself has
+/// cost.
 pub(super) fn hotkeys(view: &View<'_, '_>, out: &mut InfoFields) {
     if let Some(session) = &view.ctx.observed.hot_keys.session {
         out.put("hotkeys-tracking-active", u8::from(session.is_active()));
@@ -256,8 +257,8 @@ pub(super) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Percentage of the keys with an expire time that have expired and not been removed. The sampled
-/// expiry cycle estimates it, the ordered one knows it exactly.
+/// The percentage of keys with an expire time that have expired but are not removed yet. It is an estimate if active
+/// expiry samples keys, and exact if it visits them in order of expire time.
 #[expect(clippy::cast_precision_loss, reason = "a share of two counts")]
 fn stale_percent(view: &View<'_, '_>, backlog: Overdue) -> f64 {
     let ctx = view.ctx;

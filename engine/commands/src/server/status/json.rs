@@ -21,14 +21,14 @@ impl JsonText {
         self
     }
 
-    /// The name of the next value in an object.
+    /// Writes the name of the next field of an object.
     pub(super) fn name(&mut self, name: &str) -> &mut Self {
         self.text(name);
         self.0.push(':');
         self
     }
 
-    /// A number, `true`, `false` or `null`.
+    /// Writes a value without quotes: a number, `true`, `false` or `null`.
     pub(super) fn value(&mut self, value: impl Display) -> &mut Self {
         self.separate();
         // Writing to a string cannot fail.
@@ -36,12 +36,12 @@ impl JsonText {
         self
     }
 
-    /// A string.
+    /// Writes a JSON string.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
         self.value(Quoted(text))
     }
 
-    /// Numbers with their names, as fields of the present object.
+    /// Writes each name and number as a field of the current object.
     pub(super) fn numbers(&mut self, fields: &[(&str, u64)]) -> &mut Self {
         for (name, number) in fields {
             self.name(name).value(number);

@@ -41,7 +41,7 @@ impl MetricText {
         self.part("", labels, value);
     }
 
-    /// A sample of a summary or a histogram, whose name ends with `suffix`.
+    /// Writes one sample of a summary or a histogram. `suffix` is appended to the name of the metric.
     fn part(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
         self.text.extend([&self.name, suffix]);
         for (at, (label, text)) in labels.iter().enumerate() {
@@ -91,7 +91,7 @@ const USUAL_BYTES: usize = 48 << 10;
 /// The names and values of the fields of INFO.
 type Fields<'i> = [(&'i str, &'i str)];
 
-/// The whole document.
+/// Returns the whole text of `/metrics`.
 pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     let view = View::of(ctx);
     let mut out = MetricText::default();
@@ -112,7 +112,7 @@ pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     out.text
 }
 
-/// The fields of INFO that are numbers.
+/// Writes the metrics that come directly from a numeric field of INFO.
 fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
     for &(field, value) in info {
         let Some(row) = names::find(field) else {
@@ -290,8 +290,8 @@ fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
     }
 }
 
-/// The histograms count durations up to 2^0, 2^2, ... 2^20 units of 1024 ns. The limits are called microseconds, as in
-/// LATENCY HISTOGRAM.
+/// The bucket limits of the histograms, as exponents n of 4^n units of 1024 ns. As in LATENCY HISTOGRAM, such a unit
+/// is reported as one microsecond.
 const LIMITS: std::ops::RangeInclusive<u32> = 0..=10;
 
 fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {

@@ -1,9 +1,8 @@
 //! The documents that the server offers over HTTP on `metrics-port`.
 //!
-//! Visitors need no password, so a document has no keys, no values, no arguments of commands, and no addresses of
-//! clients.
-//! Cost: counters are read, and keys and clients are not walked over. A document takes less than a millisecond
-//! whatever the server holds.
+//! That port needs no password, so a document shows no keys, values, command arguments or client addresses.
+//! Cost: a document only reads counters and never iterates over keys or clients, so it takes less than a millisecond
+//! for a dataset of any size.
 
 mod json;
 mod metrics;
@@ -16,7 +15,7 @@ use dovetail_context::command::document::{Content, Document};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// All documents. The browser loads the first four together.
+/// All documents served on `metrics-port`. The first four make up the status page.
 pub(crate) const DOCUMENTS: &[Document] = &[
     Document {
         path: "/",

@@ -3,7 +3,7 @@
 //! Source: observed at redis_exporter 1.45, which most dashboards are made for. Its metrics have the prefix
 //! `redis_`.
 
-/// Whether a figure only grows.
+/// The type of a Prometheus metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MetricKind {
     /// The figure only grows, until the server restarts or CONFIG RESETSTAT resets it.

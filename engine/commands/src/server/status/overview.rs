@@ -1,5 +1,5 @@
-//! `/overview.json`: the figures that the page shows. The page requests them once a second, and computes rates from
-//! the differences.
+//! `/overview.json`: the data for the status page. The page requests it once a second, and computes rates from the
+//! differences.
 
 use super::json::JsonText;
 use super::readiness;
@@ -16,7 +16,7 @@ const SLOW_ENTRIES: usize = 20;
 /// The overview shows this many of the databases that have keys.
 const DATABASES: usize = 16;
 
-/// The whole document.
+/// Returns the whole text of `/overview.json`.
 pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     let view = View::of(ctx);
     let mut json = JsonText::default();
@@ -140,12 +140,12 @@ fn databases(view: &View<'_, '_>, json: &mut JsonText) {
         json.close('}');
     }
     json.close(']');
-    // The name of the hottest key is not shown, because visitors need no password.
+    // Do not show the name of the hottest key, because `metrics-port` needs no password.
     let percent = view.ctx.observed.hot_keys.hottest_percent();
     json.name("hottest_key_percent").value(percent);
 }
 
-/// The commands with their durations: pairs of an upper limit in nanoseconds and a count.
+/// Writes each command with a histogram of its durations: pairs of an upper limit in nanoseconds and a count.
 fn commands(view: &View<'_, '_>, json: &mut JsonText) {
     let is_used = |stats: &CommandStats| stats.calls + stats.rejected + stats.failed > 0;
     json.name("commands").open('[');

@@ -14,7 +14,7 @@ use syntax::Argument;
 
 /// Replies to `container HELP` with the syntax and summary of each subcommand.
 pub fn help(ctx: &mut Ctx<'_>, container: &str) {
-    // It is not found by its name, because `rename-command` may have changed that.
+    // Do not look the container up by name: `rename-command` may have changed the name.
     let Some(id) = ctx.commands.row(ctx.command).container else {
         return ctx.reply.array(0);
     };
@@ -39,7 +39,7 @@ pub fn help(ctx: &mut Ctx<'_>, container: &str) {
     }
 }
 
-/// The arguments of a command; each key has the number of its key specification.
+/// Parses the arguments of a command for COMMAND DOCS. Each key argument gets the index of its key specification.
 ///
 /// # Errors
 /// If the syntax text of the command cannot be parsed, with the reason.

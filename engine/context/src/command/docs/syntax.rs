@@ -47,7 +47,7 @@ pub enum Times {
     Once,
     /// Any number of times.
     Many,
-    /// Any number of times, each time with its token.
+    /// Any number of times, with the keyword repeated before each value.
     ManyWithToken,
 }
 
@@ -253,7 +253,7 @@ fn sequence(nodes: &[Node]) -> Vec<Argument> {
     arguments
 }
 
-/// The token, if the item is one.
+/// The keyword, if `item` is a keyword such as LIMIT. Otherwise `None`.
 fn token_of(item: &Item) -> Option<&str> {
     match item.nodes.as_slice() {
         [Node::Word(word)] if !item.repeats && is_token(word) => Some(word),
@@ -265,7 +265,7 @@ fn is_optional(item: &Item) -> bool {
     matches!(item.nodes.as_slice(), [Node::Optional(_)])
 }
 
-/// Tokens have no lower-case letter.
+/// Whether `word` is a token (a keyword such as LIMIT): it has no lower-case letter.
 fn is_token(word: &str) -> bool {
     !word.chars().any(|letter| letter.is_ascii_lowercase())
 }
@@ -344,7 +344,7 @@ fn one_of(alternatives: &[Vec<Node>]) -> Option<Argument> {
     Some(Argument::new(name, Kind::OneOf, choices))
 }
 
-/// Converts a sequence to one argument, a block if there are several.
+/// Converts a sequence of nodes to one argument. Several arguments are wrapped in a block.
 fn grouped(nodes: &[Node]) -> Option<Argument> {
     let mut inner = sequence(nodes);
     match inner.len() {

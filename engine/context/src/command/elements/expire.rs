@@ -17,18 +17,18 @@ use dovetail_resp::Args;
 pub enum ExpireConditions {
     /// None.
     Always,
-    /// NX: it has none.
+    /// NX: the element has no deadline yet.
     Absent,
-    /// XX: it has one.
+    /// XX: the element already has a deadline.
     Present,
     /// GT: the new deadline is later than the old one. An element without a deadline counts as expiring last.
     Later,
-    /// LT: the new one is earlier.
+    /// LT: the new deadline is earlier than the old one.
     Earlier,
 }
 
 impl ExpireConditions {
-    /// The condition that `word` names, if it does.
+    /// Parses NX, XX, GT or LT. `None` for any other word.
     #[must_use]
     pub fn named(word: &[u8]) -> Option<Self> {
         let table = [
@@ -54,8 +54,8 @@ impl ExpireConditions {
 
 /// HEXPIRE key time [NX | XX | GT | LT] FIELDS numfields field [field ...]
 ///
-/// Replies for each element: 1 when it has got the deadline, 2 when that has passed and the element was removed, 0 when
-/// the condition does not hold, -2 when there is no such element.
+/// Replies for each element: 1 if the deadline was set, 2 if the deadline is in the past and the element was
+/// removed, 0 if the condition does not hold, -2 if there is no such element.
 ///
 /// # Errors
 /// When the key holds another type, or an argument is wrong.
@@ -114,8 +114,8 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     Ok(())
 }
 
-/// If the command would change none of `elements`, writes the reply and returns true. That is so if each is missing
-/// or fails the condition.
+/// If each of `elements` is missing or fails the condition, so that nothing would change, writes the reply and
+/// returns true.
 fn answer_unchanged<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

@@ -1,7 +1,7 @@
 //! Commands for elements with deadlines: the fields of hashes and the members of sets.
 //!
-//! `HEXPIRE` and its kin exist for both types, with other names and keywords: [`Family`] has the differences. The
-//! handlers are here, and the families only name them.
+//! `HEXPIRE` and related commands exist for both types, with different names and keywords, which [`Family`] holds.
+//! The shared handlers are here; the hash and set commands only refer to them.
 //! Source: the behaviour of Redis 8.0 for hashes. Sets do the same.
 
 mod expire;
@@ -27,15 +27,15 @@ use dovetail_resp::Args;
 pub struct Family {
     /// The type of the value.
     pub kind: Kind,
-    /// The keyword before the number of elements.
+    /// The keyword before the number of elements: FIELDS or MEMBERS.
     pub keyword: &'static str,
     /// How many words of a request one written element takes: 2 for a field with its value, 1 for a member.
     pub width: usize,
     /// The class of the notifications.
     pub class: EventClasses,
-    /// The notifications for elements that were written, got a deadline, lost it, and were removed.
+    /// The names of four keyspace notifications: element written, deadline set, deadline removed, element removed.
     pub events: [&'static str; 4],
-    /// The commands that are recorded to set a deadline, remove a deadline, remove elements, and add elements.
+    /// The names of four commands to propagate: set a deadline, remove a deadline, remove elements, add elements.
     records: [&'static str; 4],
     /// The error for a missing keyword.
     no_keyword: &'static str,
@@ -69,8 +69,8 @@ pub const MEMBERS: &Family = &Family {
 
 const NOT_POSITIVE: CmdError = CmdError::fixed("ERR Number of fields must be a positive integer");
 
-/// The elements that a request names from word `at` on: the keyword, their number, and the elements. `not_positive`:
-/// the error for a number that is not above 0.
+/// Parses `FIELDS numfields field ...` or its MEMBERS form, from index `at` on, and returns the elements.
+/// `not_positive` is the error for a number that is not above 0.
 ///
 /// # Errors
 /// When the keyword is missing, or the number is wrong.
@@ -96,7 +96,7 @@ pub fn named_elements<'a>(
     }
 }
 
-/// Like [`named_elements`], with the error that most commands have for the number.
+/// Like [`named_elements`], with the usual error for a number of elements that is not above 0.
 ///
 /// # Errors
 /// See [`named_elements`].
@@ -147,8 +147,8 @@ fn limits_of(ctx: &Ctx<'_>, family: &Family) -> (hash::Limits, Option<set::Limit
     }
 }
 
-/// Lets `change` edit the collection at `key`. Call [`finish`] afterwards. A set of integers gets an encoding with
-/// room for deadlines, so the caller must be about to set one.
+/// Lets `change` edit the collection at `key`. Call [`finish`] afterwards. An intset is first converted to an
+/// encoding that can store deadlines, so call this only to set a deadline on such a set.
 ///
 /// # Panics
 /// When the key does not exist.
@@ -239,8 +239,8 @@ pub fn finish(
     }
 }
 
-/// Records the new deadline of elements, or that they have none now. Servers that do not support such deadlines keep
-/// the elements until their removal is recorded.
+/// Propagates the new deadline of some elements, or its removal. A replica that does not support such deadlines
+/// keeps the elements until their deletion is propagated.
 fn record_deadline(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -265,7 +265,7 @@ fn record_deadline(
     }
 }
 
-/// Records the deadlines of some fields once more, after an HSET that would remove them.
+/// Propagates the current deadlines of `fields` again, because the HSET propagated before removes them on replay.
 pub fn record_kept_deadlines<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -283,7 +283,7 @@ pub fn record_kept_deadlines<'a>(
     }
 }
 
-/// Whether the collection at `key`, which is stored, has no elements.
+/// Whether `key` is still stored although its collection has no elements.
 fn is_empty(ctx: &Ctx<'_>, key: &Key<'_>) -> bool {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);

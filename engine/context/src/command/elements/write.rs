@@ -19,7 +19,7 @@ enum NewDeadline {
     /// The deadlines are removed.
     #[default]
     None,
-    /// KEEPTTL: they stay.
+    /// KEEPTTL: the elements keep their deadlines.
     Kept,
     /// EX, PX, EXAT, PXAT: the elements get this deadline, in unix milliseconds.
     At(u64),
@@ -28,9 +28,9 @@ enum NewDeadline {
 /// The arguments before the elements.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteOptions {
-    /// NX and XX: whether the key must exist.
+    /// `Some(true)` for XX: the key must exist. `Some(false)` for NX: it must not.
     key: Option<bool>,
-    /// FNX and FXX (MNX and MXX): whether all elements must exist, or none.
+    /// `Some(true)` for FXX or MXX: all elements must exist. `Some(false)` for FNX or MNX: none may exist.
     elements: Option<bool>,
     deadline: Option<NewDeadline>,
 }
@@ -102,7 +102,7 @@ impl WriteOptions {
         let (place, both) = if is(word, absent) || is(word, present) {
             (&mut self.elements, CmdError::fixed(both))
         } else if family.kind == Kind::Hash && (is(word, "nx") || is(word, "xx")) {
-            // An extension of Valkey.
+            // Valkey adds NX and XX to HSETEX; Redis does not have them.
             (&mut self.key, CmdError::Syntax)
         } else {
             return Err(CmdError::quoting("ERR unknown argument: ", word, ""));
@@ -147,7 +147,7 @@ pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) ->
     Ok(())
 }
 
-/// With `wanted`: whether all elements exist. Without: whether none of them exists.
+/// If `wanted` is true, returns whether all elements exist. If it is false, returns whether none of them exists.
 fn all_exist<'a>(
     ctx: &Ctx<'_>,
     key: &Key<'_>,
@@ -205,7 +205,7 @@ fn write<'a>(
     if !is_new && !has_new_deadline && is_set_without_deadlines(ctx, key) {
         is_changed = add_members(ctx, key, family, words.clone());
     } else if !is_new || has_new_deadline {
-        // A new collection gets here only if it needs deadlines: `create` has stored its elements.
+        // For a new collection, `create` has already stored the elements: only their deadlines remain to be set.
         edit_elements(ctx, key, family, |editor, limits| {
             let kept = match deadline {
                 NewDeadline::None => KeptDeadline::No,
@@ -250,7 +250,7 @@ fn is_set_without_deadlines(ctx: &Ctx<'_>, key: &Key<'_>) -> bool {
     entry.is_some_and(|entry| kind_of(entry) == Kind::Set && !is_expiring_tag(entry.tag()))
 }
 
-/// Adds members without deadlines, as SADD does. Returns whether one is new.
+/// Adds members without deadlines, as SADD does. Returns whether any of them is new.
 fn add_members<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -279,8 +279,8 @@ fn create<'a>(
     })
 }
 
-/// Records the write as a command that every server knows, then the deadlines. `freed` are the members that have
-/// lost their deadline.
+/// Propagates the write as a plain HSET or SADD, which every server knows, followed by the deadlines. `freed` are
+/// the members that have lost their deadline.
 fn record<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

@@ -76,13 +76,14 @@ impl Listing {
         (first..=last).map(|number| self.line(number)).collect()
     }
 
-    /// The command `list`: the lines around `center`, or around the current one if that is no line.
+    /// The debugger command `list`: the lines around line `center`, or around the current line if `center` is not
+    /// positive.
     pub(super) fn list(&self, center: i64, distance: i64) -> Vec<Vec<u8>> {
         let current = i64::try_from(self.current).unwrap_or(i64::MAX);
         self.around(if center > 0 { center } else { current }, distance)
     }
 
-    /// The command `break` without arguments.
+    /// The debugger command `break` without arguments: lists the breakpoints.
     pub(super) fn breakpoints(&self) -> Vec<Vec<u8>> {
         if self.breakpoints.is_empty() {
             return vec![b"No breakpoints set. Use 'b <line>' to add one.".to_vec()];

@@ -1,8 +1,8 @@
-//! The debugger for scripts: it stops a script at a line, and runs the commands of its client there.
+//! The debugger for scripts: it stops a script at a line, and runs the client's debugger commands there.
 //!
-//! Shape: a script that is debugged runs in a VM of its own, which ends with it. A hook of this VM runs at every line.
-//! Where the script must stop, the hook suspends the VM ([`Yield::Stopped`]) until the executor has a command of the
-//! client ([`Resume::Command`]). What the client reads is in the [`Transcript`]. Other VMs have no such hook.
+//! Shape: each debugged script gets a VM of its own, with a hook that runs at every line; other VMs have no such
+//! hook. To stop the script, the hook suspends the VM ([`Yield::Stopped`]) until the executor passes it a command
+//! from the client ([`Resume::Command`]). The output for the client is collected in the [`Transcript`].
 //! Not here: the conversation with the client (`executor::run::debugger`).
 //!
 //! Source: the behaviour of redis-server 7.0, as its clients see it.
@@ -26,8 +26,8 @@ use mlua::{
 };
 use std::cell::{Cell, RefCell};
 
-/// Opens a Lua state, and returns it with the function `debug.getlocal` of Lua. The state has the libraries that
-/// scripts need, but Lua code does not find the `debug` library in it.
+/// A function that opens a Lua state for the debugger, and also returns Lua's `debug.getlocal`. The state has the
+/// libraries that scripts need, but hides the `debug` library from Lua code.
 pub type OpenLua = fn() -> mlua::Result<(Lua, Function)>;
 
 /// The chunk name of scripts.
@@ -40,7 +40,7 @@ const TEMPORARY: &str = "(*temporary)";
 const ON_EVENT: &str = "debugger";
 /// How many levels of the stack are searched for functions of the script. Lua allows no more levels.
 const LEVELS_MAX: usize = 20_000;
-/// The lines around the current one that `list` shows.
+/// How many lines before and after the current line `list` shows by default.
 const LISTED_LINES: i64 = 5;
 
 const UNKNOWN: &str = "<error> Unknown Redis Lua debugger command or wrong number of arguments.";
@@ -49,7 +49,7 @@ const UNKNOWN: &str = "<error> Unknown Redis Lua debugger command or wrong numbe
 #[derive(Clone, Debug)]
 pub(super) struct Debugged {
     pub(super) open: OpenLua,
-    /// The whole source, for the client.
+    /// The whole source of the script, which the debugger lists for the client.
     pub(super) source: Bytes,
 }
 
@@ -64,7 +64,7 @@ enum Next {
     Continue,
 }
 
-/// The code of the command `eval`.
+/// The state of code that the client runs with the debugger command `eval`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evaluation {
     None,
@@ -75,7 +75,7 @@ enum Evaluation {
 
 /// A function of the script on the stack.
 struct Frame {
-    /// The argument for `debug.getlocal`.
+    /// The stack level of the function, as `debug.getlocal` expects it.
     level: usize,
     line: usize,
     name: Option<String>,
@@ -89,7 +89,8 @@ pub(super) struct Debugger<'a> {
     /// The functions `coroutine.create` and `coroutine.resume` of Lua.
     coroutines: [Function; 2],
     listing: RefCell<Listing>,
-    /// The script stops at the next line. Until then its calls are shown.
+    /// The client is stepping: the script stops at the next line, and the commands that it calls until then are
+    /// shown.
     is_stepping: Cell<bool>,
     /// The script has called `redis.breakpoint`.
     has_called_breakpoint: Cell<bool>,
@@ -121,7 +122,7 @@ impl<'a> Debugger<'a> {
         })
     }
 
-    /// Replaces the functions of the table `redis` that work in another way while a script is debugged.
+    /// Replaces the functions of the `redis` table that behave differently while a script is debugged.
     pub(super) fn install<'s, 'e>(
         &'s self,
         lua: &Lua,
@@ -158,7 +159,7 @@ impl<'a> Debugger<'a> {
         self.link.buffers.transcript.borrow_mut().push(line);
     }
 
-    /// `redis.debug`
+    /// Implements `redis.debug`: shows `values` to the client, with the current line number.
     fn show(&self, values: &MultiValue) {
         let most = transcript::KEPT_BYTES_MAX;
         let values = values.iter().map(|value| values::value_text(value, most));
@@ -167,7 +168,8 @@ impl<'a> Debugger<'a> {
         self.push([format!("<debug> line {line}: ").as_bytes(), &values].concat());
     }
 
-    /// `redis.call` and `redis.pcall`
+    /// Implements `redis.call` and `redis.pcall`. While the client is stepping, also shows the command and its
+    /// reply.
     fn call(&self, lua: &Lua, args: &MultiValue, on_error: OnError) -> mlua::Result<Value> {
         if !self.is_stepping.get() {
             return self.api.call(lua, args, on_error);
@@ -202,7 +204,7 @@ impl<'a> Debugger<'a> {
         self.push(line);
     }
 
-    /// Shows its reply.
+    /// Shows the client the reply to the command that the script has called.
     fn push_reply(&self) {
         let reply = self.link.buffers.reply.borrow().to_vec();
         if let [b'-', line @ .., b'\r', b'\n'] = &reply[..] {
@@ -225,7 +227,7 @@ impl<'a> Debugger<'a> {
         self.push([b"<error> ".as_slice(), &line].concat());
     }
 
-    /// The script begins a line.
+    /// Runs before each line of the script. Stops there at a breakpoint, or if the client is stepping.
     fn on_line(&self, lua: &Lua, line: usize) -> mlua::Result<()> {
         if self.is_alone.get() || self.evaluation.get() != Evaluation::None {
             return Ok(());
@@ -329,7 +331,7 @@ impl<'a> Debugger<'a> {
         Ok(Next::Stay)
     }
 
-    /// The command `trace`
+    /// The debugger command `trace`: returns the lines of a backtrace.
     fn trace(&self, lua: &Lua) -> Vec<Vec<u8>> {
         let listing = self.listing.borrow();
         let mut lines = Vec::new();
@@ -357,7 +359,7 @@ impl<'a> Debugger<'a> {
         }
     }
 
-    /// The command `print` without a name
+    /// The debugger command `print` without a name: shows the local variables.
     fn print_locals(&self, lua: &Lua) -> mlua::Result<Next> {
         let locals = match frames(lua).first() {
             Some(frame) => self.locals(frame)?,
@@ -372,7 +374,7 @@ impl<'a> Debugger<'a> {
         Ok(Next::Stay)
     }
 
-    /// The command `print` with a name
+    /// The debugger command `print` with a name: shows the value of that variable.
     fn print_variable(&self, lua: &Lua, name: &[u8]) -> mlua::Result<Next> {
         for frame in frames(lua) {
             // A later declaration hides an earlier one of the same name.
@@ -398,7 +400,7 @@ impl<'a> Debugger<'a> {
         transcript.push_trimmed([before, &text].concat());
     }
 
-    /// The command `redis`
+    /// The debugger command `redis`: runs a Redis command for the client.
     fn call_for_client(&self, lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Next> {
         let words = words.iter().map(|word| lua.create_string(word));
         let words = words.collect::<mlua::Result<Vec<_>>>()?;
@@ -410,8 +412,8 @@ impl<'a> Debugger<'a> {
         answer.map(|_| Next::Stay)
     }
 
-    /// The command `eval`. The code runs in a coroutine: Lua calls no hook inside a hook, so an endless loop could
-    /// not be ended otherwise.
+    /// The debugger command `eval`. The code runs in a coroutine, so that a hook can end an endless loop: the
+    /// debugger itself runs inside a hook, where Lua calls no further hooks.
     fn evaluate(&self, lua: &Lua, code: &[u8]) -> mlua::Result<Next> {
         let compile = |code: &[u8]| {
             let chunk = lua.load(code).set_name(EVALUATED);
@@ -479,7 +481,7 @@ fn frames(lua: &Lua) -> Vec<Frame> {
             let is_of_script = debug.source().source.is_some_and(|name| name == SCRIPT);
             let line = debug.current_line().filter(|_| is_of_script)?;
             Some(Frame {
-                // `getlocal` has a level of its own.
+                // Add one, because the call of `debug.getlocal` itself takes a level of the stack.
                 level: level + 1,
                 line,
                 name: debug.names().name.map(String::from),

@@ -2,18 +2,19 @@
 
 use dovetail_resp::Reply;
 
-/// The length in bytes to which values and replies are trimmed at first.
+/// The default `maxlen`: the debugger trims values and replies to this many bytes.
 const DEFAULT_LEN: usize = 256;
 /// The smallest length that `maxlen` sets.
 const SMALLEST_LEN: usize = 60;
-/// How many bytes of lines are kept. A script that runs without a stop could add lines without end.
+/// The maximum bytes of unsent output. Without a limit, a script that never stops in the debugger could fill the
+/// memory.
 pub(super) const KEPT_BYTES_MAX: usize = 16 << 20;
 /// The hint that follows the first trimmed line.
 const TRIMMED: &[u8] = b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming.";
-/// The hint in place of lines that are not kept.
+/// The hint that replaces the lines dropped because there is too much output.
 const LEFT_OUT: &[u8] = b"<hint> There is too much output. The next lines are left out.";
 
-/// Lines that the client has not got yet.
+/// The output lines of the debugger that have not been sent to the client yet.
 #[derive(Debug)]
 pub struct Transcript {
     lines: Vec<Vec<u8>>,
@@ -48,7 +49,7 @@ impl Transcript {
             line = LEFT_OUT.to_vec();
         }
         for byte in &mut line {
-            // These bytes would end the line of the protocol.
+            // CR and LF would end the RESP line too early.
             if matches!(byte, b'\r' | b'\n') {
                 *byte = b' ';
             }

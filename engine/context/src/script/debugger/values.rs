@@ -6,7 +6,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_config::text::quote;
 use mlua::{Table, Value};
 
-/// How deep tables and replies may be nested.
+/// The debugger shows nested tables and replies down to this depth.
 const DEPTH_MAX: usize = 10;
 
 /// Text that stops growing soon after `most` bytes, because a table may contain itself many times.
@@ -128,7 +128,7 @@ fn write_reply(wire: &mut Wire<'_>, text: &mut Text) {
         b'~' => write_replies(wire, len().unwrap_or(0), [b"~(", b")"], text),
         b'%' => write_pairs(wire, len().unwrap_or(0), text),
         b'|' => {
-            // Additional information about the reply that follows.
+            // Skip a RESP3 attribute: it only annotates the reply that follows.
             write_pairs(wire, len().unwrap_or(0), &mut Text::new(usize::MAX));
             write_reply(wire, text);
         }

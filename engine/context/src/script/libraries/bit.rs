@@ -17,7 +17,7 @@ fn signed(value: u32) -> f64 {
     f64::from(value.cast_signed())
 }
 
-/// The table of functions.
+/// Creates the Lua table `bit` with its functions.
 pub(in crate::script) fn bit(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     one(lua, &table, "tobit", |value| value)?;

@@ -13,7 +13,7 @@ const UNPACK_DEPTH_MAX: usize = 3900;
 /// How many values a function may return.
 const RESULTS_MAX: usize = 7900;
 
-/// The table of functions.
+/// Creates the Lua table `cmsgpack` with its functions.
 pub(in crate::script) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let run = lua.create_function(|lua, args: MultiValue| pack(lua, &args))?;
@@ -195,7 +195,7 @@ struct Input<'a> {
 enum DecodeError {
     Missing,
     Bad,
-    /// Holds the function name that Redis has in this message.
+    /// The input is nested too deeply. Holds the name of the C function that Redis mentions in this error message.
     TooDeep(&'static str),
     Lua(mlua::Error),
 }

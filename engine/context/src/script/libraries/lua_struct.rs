@@ -6,7 +6,7 @@ use crate::script::pace::Steps;
 use crate::script::raise;
 use mlua::{Lua, MultiValue, Table, Value};
 
-/// The alignment of `!` without a number.
+/// The alignment that the format option `!` sets if no number follows it.
 const ALIGN_DEFAULT: usize = 8;
 /// The largest integer size in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
@@ -127,7 +127,7 @@ impl<'a> Format<'a> {
     }
 }
 
-/// The table of functions.
+/// Creates the Lua table `struct` with its functions.
 pub(in crate::script) fn lua_struct(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let run = lua.create_function(|lua, args: MultiValue| pack(lua, &args))?;
@@ -344,7 +344,7 @@ fn unpack(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
     Ok(MultiValue::from_vec(values))
 }
 
-/// Reads a size from the previous value: `c0` has no size of its own.
+/// Converts the previously unpacked value to a number: the format `c0` takes its length from that value.
 fn size_of_next(value: &Value) -> Option<f64> {
     match value {
         Value::String(text) => numbers::parse_number(&text.to_str().ok()?),

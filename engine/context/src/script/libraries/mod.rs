@@ -17,7 +17,7 @@ pub(super) use strings::long_texts;
 use crate::script::raise;
 use mlua::{Lua, MultiValue, Table, Value};
 
-/// The parts of Lua's base library that scripts can use; the prelude replaces some of them.
+/// The parts of Lua's base library that scripts can use; prelude.lua replaces some of them.
 const BASE: &[&str] = &[
     "_VERSION",
     "assert",
@@ -39,7 +39,7 @@ const BASE: &[&str] = &[
     "unpack",
 ];
 
-/// Copies these parts of the base library to `globals`.
+/// Copies the parts of Lua's base library that scripts may use to `globals`.
 pub(super) fn copy_base(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     let all = lua.globals();
     for name in BASE {
@@ -48,7 +48,8 @@ pub(super) fn copy_base(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     let string: Table = all.raw_get("string")?;
     let repeat = |lua: &Lua, args: MultiValue| strings::repeat(lua, &args);
     string.raw_set("rep", lua.create_function(repeat)?)?;
-    // Scripts must not load byte code, because it can crash the VM; so they cannot dump it either.
+    // Disable `string.dump`: scripts may not load byte code, which can crash the VM, so they may not create it
+    // either.
     let dump = |lua: &Lua, _: MultiValue| -> mlua::Result<()> {
         Err(raise::text(lua, "unable to dump given function"))
     };

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 /// How many consumers and pending entries a step of [`GroupsReader`] reads.
 const STEP_ENTRIES: usize = 1024;
 
-/// Reads a node.
+/// Reads one node of a stream (its first id and its listpack) and adds it to `stream`.
 pub(super) fn add_node<S: Source>(
     stream: &mut StreamLoader,
     input: &mut Input<S>,
@@ -80,7 +80,8 @@ impl GroupsReader {
                 }) = self.group.take()
                 {
                     if !has_counters(self.kind) {
-                        // Redis 5 and 6 did not count what a group has read. Without a count, its lag stays unknown.
+                        // Redis 5 and 6 do not store how many entries a group has read. Derive it, or the lag would
+                        // stay unknown.
                         group.entries_read = self.stream.entries_until(group.last_delivered);
                     }
                     self.stream.add_group(&name, group)?;
@@ -107,13 +108,13 @@ impl GroupsReader {
     }
 }
 
-/// Whether a stream of this type has all counters.
+/// Whether this RDB type of stream stores the counters of Redis 7, such as the number of entries ever added.
 const fn has_counters(kind: u8) -> bool {
     kind != value_types::STREAM
 }
 
-/// Reads the idempotent ids that a stream remembers; `None` if there are none and all settings and counters have
-/// their defaults.
+/// Reads the ids with which a stream detects repeated XADDs. `None` if there are none, and all related settings and
+/// counters have their defaults.
 pub(in crate::rdb) fn producers<S: Source>(
     input: &mut Input<S>,
 ) -> StepResult<Option<Producers>, S::Error> {
@@ -170,7 +171,7 @@ struct GroupReader {
     deliveries_left: u64,
     /// The number of consumers that are still to come. `None` before the pending entries are complete.
     consumers_left: Option<u64>,
-    /// The consumer that owns the ids that are read next. `None` for released entries.
+    /// The consumer whose pending ids are read next. `None` for entries that XNACK has released.
     consumer: Option<u32>,
     ids_left: u64,
     /// Whether the reader has reached the pending entries without a consumer (released by XNACK). Their ids follow
@@ -265,8 +266,8 @@ impl GroupReader {
             value_types::STREAM | value_types::STREAM_2 => seen_ms,
             _ => time(input)?,
         };
-        // A consumer with an empty name and no seen time is only a placeholder for the released entries: see
-        // `is_release`.
+        // A consumer with an empty name and no seen time is not real: it holds the entries that XNACK has released.
+        // See `is_release`.
         let is_real = !name.is_empty() || seen_ms.is_some();
         self.consumer = match is_real {
             true => Some(add_consumer(

@@ -9,9 +9,10 @@ use dovetail_memory::listpack::{EMPTY, Encoded, push};
 use dovetail_memory::{Body, EntryRef};
 
 impl<S: Sink> Writer<S> {
-    /// The type byte for a collection with deadlines. Call it before the first part is written.
+    /// The RDB type byte for a hash or set with deadlines. Call it before writing any part of the value.
     pub(super) fn elements_type(&mut self, entry: EntryRef<'_, Value>) -> u8 {
-        // All parts leave out the same elements, even if others expire meanwhile.
+        // Fix the cutoff time now, so that all parts of the value omit the same elements even if more expire
+        // meanwhile.
         self.hidden_until = self.expired.hidden_until(entry);
         let is_small = matches!(entry.body(), Body::Bytes(_));
         let has_deadlines = self.summary(entry).earliest.is_some();
@@ -72,8 +73,8 @@ impl<S: Sink> Writer<S> {
         Ok((next < buckets).then_some(next))
     }
 
-    /// Writes an element with its value and its deadline, 0 for none. `earliest`: the earliest deadline of all elements;
-    /// `None` if none is written.
+    /// Writes a field and its value, or a member, with its deadline (0 for none). `earliest`: the earliest deadline
+    /// in the collection; `None` if no deadlines are written.
     fn element(
         &mut self,
         earliest: Option<u64>,

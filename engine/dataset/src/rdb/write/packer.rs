@@ -1,15 +1,16 @@
 //! Encodes a snapshot in two steps, so that the thread of the event loop neither compresses strings nor computes the
 //! checksum.
 //!
-//! Shape: [`Writer::in_two_steps`] makes a writer that only notes the long strings, and a [`FilePacker`], which copies its
-//! pieces, compresses these strings, and adds the end. Both steps together write the same bytes as one normal writer.
+//! Shape: [`Writer::in_two_steps`] returns a writer and a [`FilePacker`]. The writer leaves long strings
+//! uncompressed and records their positions. The packer copies the writer's output, compresses these strings, and
+//! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer.
 
 use super::{Compression, LongTexts, Sink, WriteOptions, WriteResult, Writer, push_length};
 use dovetail_seam::save_file::{LongText, Packer, Pieces, RawData};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
-/// A piece that is reused keeps a buffer of at most this many bytes.
+/// An output buffer that is reused keeps at most this many bytes of capacity.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 impl Sink for Pieces {
@@ -57,7 +58,7 @@ impl Writer<Pieces> {
         RawData { pieces, long_texts }
     }
 
-    /// Returns the last data of a writer that leaves the end to a [`FilePacker`].
+    /// Consumes the writer and returns its remaining output. A [`FilePacker`] adds the end mark and the checksum.
     #[must_use]
     pub fn into_raw(mut self) -> RawData {
         let Ok(()) = self.flush();
@@ -71,14 +72,14 @@ pub struct FilePacker {
     writer: Writer<Vec<u8>>,
     /// How many bytes of the writer's output the packer has processed.
     at: u64,
-    /// The strings in the next pieces.
+    /// The positions of the long strings that remain to be compressed.
     long_texts: VecDeque<LongText>,
 }
 
 impl FilePacker {
     fn add(&mut self, piece: &[u8]) -> WriteResult<Vec<u8>> {
         let (begin, end) = (self.at, self.at + piece.len() as u64);
-        // All positions are in this piece.
+        // Converts a position in the writer's whole output to an offset in `piece`.
         let offset = |at: u64| usize::try_from(at - begin).unwrap_or(usize::MAX);
         let mut length = Vec::new();
         while let Some(text) = self.long_texts.pop_front_if(|text| text.at < end) {

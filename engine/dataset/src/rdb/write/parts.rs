@@ -18,12 +18,12 @@ use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::{LongText, Pieces};
 
-/// The approximate size of a part.
+/// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
-/// The size of the parts of a string.
+/// The number of bytes of a long string that are written in one step.
 const STRING_PART_BYTES: usize = 256 << 10;
 
-/// Where the next part begins; `None` at the end.
+/// The result of writing one part of a long value: where the next part begins, or `None` after the last part.
 type Next<S, T = PartStart> = Result<Option<T>, <S as Sink>::Error>;
 
 impl<S: Sink> Writer<S> {
@@ -221,7 +221,8 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// These methods let the writer write other keys while a long key is half written; the long key follows them.
+/// These methods let a second writer encode a long key in parts while this one goes on with other keys. The long key
+/// is appended when it is complete.
 impl Writer<Pieces> {
     /// Creates a second writer for one long key. [`Self::append`] adds its output when the key is complete.
     #[must_use]

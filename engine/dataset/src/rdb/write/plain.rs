@@ -8,7 +8,8 @@ use crate::value::zset::{Direction, ZsetRef};
 use crate::value::{Kind, Value};
 use dovetail_memory::EntryRef;
 
-/// The type byte of a value that [`Writer::plain`] writes; `None` if every server knows the normal form.
+/// The RDB type byte of a value that [`Writer::plain`] writes element by element; `None` if even old servers can
+/// load the usual encoding of this type.
 pub(super) const fn type_byte(kind: Kind) -> Option<u8> {
     match kind {
         Kind::List => Some(value_types::LIST),

@@ -8,7 +8,7 @@ use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::stream::{Consumer, Group, Producers, Stream, StreamId};
 use dovetail_memory::{Body, EntryRef};
 
-/// The stream in `entry`, and the idempotent ids that it remembers, if there are any.
+/// The stream in `entry` with the ids of its idempotent XADDs, if it has any.
 pub(in crate::rdb) fn with_producers<'a>(
     entry: EntryRef<'a, Value>,
 ) -> Option<(&'a Stream, &'a Producers)> {
@@ -22,8 +22,8 @@ pub(in crate::rdb) fn with_producers<'a>(
 }
 
 impl<S: Sink> Writer<S> {
-    /// Writes the idempotent ids that a stream remembers as an auxiliary field, before the key. A server that does
-    /// not know the field skips it, and loads the stream without them.
+    /// Writes the ids of a stream's idempotent XADDs as an auxiliary field before its key. A server that does not
+    /// know the field skips it, and loads the stream without these ids.
     pub(super) fn producers_field(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
         let Some((_, producers)) = with_producers(entry) else {
             return Ok(());
@@ -34,7 +34,7 @@ impl<S: Sink> Writer<S> {
         self.aux(PRODUCERS_FIELD, &field.sink)
     }
 
-    /// Writes the idempotent ids that a stream remembers.
+    /// Writes the ids with which a stream detects repeated XADDs, for each producer.
     fn producers(&mut self, producers: &Producers, now_ms: u64) -> WriteResult<S> {
         let retention = producers.retention();
         push_length(&mut self.buffer, retention.secs.into());
@@ -93,8 +93,8 @@ impl<S: Sink> Writer<S> {
         Ok(None)
     }
 
-    /// Writes nodes, starting at the entry id `from`, until `until` bytes are written. Returns the id at which to
-    /// continue.
+    /// Writes the stream's nodes from the entry id `from` on, until the total output reaches `until` bytes. Returns
+    /// the id at which to continue.
     fn nodes(
         &mut self,
         stream: &Stream,
@@ -124,7 +124,7 @@ impl<S: Sink> Writer<S> {
         push_length(&mut self.buffer, stream.groups().len() as u64);
     }
 
-    /// Writes an id as two lengths.
+    /// Writes a stream id as two numbers in the RDB length encoding.
     fn id(&mut self, id: StreamId) {
         push_length(&mut self.buffer, id.ms);
         push_length(&mut self.buffer, id.seq);
@@ -136,7 +136,8 @@ impl<S: Sink> Writer<S> {
         self.raw(&ms.to_le_bytes())
     }
 
-    /// Writes a part of a group until `until` bytes are written. Returns where the next one begins; `None` at the end.
+    /// Writes a consumer group from `from` on, until the total output reaches `until` bytes. Returns where to
+    /// continue; `None` when the group is complete.
     fn group_part(
         &mut self,
         name: &[u8],
@@ -231,9 +232,9 @@ impl<S: Sink> Writer<S> {
         Ok(None)
     }
 
-    /// Writes a consumer with the ids of its pending entries. Released entries are written under the empty name, in
-    /// the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is `None` if no
-    /// real consumer has that name.
+    /// Writes a consumer with the ids of its pending entries. Entries released by XNACK are written under the empty
+    /// name, in the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is
+    /// `None` for the empty name, unless a real consumer has that name.
     fn consumer(&mut self, consumer: Option<&Consumer>, ids: [&[StreamId]; 2]) -> WriteResult<S> {
         self.text(consumer.map_or(&[], |consumer| &consumer.name))?;
         self.time(consumer.map(|consumer| consumer.seen_ms))?;

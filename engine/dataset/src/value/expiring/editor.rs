@@ -1,6 +1,6 @@
-//! Changes a collection whose elements have deadlines, or gives the first deadline to an element.
+//! Changes a hash or set whose elements have deadlines, or sets the first such deadline.
 //!
-//! A small collection is taken out of its record, changed, and written back once. A large one is changed in place.
+//! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
 use super::packed::{ELEMENTS_MAX, push_deadlines};
 use super::{Packed, earliest, is_expiring_tag, live, tag_for, width_of};
@@ -10,7 +10,7 @@ use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_tex
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody, Shape};
 
-/// How a write changes the deadline of an element.
+/// Whether a write keeps the deadline of a field or member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptDeadline {
     /// The deadline stays.
@@ -25,7 +25,7 @@ pub(super) struct Small {
     pub(super) pack: Vec<u8>,
     /// Index and deadline of each element that has one, in the order of the elements.
     pub(super) deadlines: Vec<(usize, u64)>,
-    /// The number of listpack elements that each element takes.
+    /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
 }
 
@@ -60,13 +60,13 @@ impl Small {
         self.pack().len() / self.width
     }
 
-    /// The index and the position of `element`.
+    /// The index of `element` in the collection, and its byte offset in the listpack.
     pub(super) fn find(&self, element: &[u8]) -> Option<(usize, usize)> {
         live::find(self.pack(), element, self.width)
     }
 
-    /// Searches `deadlines` for element `index`. Returns its position, or as the error the position at which to
-    /// insert it.
+    /// Searches `deadlines` for element `index`. Returns `Ok` with its position there, or `Err` with the position at
+    /// which to insert it.
     fn place(&self, index: usize) -> Result<usize, usize> {
         self.deadlines.binary_search_by_key(&index, |(own, _)| *own)
     }
@@ -113,8 +113,8 @@ impl Small {
         behind.for_each(|(own, _)| *own -= 1);
     }
 
-    /// If the earliest deadline is `now_ms` or earlier, calls `seen` with its element and removes it. Returns
-    /// whether it did.
+    /// Removes the element with the earliest deadline if it has expired at `now_ms`, and passes it to `seen` first.
+    /// Returns whether it removed one.
     fn take_due(&mut self, now_ms: u64, seen: &mut dyn FnMut(&[u8])) -> bool {
         let due = self.deadlines.iter().filter(|(_, at)| *at <= now_ms);
         let Some(&(index, _)) = due.min_by_key(|(_, at)| *at) else {
@@ -202,8 +202,8 @@ pub fn edit<R>(
     let result = change(&mut editor);
     if editor.is_changed {
         editor.write_back();
-        // The store's index may already have an earlier time. It then checks the value too early, but never too
-        // late.
+        // Update the store's index of element deadlines only if the earliest deadline has moved earlier. An outdated
+        // earlier time is harmless: active expiry just checks the value too soon.
         if let Some(at) = earliest(entry.as_ref())
             && noted.is_none_or(|noted| at < noted)
         {
@@ -230,7 +230,7 @@ impl Editor<'_, '_> {
         }
     }
 
-    /// Whether nothing is stored, not even an expired element.
+    /// Whether the collection has no elements at all, not even expired ones.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         match &self.form {
@@ -239,7 +239,7 @@ impl Editor<'_, '_> {
         }
     }
 
-    /// The stored deadline of `element`, even if it has expired; `None` if there is no such element.
+    /// Like `deadline`, but also finds an `element` that has expired and is still stored.
     fn stored(&self, element: &[u8]) -> Option<Option<u64>> {
         match &self.form {
             Form::Small(small) => {
@@ -381,7 +381,7 @@ impl Editor<'_, '_> {
         };
         let mut tag = tag_for(self.kind, has_deadlines);
         if has_deadlines && is_expiring_tag(old) {
-            // Keep the old tag: the store's index by deadline uses its lowest bit.
+            // Keep the old tag: its lowest bit belongs to the store's index of element deadlines.
             tag = old;
         }
         match self.form {

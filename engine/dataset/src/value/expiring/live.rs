@@ -8,8 +8,8 @@ use dovetail_memory::listpack::{Encoded, Listpack};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// How many random draws are tried for each wanted element of a large collection. If they hit only expired elements,
-/// all elements are visited instead.
+/// The number of random picks to try for each wanted element of a hash table. If all picks hit expired elements,
+/// sampling goes through the whole table instead.
 const DRAWS: u32 = 32;
 
 /// A view of a collection that hides the elements which have expired but are still stored.
@@ -30,7 +30,7 @@ impl<'a> LiveView<'a> {
         self.source.stored_len() - self.source.due_len(self.now_ms)
     }
 
-    /// Whether there are none.
+    /// Whether no unexpired element is left.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.len() == 0
@@ -83,8 +83,8 @@ impl<'a> LiveView<'a> {
         self.each_with_deadline(buckets, |element, value, _| visit(element, value));
     }
 
-    /// Visits the elements in some buckets with their values and deadlines (0: none), until `visit` returns false. A small
-    /// collection is like one bucket.
+    /// Visits the unexpired elements in `buckets` with their values and deadlines (0: none), until `visit` returns
+    /// false. A listpack counts as one bucket.
     pub(super) fn each_with_deadline(
         self,
         buckets: Range<usize>,
@@ -123,8 +123,8 @@ impl<'a> LiveView<'a> {
         }
     }
 
-    /// Visits the elements of one scan step with their values, and counts in `seen` also those that have expired.
-    /// Returns the next cursor, 0 at the end. A small collection is visited in one step.
+    /// Does one step of HSCAN or SSCAN and returns the next cursor, 0 at the end. `seen` counts all scanned
+    /// elements, but `visit` gets only the unexpired ones. A listpack is visited in one step.
     pub fn scan(
         self,
         cursor: u64,
@@ -225,7 +225,7 @@ impl<'a> LiveView<'a> {
     }
 }
 
-/// The index and the position in the listpack of `element`.
+/// The index of `element` in the collection, and its byte offset in the listpack.
 pub(super) fn find(pack: Listpack<'_>, element: &[u8], width: usize) -> Option<(usize, usize)> {
     let at = pack.find(pack.begin(), &Encoded::new(item_of(element)), width)?;
     let before = pack.between(pack.begin(), at).count();

@@ -1,17 +1,17 @@
 //! Deadlines inside a value: the fields of a hash and the members of a set expire one by one.
 //!
-//! Both are called elements here, and one mechanism serves both. A small collection stays in the record of its
-//! key: the words of `packed` stand after the listpack. A large one keeps its hash table, which gets a tree of the
-//! elements with a deadline, ordered by time ([`super::table`]). A collection without deadlines has neither.
+//! Both are called elements here. A small collection stays in the record of its key, with the deadlines appended to
+//! its listpack (`packed`). A large one keeps its hash table, and gets a tree of the elements with a deadline,
+//! ordered by time ([`super::table`]). A collection without deadlines has neither.
 //!
-//! An expired element stays stored until the keyspace removes it ([`take_due`]), or until the primary says so.
-//! Meanwhile it is hidden: [`LiveView`] shows the others, and `HashRef` and `SetRef` use it for all readers. If all
-//! elements have expired, the key itself counts as missing ([`is_hollow`]). All changes go through [`Editor`].
+//! An expired element stays stored until the keyspace removes it ([`take_due`]), or until the primary deletes it.
+//! Meanwhile [`LiveView`] hides it; `HashRef` and `SetRef` use that view for all reads. If all elements have
+//! expired, the key itself counts as missing ([`is_hollow`]). All changes go through [`Editor`].
 //!
-//! Invariants: 1. the tag of the record is one of [`TAG_HASH_EXPIRING`] and [`TAG_SET_EXPIRING`] if an element has a
-//! deadline, and else it is not. 2. The index of the store knows the earliest deadline of each value.
-//! Cost: reading a collection without expired elements costs a comparison more than one without deadlines. A change
-//! of a small one copies it.
+//! Invariants: 1. the record has the tag [`TAG_HASH_EXPIRING`] or [`TAG_SET_EXPIRING`] if and only if an element has
+//! a deadline. 2. The index of the store knows the earliest deadline of each value.
+//! Cost: while no element has expired, deadlines add one comparison to a read. Changing a small collection copies
+//! it.
 
 mod editor;
 mod live;
@@ -36,7 +36,7 @@ use super::{
 use dovetail_memory::listpack::Listpack;
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
 
-/// The latest deadline of an element, in unix milliseconds. Redis and its snapshots have the same limit.
+/// The highest deadline that a field or member may have, in unix milliseconds. Redis has the same limit.
 pub const DEADLINE_MAX: u64 = (1 << 46) - 1;
 
 /// Whether a record with this tag holds a collection whose elements have deadlines.
@@ -46,11 +46,10 @@ pub const fn is_expiring_tag(tag: u8) -> bool {
     tag >= INNER_TAGS
 }
 
-/// A collection with deadlines, in either form.
+/// A hash or set whose elements have deadlines, as a listpack or as a hash table.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Source<'a> {
-    /// The body of the record, and the number of listpack elements that each element takes: 2 for a field with its
-    /// value.
+    /// A listpack with deadlines, and its number of items for each element: 2 for a field with its value, else 1.
     Packed(&'a [u8], u8),
     Table(&'a Table),
 }
@@ -69,7 +68,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// All elements, including the expired ones.
+    /// The number of stored elements, including the expired ones.
     fn stored_len(self) -> usize {
         match self {
             Self::Packed(bytes, width) => Packed::new(bytes).pack.len() / usize::from(width),
@@ -118,7 +117,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The number of listpack elements that an element takes in a record with this tag.
+/// The number of listpack items for each element in a record with this tag: 2 for a hash, 1 for a set.
 fn width_of(tag: u8) -> u8 {
     match kind_of_tag(tag) {
         Kind::Hash => 2,
@@ -139,11 +138,11 @@ pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
 /// A collection with deadlines, without its expired elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shown<'a> {
-    /// All of a small one: its listpack.
+    /// A listpack in which no element has expired.
     Pack(Listpack<'a>),
-    /// All of a large one.
+    /// A hash table in which no element has expired.
     Table(&'a Table),
-    /// Some elements have expired.
+    /// A view that hides the expired elements.
     Live(LiveView<'a>),
 }
 
@@ -243,8 +242,8 @@ pub fn note_stored(entry: &mut EntryMut<'_, Value>) {
     }
 }
 
-/// Visits the elements with a deadline that one step of a scan finds, except expired ones. Returns the next cursor, 0
-/// at the end.
+/// Does one scan step, and visits the unexpired elements that have a deadline. Returns the next cursor, 0 at the
+/// end.
 pub fn scan_deadlines(
     entry: EntryRef<'_, Value>,
     cursor: u64,
@@ -272,7 +271,7 @@ pub fn take_due(entry: &mut EntryMut<'_, Value>, most: usize, seen: &mut dyn FnM
     })
 }
 
-/// Removes those of `words` that are expired elements, after calling `seen` with each. Returns whether elements are
+/// Removes the expired elements that `words` names, after calling `seen` with each. Returns whether elements are
 /// left in the collection.
 pub fn take_due_among<'w>(
     entry: &mut EntryMut<'_, Value>,
@@ -289,8 +288,8 @@ pub fn take_due_among<'w>(
     })
 }
 
-/// Calls `visit` with each element of `entry`, its value (empty for a member) and its deadline (0: none). With
-/// `expired`, those that have expired are included.
+/// Calls `visit` with each element of `entry`, its value (empty for a member) and its deadline (0: none). `expired`
+/// says whether expired elements are included.
 pub fn each<'a>(
     entry: EntryRef<'a, Value>,
     expired: Expired,
@@ -302,7 +301,7 @@ pub fn each<'a>(
     }
 }
 
-/// The number of buckets of `entry`. A small collection is like one bucket.
+/// The number of hash table buckets of the collection in `entry`. A listpack counts as one bucket.
 pub(crate) fn buckets_of(entry: EntryRef<'_, Value>) -> usize {
     match Source::of(entry) {
         Some(Source::Table(table)) => table.buckets(),
@@ -330,7 +329,7 @@ pub(crate) fn each_in_bucket<'a>(
 /// The number of elements and the earliest deadline of a collection with deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// How many elements [`each`] shows.
+    /// The number of elements that [`each`] visits.
     pub len: usize,
     /// The earliest deadline of an element.
     pub earliest: Option<u64>,
@@ -375,10 +374,10 @@ pub(super) fn commands(
     });
 }
 
-/// Whether [`each`] shows elements that have expired.
+/// Whether [`each`] also visits elements that have expired but are still stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// Expired elements are included: for a snapshot, because the log and the replicas get each removal later.
+    /// Expired elements are included. Snapshots use this, because the log and the replicas get the removals later.
     Included,
     /// Expired elements are left out: for clients.
     Skipped,

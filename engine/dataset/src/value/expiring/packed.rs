@@ -1,20 +1,20 @@
-//! The deadlines of a small collection, after the listpack in its record.
+//! The deadlines of a small hash or set, stored after the listpack in its record.
 //!
 //! Format: `[listpack] [a word for each deadline, 8 B] [their number, 2 B]`. The upper 48 bits of a word are the
 //! deadline in unix milliseconds, the lower 16 bits the index of the element. All numbers are little-endian, and the
 //! words are in the order of the elements.
-//! Invariant: there is at least one word, and each names an element of its own.
+//! Invariant: there is at least one word, and no two words refer to the same element.
 
 use super::DEADLINE_MAX;
 use dovetail_memory::listpack::Listpack;
 
-/// Bytes of a word.
+/// The size of one stored deadline, including the index of its element.
 const WORD_BYTES: usize = 8;
-/// Bytes of the number of words.
+/// The size of the count of deadlines at the end of the record.
 const COUNT_BYTES: usize = 2;
 const INDEX_BITS: u32 = 16;
 
-/// A collection with more elements becomes a hash table when one of them gets a deadline.
+/// A listpack with more elements than this is converted to a hash table when an element gets a deadline.
 pub(super) const ELEMENTS_MAX: usize = 1 << INDEX_BITS;
 
 const _: () = assert!(
@@ -22,7 +22,7 @@ const _: () = assert!(
     "a word has no room for the latest deadline"
 );
 
-/// The parts of the record.
+/// The body of a record, split into its listpack and the deadlines of its elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packed<'a> {
     pub(super) pack: Listpack<'a>,
@@ -45,7 +45,7 @@ impl<'a> Packed<'a> {
         }
     }
 
-    /// The elements with a deadline, by index, and their deadlines.
+    /// The index and the deadline of each element that has a deadline.
     pub(super) fn deadlines(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
         self.words.iter().map(|word| {
             let word = u64::from_le_bytes(*word);
@@ -90,8 +90,8 @@ pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
     out.extend_from_slice(&count.to_le_bytes());
 }
 
-/// Asserts that the deadline words refer to elements of the listpack, in order. `width`: the number of listpack
-/// elements that one element takes.
+/// Asserts that the stored deadlines refer to elements of the listpack, in order. `width`: the number of listpack
+/// items for each element (2 for a hash, 1 for a set).
 pub(super) fn check_packed(bytes: &[u8], width: usize) {
     let packed = Packed::new(bytes);
     let elements = packed.pack.len() / width;

@@ -2,10 +2,10 @@
 
 use super::Element;
 
-/// Eight registers.
+/// Eight registers of 6 bits, packed into six bytes.
 type Packed = [u8; 6];
 
-/// Raises the register of `element` to at least its value. Returns whether it was lower.
+/// Sets the register that `element` selects to the element's value, if that is higher. Returns whether it changed.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], element: Element) -> bool {
     let (words, _) = registers.as_chunks_mut::<6>();

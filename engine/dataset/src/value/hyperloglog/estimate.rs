@@ -5,11 +5,11 @@
 use super::REGISTERS;
 use dovetail_memory::registers;
 
-/// The largest value of an element: all 50 bits are zero.
+/// The largest value that an element can give a register: the upper 50 bits of its hash are all zero.
 const VALUE_MAX: usize = 51;
 /// 1 / (2 ln 2)
 const ALPHA: f64 = 0.721_347_520_444_481_7;
-/// 2^63, which is returned instead of any larger estimate.
+/// The cap on estimates: any larger estimate is reported as 2^63.
 const TOO_LARGE: u64 = 1 << 63;
 
 /// How many registers have each value. Damaged dense bytes may have values up to 63.
@@ -45,7 +45,7 @@ impl Histogram {
         histogram
     }
 
-    /// The estimate. 2^63 stands for any larger number.
+    /// Estimates the number of distinct elements, capped at 2^63.
     pub(super) fn estimate(&self) -> u64 {
         let count = |value: usize| f64::from(self.0[value]);
         // REGISTERS is exact in any floating-point type.
@@ -66,7 +66,7 @@ impl Histogram {
     }
 }
 
-/// Corrects for registers that are still 0. `x` is their share.
+/// Ertl's sigma function, which corrects the estimate for registers that are 0. `x` is the fraction of these.
 fn sigma(mut x: f64) -> f64 {
     if x >= 1.0 {
         return f64::INFINITY;
@@ -83,7 +83,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// Corrects for registers that have the largest value. `x` is the share of all others.
+/// Ertl's tau function, which corrects the estimate for registers at the maximum. `x`: the fraction below it.
 fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;

@@ -54,11 +54,11 @@ pub enum Form {
     Sparse,
 }
 
-/// The runs of a sparse HyperLogLog do not describe all registers, or more than there are.
+/// The error for a sparse HyperLogLog whose runs do not add up to exactly the number of registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupted;
 
-/// The parts of an element's hash that a HyperLogLog keeps.
+/// A hashed element: the register that it selects, and its value for that register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Element {
     register: usize,
@@ -82,7 +82,7 @@ impl Element {
     }
 }
 
-/// A HyperLogLog to read.
+/// A read-only view of a HyperLogLog.
 #[derive(Clone, Copy)]
 pub struct HyperLogLog<'a> {
     bytes: &'a [u8],
@@ -129,7 +129,7 @@ impl<'a> HyperLogLog<'a> {
         (estimate >> 63 == 0).then_some(estimate)
     }
 
-    /// Estimates how many different elements were added. 2^63 stands for any larger number.
+    /// Estimates how many different elements were added, capped at 2^63.
     ///
     /// # Errors
     /// When the registers are corrupted.
@@ -191,7 +191,7 @@ impl<'a> HyperLogLog<'a> {
         Ok(bytes)
     }
 
-    /// The same HyperLogLog in the dense form. The estimate stays.
+    /// Returns a copy in the dense form, with the same cached estimate.
     ///
     /// # Errors
     /// When the registers are corrupted.
@@ -257,7 +257,7 @@ impl Union {
         *register = element.value.max(*register);
     }
 
-    /// Estimates how many different elements were added to all of them together.
+    /// Estimates the number of distinct elements in the union.
     #[must_use]
     pub fn estimate(&self) -> u64 {
         Histogram::of(&self.registers).estimate()
@@ -290,7 +290,7 @@ pub fn set_cached_estimate(bytes: &mut [u8], estimate: u64) {
     bytes[ESTIMATE_AT..HEADER_BYTES].copy_from_slice(&estimate.to_le_bytes());
 }
 
-/// A dense HyperLogLog with these values of its registers, and otherwise the header of `old`.
+/// Builds a dense HyperLogLog from the register `values` and the header of `old`.
 fn pack(old: &[u8], values: &[u8], is_stale: bool) -> Vec<u8> {
     let mut bytes = vec![0; DENSE_BYTES];
     bytes[..HEADER_BYTES].copy_from_slice(&old[..HEADER_BYTES]);

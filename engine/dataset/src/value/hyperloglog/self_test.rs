@@ -1,10 +1,10 @@
-//! The test that PFSELFTEST runs: whether this build of the server computes correctly.
+//! PFSELFTEST: checks that the HyperLogLog code of this build computes correctly.
 
 use super::{Corrupted, EMPTY, Element, Form, HyperLogLog, REGISTERS, Union, add_to_dense, pack};
 
 /// How many elements are added.
 const ELEMENTS: u32 = 100_000;
-/// The standard error of the estimates is 1.04 / sqrt(REGISTERS). They may be wrong by four times as much.
+/// The largest relative error that the test accepts: four times the standard error, 1.04 / sqrt(REGISTERS).
 const ERROR_MAX: f64 = 4.0 * 1.04 / 128.0;
 
 /// Writes and reads all registers, and compares estimates with the true numbers. The elements are always the same.
@@ -47,7 +47,7 @@ fn hyperloglog(bytes: &[u8]) -> Result<HyperLogLog<'_>, String> {
     HyperLogLog::new(bytes).ok_or_else(|| "the header is damaged".to_owned())
 }
 
-/// Packs registers with all values, and raises them one by one.
+/// Checks that every register value reads back correctly, whether written all at once or register by register.
 fn check_registers() -> Result<(), String> {
     let wanted: Vec<u8> = (0..=51).cycle().take(REGISTERS).collect();
     let mut raised = pack(EMPTY, &[0; REGISTERS], true);

@@ -16,12 +16,12 @@ use std::ops::Range;
 
 /// The largest value that a run can have.
 const VALUE_MAX: u8 = 32;
-/// The longest run of a value.
+/// The maximum number of registers in one run of a non-zero value.
 const VALUE_RUN_MAX: usize = 4;
 /// The longest run of zeros that takes one byte.
 const SHORT_ZEROS_MAX: usize = 64;
-/// After a change, this many runs are checked for joining: a change splits one run into up to three, which have two
-/// neighbours.
+/// How many runs are checked for merging after a change: the changed run splits into up to three, plus one neighbour
+/// on each side.
 const JOINED_RUNS: usize = 5;
 
 /// Neighbouring registers with the same value. `Display` writes it as PFDEBUG DECODE shows it.
@@ -29,7 +29,7 @@ const JOINED_RUNS: usize = 5;
 pub struct Run {
     value: u8,
     registers: usize,
-    /// How many bytes describe it.
+    /// The number of bytes that encode the run.
     bytes: usize,
 }
 
@@ -74,7 +74,7 @@ pub(super) fn runs(mut bytes: &[u8]) -> impl Iterator<Item = Run> {
     })
 }
 
-/// Calls `each` for all runs in `bytes`, with their registers and their value.
+/// Calls `each` with the range of registers and the value of each run in `bytes`.
 pub(super) fn each_run(
     bytes: &[u8],
     mut each: impl FnMut(Range<usize>, u8),
@@ -166,7 +166,7 @@ pub(super) enum Raised {
     NeedsDenseForm,
 }
 
-/// Raises the register of `element` to at least its value. `bytes` includes the header.
+/// Sets the register that `element` selects to the element's value, if that is higher. `bytes` includes the header.
 pub(super) fn raise(
     bytes: &mut Cow<'_, [u8]>,
     cursor: &mut Cursor,
@@ -199,7 +199,7 @@ pub(super) fn raise(
     Ok(Raised::Yes)
 }
 
-/// Up to three runs that replace one.
+/// The up to three runs that replace a run when one of its registers changes.
 #[derive(Debug, Default)]
 struct Replacement {
     bytes: [u8; 5],

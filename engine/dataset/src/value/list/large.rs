@@ -118,8 +118,8 @@ impl List {
         self.update_compression(None, limits);
     }
 
-    /// Compresses or decompresses nodes to restore invariant 3 of this module. Call it after nodes were added,
-    /// removed or changed at the ends, or at index `touched`.
+    /// Compresses or decompresses nodes as `list-compress-depth` requires. Call it after nodes were added, removed
+    /// or changed at the ends, or at index `touched`.
     fn update_compression(&mut self, touched: Option<usize>, limits: Limits) {
         let (depth, count) = (limits.compress_depth, self.nodes.len());
         if depth == 0 {
@@ -302,7 +302,8 @@ impl List {
             at += 1;
         }
         drop(self.nodes.drain(whole));
-        // Do not join nodes after a removal at an end: a queue would copy the elements that it removes next.
+        // Merge nodes only after a removal in the middle: in a list used as a queue, merging would copy elements
+        // that are about to be popped.
         if is_inner {
             self.merge_at(first, limits);
             self.merge_at(first.saturating_sub(1), limits);
@@ -366,10 +367,10 @@ impl List {
         );
     }
 
-    /// Checks the invariants 1 and 2, and the nodes.
+    /// Asserts that the nodes are valid and not empty, and that their lengths add up to `len`.
     ///
     /// # Panics
-    /// When one is broken.
+    /// When an invariant is broken.
     pub fn check(&self) {
         let len: usize = self.nodes.iter().map(Node::len).sum();
         assert_eq!(

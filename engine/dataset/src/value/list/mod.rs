@@ -21,9 +21,9 @@ use std::ops::Range;
 /// One end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The left one.
+    /// The left end, as in LPUSH.
     Head,
-    /// The right one.
+    /// The right end, as in RPUSH.
     Tail,
 }
 
@@ -36,7 +36,7 @@ pub struct Limits {
     pub compress_depth: usize,
 }
 
-/// The maximum number of bytes of a node when the limit is a number of elements.
+/// The maximum number of bytes of a node when `list-max-listpack-size` is a number of elements.
 const COUNTED_BYTES_MAX: usize = 8 << 10;
 
 impl Limits {
@@ -76,7 +76,7 @@ impl Limits {
     }
 }
 
-/// A list to read.
+/// A read-only view of a list, in any encoding.
 #[derive(Clone, Copy, Debug)]
 pub enum ListRef<'a> {
     /// A listpack in the record.
@@ -199,7 +199,7 @@ fn push_words<'w>(
 /// Pushes `words` one after the other at `end` of the list in `entry`.
 ///
 /// # Panics
-/// When `entry` holds no list, here and below.
+/// When `entry` holds no list. This also applies to the other functions that change a list.
 #[inline]
 pub fn push<'w>(
     entry: &mut EntryMut<'_, Value>,
@@ -377,7 +377,7 @@ pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
     }
 }
 
-/// Writes the commands that build the list in `entry` again.
+/// Writes the commands that recreate the list in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Some(list) = ListRef::of(entry) else {
         return;

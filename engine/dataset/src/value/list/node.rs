@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 /// Listpacks shorter than this are not compressed.
 const COMPRESS_BYTES_MIN: usize = 48;
-/// Least free space to allocate at the front when there is none left.
+/// When a node has no free space left at its front, at least this many bytes are allocated there.
 const FRONT_ROOM_BYTES_MIN: usize = 64;
 
 /// The data of a node as it is in memory, for writing a snapshot.
@@ -68,8 +68,8 @@ impl Node {
         }
     }
 
-    /// Asserts that the count and the lengths are those of the data. A compressed listpack stays compressed, so
-    /// its elements are not counted.
+    /// Asserts that the stored element count and lengths match the node's data. It does not decompress a compressed
+    /// listpack, so it does not count the elements of one.
     pub(super) fn check(&self) {
         match &self.data {
             Data::Packed(buffer) => assert_eq!(
@@ -149,8 +149,8 @@ impl Node {
         Some(result)
     }
 
-    /// Skips `skip` elements and visits the others, from the last to the first if `backwards`, until `visit`
-    /// returns false. Returns false if `visit` did.
+    /// Skips `skip` elements and visits the rest, from the last to the first if `backwards`. Stops and returns false
+    /// as soon as `visit` returns false.
     pub(super) fn visit(
         &self,
         skip: usize,

@@ -94,7 +94,7 @@ impl Stream {
             true => (from, to),
             false => (StreamId::MAX, StreamId::MIN),
         };
-        // The last node of this range may begin before `to` and end after it.
+        // Start at the node that would contain `to`. Nodes are keyed by their last id, which may be above `to`.
         let end = self
             .full
             .range(to..)

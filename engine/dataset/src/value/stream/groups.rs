@@ -1,4 +1,4 @@
-//! Consumer groups: how far each has read, its consumers, and what they have not acknowledged.
+//! Consumer groups: the last delivered id, the consumers and the pending entries of each group.
 
 use super::StreamId;
 use super::pending::{Delivery, Pending, PendingList};
@@ -48,7 +48,7 @@ impl Groups {
         self.by_name.iter().map(|(name, group)| (&**name, group))
     }
 
-    /// Adds a group. Returns whether the name was free.
+    /// Adds a group. Returns false if a group with this name exists.
     pub fn insert(&mut self, name: &[u8], group: Group) -> bool {
         let is_free = !self.by_name.contains_key(name);
         if is_free {
@@ -69,7 +69,7 @@ impl Groups {
         groups.any(|group| group.last_delivered < id || group.pending.get(id).is_some())
     }
 
-    /// The id up to which all groups have read.
+    /// The lowest last delivered id of all groups; `StreamId::MAX` if there are no groups.
     #[must_use]
     pub fn read_by_all(&self) -> StreamId {
         let read = self.by_name.values().map(|group| group.last_delivered);
@@ -137,7 +137,7 @@ pub struct Consumer {
     pub pending: usize,
 }
 
-/// Whether a delivery to the consumer `name` at `time_ms` encodes the release of an entry (XNACK).
+/// Whether a delivery to the consumer `name` at `time_ms` really means that XNACK has released the entry.
 ///
 /// Snapshots, the log and the replication stream store a released entry as delivered to the empty name at time 0. A
 /// server without XNACK sees an ordinary consumer, whose entries any other consumer may claim.
@@ -154,7 +154,7 @@ pub struct Group {
     /// How many entries the group has read, counted from the beginning of the stream; `None` if unknown.
     pub entries_read: Option<u64>,
     pending: PendingList,
-    /// The consumers by number.
+    /// The consumers. A consumer's number is its index here; `None` marks a removed consumer.
     consumers: Vec<Option<Consumer>>,
     /// The numbers of removed consumers, to be used again.
     free: Vec<u32>,
@@ -187,7 +187,7 @@ impl Group {
     /// The consumer with this number.
     ///
     /// # Panics
-    /// When the consumer was removed. No pending entry has such a number.
+    /// When the consumer was removed. Pending entries never refer to a removed consumer.
     #[must_use]
     pub fn consumer(&self, number: u32) -> &Consumer {
         let consumer = self.consumers[number as usize].as_ref();
@@ -261,7 +261,7 @@ impl Group {
         self.pending.of_consumer(consumer, range).take(count)
     }
 
-    /// The name of the consumer that has a pending entry; empty if the entry was released.
+    /// The name of the consumer that got `delivery`; empty if XNACK has released the entry.
     #[must_use]
     pub fn owner(&self, delivery: Delivery) -> &[u8] {
         match delivery.consumer {
@@ -270,20 +270,20 @@ impl Group {
         }
     }
 
-    /// The number of released entries.
+    /// The number of pending entries that XNACK has released, and that have no consumer.
     #[must_use]
     pub fn released(&self) -> usize {
         let owned = self.consumers().map(|(_, consumer)| consumer.pending);
         self.pending.len() - owned.sum::<usize>()
     }
 
-    /// Up to `most` entries that another consumer may claim now: first the released ones, then those delivered at
-    /// `time_ms` or before, oldest first.
+    /// Up to `most` pending entries that a consumer may claim now: first those released by XNACK, then those
+    /// delivered at or before `time_ms`, oldest first.
     pub fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
         self.pending.first_idle(time_ms, most)
     }
 
-    /// Notes that an entry was delivered or released, and takes it away from its previous consumer.
+    /// Records `delivery` for the pending entry `id`, and takes the entry away from its previous consumer.
     pub fn deliver(&mut self, id: StreamId, delivery: Delivery) {
         let former = self.pending.insert(id, delivery);
         if let Some(consumer) = delivery.consumer {

@@ -1,12 +1,12 @@
-//! How many entries a group has read, and how many it has not.
+//! Computes `entries-read` and `lag` of a consumer group, by the rules of Redis 8.
 //!
-//! Entries have no running number. The count is known at both ends of the stream. From there it is kept by counting
-//! deliveries, as long as no entry in between was deleted. These are the rules of Redis 8.
+//! Entries are not numbered, so `entries-read` can be derived only at the first and the last entry of a stream. From
+//! there on, the group counts its deliveries. That is correct as long as no entry in between was deleted.
 
 use super::{ENTRIES_MAX, Group, Stream, StreamId};
 
 impl Stream {
-    /// How many entries were added up to the one with this id; `None` if that is unknown.
+    /// How many entries were ever added up to and including `id`; `None` if that is unknown.
     #[must_use]
     pub fn entries_until(&self, id: StreamId) -> Option<u64> {
         let (added, first, deleted) =
@@ -59,8 +59,8 @@ impl Stream {
         read.map(|read| added.saturating_sub(read))
     }
 
-    /// How many entries a group has read once its next entry, `id`, is delivered; `None` if that is unknown. `at`
-    /// and `read`: the group's last delivered id and its count before this delivery.
+    /// The `entries-read` of a group after the entry `id` is delivered to it; `None` if unknown. `at` and `read` are
+    /// the group's last delivered id and its `entries-read` before this delivery.
     #[must_use]
     pub fn entries_read_after(&self, at: StreamId, read: Option<u64>, id: StreamId) -> Option<u64> {
         match read {

@@ -35,10 +35,10 @@ use std::collections::BTreeMap;
 /// The limit for the count of entries ever added: commands and replies use signed 64-bit integers.
 const ENTRIES_MAX: u64 = i64::MAX.unsigned_abs();
 
-/// A stream. It may be empty: unlike other collections it then keeps its key, with the last id and the groups.
+/// A stream. Unlike other collections it may be empty: the key then stays, with its last id and its groups.
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
-    /// The nodes that get no more entries. The key is the id of the last entry, even if that was deleted.
+    /// The nodes that get no more entries, by the id of their last entry (even if that entry was deleted).
     full: BTreeMap<StreamId, Node>,
     /// The node that gets the next entry. It may be empty.
     tail: Node,
@@ -47,12 +47,12 @@ pub struct Stream {
     extra: Option<Box<Extra>>,
 }
 
-/// The state that only some streams have.
+/// The state that many streams never need, such as consumer groups. It is allocated on first use.
 #[derive(Clone, Debug, Default)]
 struct Extra {
     /// The number of entries that were ever added.
     entries_added: u64,
-    /// The highest id that was deleted by id, not by trimming.
+    /// The highest id that was deleted explicitly, as with XDEL. Trimming does not change it.
     max_deleted_id: StreamId,
     /// The id of the last entry that was added, if XSETID has raised the stream's last id since.
     last_added: Option<StreamId>,
@@ -61,21 +61,21 @@ struct Extra {
     producers: Option<Box<Producers>>,
 }
 
-/// Which entries trimming keeps.
+/// Which entries trimming keeps: the `MAXLEN` or `MINID` argument of XTRIM and XADD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
-    /// This many of the last entries.
+    /// Keep this many of the newest entries.
     MaxLen(u64),
     /// The entries with this id or a higher one.
     MinId(StreamId),
 }
 
-/// How exact trimming is.
+/// Whether trimming is exact (`=`) or approximate (`~`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accuracy {
-    /// Exactly the entries that the threshold names are removed.
+    /// All entries beyond the threshold are removed.
     Exact,
-    /// Only whole nodes are removed, which costs less, and at most this many entries.
+    /// Only whole nodes are removed, which is cheaper. `most` limits the number of removed entries (`LIMIT`).
     Nodes {
         /// The maximum number of entries; 0 is no limit.
         most: u64,
@@ -111,7 +111,7 @@ impl Stream {
             .map_or(self.len, |extra| extra.entries_added)
     }
 
-    /// The highest id that was deleted by id; [`StreamId::MIN`] if none was.
+    /// The highest id that was deleted explicitly, as with XDEL; [`StreamId::MIN`] if none was.
     #[must_use]
     pub fn max_deleted_id(&self) -> StreamId {
         self.extra
@@ -206,8 +206,8 @@ impl Stream {
         }
     }
 
-    /// Drops the deleted entries that follow the last live one, because new entries may get lower ids than theirs.
-    /// Returns the id of the last live entry.
+    /// Discards the entries marked as deleted at the end of the stream, because new entries may get lower ids than
+    /// these. Returns the id of the last existing entry.
     fn forget_deleted_end(&mut self) -> StreamId {
         if self.tail.is_empty()
             && let Some((_, last)) = self.full.pop_last()
@@ -256,8 +256,7 @@ impl Stream {
         is_removed
     }
 
-    /// Removes entries from the front until only those that `threshold` names are left. Returns how many were
-    /// removed.
+    /// Removes the oldest entries until the stream is within `threshold`. Returns how many were removed.
     pub fn trim(&mut self, threshold: Threshold, accuracy: Accuracy) -> u64 {
         if self.is_within(threshold) {
             return 0;
@@ -321,7 +320,7 @@ impl Stream {
         self.len -= node.len();
     }
 
-    /// Removes the first `count` entries, which are fewer than the first node has.
+    /// Removes the first `count` entries. The first node must have more entries than that.
     fn remove_from_first_node(&mut self, count: u64) {
         if count == 0 {
             return;
@@ -414,6 +413,5 @@ impl Stream {
     }
 }
 
-/// Bytes that a node takes in the tree, without its entries. The factor allows for trees being about two thirds
-/// full.
+/// The bytes that a node takes in the B-tree, without its entries. The factor 3/2 assumes a tree two thirds full.
 const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;

@@ -26,26 +26,26 @@ use crate::value::item_of;
 use dovetail_memory::heap_bytes;
 use dovetail_memory::listpack::{Encoded, Item};
 
-/// Bytes of `begin`.
+/// The size of the field at the start of a node that holds the offset of its first entry.
 const BEGIN_BYTES: usize = 4;
-/// In the head of an entry: it was deleted.
+/// A flag in an entry's header byte: the entry was deleted.
 const DELETED: u8 = 1;
-/// In the head of an entry: it has its own names.
+/// A flag in an entry's header byte: the entry stores its own field names instead of sharing the node's.
 const OWN_NAMES: u8 = 2;
-/// In the head of an entry with shared names: its values have their own lengths.
+/// A flag in an entry's header byte: the entry shares the node's field names, but stores its own value lengths.
 const OWN_LENGTHS: u8 = 1 << 4;
-/// The bits of an entry's head that say how its id is encoded relative to the previous id.
+/// The bits of an entry's header byte that say how its id is encoded relative to the previous id.
 const STEP: u8 = 3 << 2;
 /// The id has the same millisecond as the one before, and the next sequence number.
 const STEP_SEQ: u8 = 0;
-/// The id has a later millisecond and sequence number 0. The difference in milliseconds is in the upper bits of the
-/// head, or follows the head if these bits are 0.
+/// The id has a later millisecond than the previous id, and sequence number 0. The difference in milliseconds is in
+/// the upper bits of the entry's header byte, or follows that byte if these bits are 0.
 const STEP_MS: u8 = 1 << 2;
-/// The position of these bits.
+/// The shift of the bits in an entry's header byte that hold the milliseconds since the previous id.
 const MS_SHIFT: u32 = 5;
-/// The id has the same millisecond as the one before. The distance of the sequence numbers follows.
+/// The id has the same millisecond as the previous id. The difference of the sequence numbers follows the header.
 const STEP_FAR_SEQ: u8 = 2 << 2;
-/// The id has a later millisecond. The difference in milliseconds follows the head, then the sequence number.
+/// The id has a later millisecond. The difference in milliseconds follows the header, then the sequence number.
 const STEP_BOTH: u8 = 3 << 2;
 /// Bytes of an empty listpack in a snapshot.
 const LISTPACK_BYTES: usize = 7;
@@ -62,12 +62,12 @@ pub struct Limits {
 /// Some consecutive entries of a stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
-    /// The id of the first entry that exists.
+    /// The id of the first entry that has not been deleted.
     pub(super) first: StreamId,
     data: Box<[u8]>,
-    /// Bytes of the listpack that Redis would use, without the counts of entries.
+    /// The size that this node would have as a listpack in Redis, without its two entry counts.
     listpack_bytes: u32,
-    /// Entries that exist.
+    /// The number of entries that have not been deleted.
     live: u16,
     /// The number of entries that were removed, but still count towards the node's limit.
     deleted: u16,
@@ -193,7 +193,7 @@ impl Node {
         };
     }
 
-    /// Adds the size that an entry has in the listpack of Redis.
+    /// Adds to `listpack_bytes` the size that this entry would have in a Redis listpack.
     fn count_listpack_bytes<'w>(
         &mut self,
         id: StreamId,
@@ -243,7 +243,7 @@ impl Node {
         u32::from_le_bytes(begin) as usize
     }
 
-    /// The shared names.
+    /// The field names that the entries of this node can share: those of its first entry.
     pub(super) fn shared_names(&self) -> Vec<&[u8]> {
         let mut rest = &self.data[BEGIN_BYTES..];
         (0..take(&mut rest)).map(|_| take_text(&mut rest)).collect()
@@ -346,7 +346,7 @@ impl Node {
         last
     }
 
-    /// Where the shared names and lengths end.
+    /// The offset at which the node's shared field names and value lengths end, and its entries begin.
     fn shared_end(&self) -> usize {
         let mut rest = &self.data[BEGIN_BYTES..];
         let fields = take(&mut rest);
@@ -384,13 +384,14 @@ fn item_bytes(item: Item<'_>) -> usize {
     Encoded::new(item).len()
 }
 
-/// A position or a size inside a node. [`Node::has_room`] limits them; a single entry may be larger, but a
-/// request has less than 4 GiB.
+/// Converts an offset or size inside a node to `u32`. [`Node::has_room`] limits the size of a node; a single larger
+/// entry comes from a request, which has less than 4 GiB.
 fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// What an entry has in common with the first entry of its node: names, value lengths, or nothing.
+/// What an entry has in common with the first entry of its node: field names and value lengths, names only, or
+/// nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shared {
     NamesAndLengths,
@@ -398,7 +399,7 @@ enum Shared {
     Nothing,
 }
 
-/// The bytes of all `texts`.
+/// The total length of `texts`.
 fn text_bytes<'w>(texts: impl Iterator<Item = &'w [u8]>) -> usize {
     texts.map(<[u8]>::len).sum()
 }
@@ -416,7 +417,7 @@ fn push_texts<'w>(out: &mut Vec<u8>, texts: impl Iterator<Item = &'w [u8]> + Clo
     texts.for_each(|text| out.extend_from_slice(text));
 }
 
-/// Removes `count` lengths from the beginning of `bytes`, and adds them up.
+/// Reads `count` encoded lengths from `bytes`, advances past them, and returns their sum.
 #[inline]
 fn sum_of_lengths(bytes: &mut &[u8], count: u64) -> usize {
     let sum: u64 = (0..count).map(|_| take(bytes)).sum();
@@ -432,7 +433,7 @@ struct IdStep {
 }
 
 impl IdStep {
-    /// The step for the first entry of a node, whose id is stored in the node itself.
+    /// No difference. Used for the first entry of a node, whose id is stored in the node itself.
     const NONE: Self = Self {
         head: STEP_SEQ,
         ms: None,
@@ -465,11 +466,11 @@ impl IdStep {
     }
 }
 
-/// Removes the id of an entry from the beginning of `bytes`. `last`: the id of the entry before it.
+/// Decodes an entry's id from `bytes` and advances past it. `last`: the id of the previous entry.
 #[inline]
 fn take_id(head: u8, last: StreamId, bytes: &mut &[u8]) -> StreamId {
     let StreamId { ms, seq } = last;
-    // The result for the first entry of a node is not used, so nothing may panic here.
+    // Wrap instead of panicking: for the first entry of a node, the result is meaningless and is ignored.
     match head & STEP {
         STEP_SEQ => StreamId {
             ms,
@@ -502,11 +503,11 @@ pub struct Entry<'a> {
     /// The id.
     pub id: StreamId,
     fields: u64,
-    /// The shared names; `None` if the entry has its own names in `texts`.
+    /// The field names shared within the node; `None` if the entry has its own names in `texts`.
     names: Option<&'a [u8]>,
-    /// The lengths of the texts.
+    /// The encoded lengths of the names and values in `texts`.
     lengths: &'a [u8],
-    /// The values, each after its name if that is not in `names`.
+    /// The values. If `names` is `None`, each value is preceded by its field name.
     texts: &'a [u8],
 }
 
@@ -524,7 +525,7 @@ impl<'a> Entry<'a> {
         self.fields == 0
     }
 
-    /// Whether the names are those that most entries of the node share.
+    /// Whether the entry uses the field names that its node stores once for all entries.
     pub(super) fn has_shared_names(&self) -> bool {
         self.names.is_some()
     }
@@ -554,7 +555,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// An entry as it stands in a node.
+/// An entry as a node stores it. It may be marked as deleted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredEntry<'a> {
     pub(super) entry: Entry<'a>,
@@ -567,17 +568,17 @@ pub(super) struct StoredEntry<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct StoredEntries<'a> {
     fields: u64,
-    /// The shared names.
+    /// The field names that the node's entries share.
     names: &'a [u8],
-    /// The shared lengths of values, and their sum.
+    /// The value lengths that the node's entries share. `value_bytes` is their sum.
     lengths: &'a [u8],
     value_bytes: usize,
-    /// The length of the node.
+    /// The length of the node's data in bytes.
     end: usize,
     rest: &'a [u8],
-    /// The id of the entry before the next one.
+    /// The id of the entry that was decoded last. The next id is relative to it.
     id: StreamId,
-    /// The id of the next entry, if that is the first one.
+    /// The id of the node's first entry, until the iterator has returned that entry.
     first: Option<StreamId>,
 }
 

@@ -1,4 +1,4 @@
-//! Numbers and texts inside a node: seven bits in each byte, the lowest first; a text has its length before it.
+//! Encodes numbers and strings inside a stream node: a number as a varint (LEB128), a string with its length first.
 
 /// Appends `number`.
 #[inline]
@@ -17,7 +17,7 @@ pub(super) const fn len(number: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
-/// Removes a number from the beginning of `bytes`, which [`push`] has written.
+/// Decodes a number that [`push`] has written at the beginning of `bytes`, and advances past it.
 #[inline]
 pub(super) fn take(bytes: &mut &[u8]) -> u64 {
     let first = bytes[0];
@@ -54,7 +54,7 @@ pub(super) const fn text_len(text: &[u8]) -> usize {
     len(text.len() as u64) + text.len()
 }
 
-/// Removes a text from the beginning of `bytes`.
+/// Decodes a length-prefixed string at the beginning of `bytes`, and advances past it.
 #[inline]
 pub(super) fn take_text<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let len = usize::try_from(take(bytes)).unwrap_or(usize::MAX);

@@ -39,9 +39,9 @@ pub struct Pending {
     pub delivery: Delivery,
 }
 
-/// The bit of `Stored::turn` that is set while a consumer has the entry.
+/// The bit of the sort key `Stored::turn` that is set while a consumer owns the entry, and cleared by XNACK.
 const IS_DELIVERED: u64 = 1 << 63;
-/// The consumer number that a released entry stores.
+/// The consumer number of a pending entry that XNACK has released, so that no consumer owns it.
 const NOBODY: u32 = u32::MAX;
 
 /// The sort key (`Stored::turn`) of an entry that was delivered at `time_ms`.
@@ -52,8 +52,8 @@ const fn turn_at(time_ms: u64) -> u64 {
 /// A pending entry as it is stored. Entries sort in the order in which other consumers claim them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Stored {
-    /// The sort key for claiming: the delivery time with [`IS_DELIVERED`] set, or the running number of the release.
-    /// So released entries come first.
+    /// The sort key for claiming. For an entry that a consumer owns: the delivery time with [`IS_DELIVERED`] set.
+    /// For an entry released by XNACK: a serial number, so released entries sort first.
     turn: u64,
     id: StreamId,
     consumer: u32,
@@ -90,7 +90,7 @@ impl Stored {
 struct Page {
     /// One bit for each consumer that may have an entry here: see [`bit_of`].
     consumers: u64,
-    /// A lower bound of `Stored::turn` for the entries of this page.
+    /// A lower bound of the sort key for claiming (`Stored::turn`) among the entries of this page.
     earliest: u64,
     entries: Vec<Stored>,
 }
@@ -128,9 +128,9 @@ pub struct PendingList {
     /// The pages. Each holds the ids from its own key up to, but not including, the key of the next page.
     pages: BTreeMap<StreamId, Page>,
     len: usize,
-    /// A lower bound of `Stored::turn` for all entries.
+    /// A lower bound of the sort key for claiming (`Stored::turn`) among all entries.
     earliest: u64,
-    /// How many entries were ever released.
+    /// How many times XNACK has released an entry. It gives each release a serial number.
     releases: u64,
 }
 
@@ -169,7 +169,7 @@ impl PendingList {
         Some(page.entries[at].get().delivery)
     }
 
-    /// Makes `id` pending, or replaces its last delivery, which is returned.
+    /// Makes `id` pending with `delivery`. Returns the previous delivery if `id` was pending already.
     pub(super) fn insert(&mut self, id: StreamId, delivery: Delivery) -> Option<Delivery> {
         let turn = match delivery.consumer {
             Some(_) => turn_at(delivery.time_ms),
@@ -188,7 +188,7 @@ impl PendingList {
         self.store(entry).map(|former| former.get().delivery)
     }
 
-    /// Adds `entry`, or replaces the one with its id, which is returned.
+    /// Adds `entry`. If an entry with the same id exists, replaces and returns that one.
     fn store(&mut self, entry: Stored) -> Option<Stored> {
         let Some((_, page)) = self.pages.range_mut(..=entry.id).next_back() else {
             self.start_page(entry);
@@ -237,7 +237,7 @@ impl PendingList {
         let at = page.position(id).ok()?;
         let removed = page.entries.remove(at).get().delivery;
         if page.entries.len() < page.entries.capacity() / 4 {
-            // A few entries may stay for long.
+            // Free unused capacity, because the last few entries of a page may stay pending for a long time.
             page.entries.shrink_to(2 * page.entries.len());
         }
         if page.entries.is_empty() {
@@ -288,7 +288,7 @@ impl PendingList {
         entries.filter(move |entry| entry.delivery.time_ms <= time_ms)
     }
 
-    /// The released entries, in the order of their release.
+    /// The entries that XNACK has released, in the order of their release.
     #[must_use]
     pub fn released(&self) -> Vec<Pending> {
         let pages = self.pages.values();
@@ -312,8 +312,8 @@ impl PendingList {
         self.earliest = u64::MAX;
         for page in self.pages.values_mut() {
             let latest = match found.peek() {
-                // The result is full. Later pages have higher ids, so only an entry with a lower `turn` can replace
-                // `last`.
+                // `found` is full. Later pages have higher ids, so only an entry with a lower sort key (`turn`) can
+                // replace `last`.
                 Some(last) if found.len() == most => last.turn.saturating_sub(1),
                 _ => latest,
             };
@@ -375,7 +375,7 @@ impl PendingList {
         entries.sum::<usize>() + in_tree
     }
 
-    /// The number of allocations of pages.
+    /// The number of pages, each of which is one allocation.
     pub(super) fn pages(&self) -> usize {
         self.pages.len()
     }

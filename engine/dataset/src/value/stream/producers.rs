@@ -1,10 +1,10 @@
-//! Idempotent producers: which entries they have added lately, so that an entry that is sent again is not added
+//! Idempotent XADD: remembers which entries each producer has added lately, so that a resent entry is not added
 //! twice.
 //!
-//! A producer names each entry with an idempotent id. The stream remembers the newest of these ids for a limited
-//! time. That time starts at the timestamp in the entry's id, so files need not store another one. If the timestamp
-//! is in the future, the time starts when the stream first notices that.
-//! Cost: logarithmic. Producers and ids are sorted by their entries, so expired ones come first.
+//! A producer gives each entry an idempotent id. The stream remembers the newest of these ids for a limited time. An
+//! id's age counts from the timestamp in its entry's id, so files need not store a second time. If that timestamp is
+//! in the future, the age counts from when the stream first notices this.
+//! Cost: logarithmic. Producers and ids are sorted by age, so expired ones come first.
 
 use super::{Stream, StreamId};
 use dovetail_memory::heap_bytes;
@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// For how long a stream remembers idempotent ids, and how many.
+/// The limits for idempotent XADD: how long a stream remembers a producer's ids, and how many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// For how many seconds.
+    /// How many seconds an idempotent id is remembered.
     pub secs: u32,
-    /// How many of each producer.
+    /// How many idempotent ids are remembered for each producer.
     pub ids: u32,
 }
 
@@ -32,35 +32,35 @@ impl Retention {
         ids: 100,
     };
 
-    /// Whether an entry is too old to be remembered.
+    /// Whether the idempotent id of the entry `added` is older than the retention time.
     fn has_expired(self, added: Added, now_ms: u64) -> bool {
         added.ms.saturating_add(u64::from(self.secs) * 1000) <= now_ms
     }
 }
 
-/// An entry, and the unix time from which its age counts.
+/// The id of an entry that a producer has added, and the unix time in milliseconds from which its age counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Added {
     ms: u64,
     entry: StreamId,
 }
 
-/// The idempotent ids that a stream remembers, by producer.
+/// The ids with which a stream detects repeated XADDs (idempotent ids), by producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Producers {
     retention: Retention,
     by_name: BTreeMap<Arc<[u8]>, Producer>,
-    /// Each producer with its newest entry.
+    /// The names of the producers, ordered by the age of their newest entries.
     by_age: BTreeSet<(Added, Arc<[u8]>)>,
     /// The number of ids of all producers.
     ids: usize,
     /// How many ids were ever remembered.
     pub added: u64,
-    /// How many times an entry was sent again.
+    /// How many XADDs were recognised as duplicates.
     pub duplicates: u64,
 }
 
-/// The ids of a producer.
+/// The idempotent ids that a stream remembers for one producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Producer {
     entries: BTreeMap<Arc<[u8]>, Added>,
@@ -82,7 +82,8 @@ impl Producer {
         self.by_age.insert((entry, id));
     }
 
-    /// Forgets the ids that are too old or too many. Ids with a timestamp in the future begin to age now.
+    /// Drops the producer's idempotent ids that exceed `retention` in age or number. A future timestamp is set to
+    /// now.
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
         while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
         {
@@ -106,7 +107,7 @@ impl Producer {
 }
 
 impl Producers {
-    /// No producers.
+    /// Creates the state for a stream that has no producers yet.
     #[must_use]
     pub const fn new(retention: Retention) -> Self {
         Self {
@@ -119,7 +120,7 @@ impl Producers {
         }
     }
 
-    /// For how long ids are remembered, and how many.
+    /// How long idempotent ids are remembered, and how many for each producer.
     #[must_use]
     pub const fn retention(&self) -> Retention {
         self.retention
@@ -171,7 +172,8 @@ impl Producers {
         self.shrink(producer, now_ms);
     }
 
-    /// Remembers an id from a snapshot. The reader of a snapshot does not know the time.
+    /// Adds an idempotent id from a snapshot. It drops no old ids, because the loader does not know the current
+    /// time.
     pub fn restore(&mut self, producer: &[u8], id: &[u8], entry: StreamId) {
         let added = Added {
             ms: entry.ms,
@@ -186,7 +188,7 @@ impl Producers {
         self.edit(producer, |producer| producer.shrink(retention, now_ms));
     }
 
-    /// Changes the ids of a producer, which may be a new one. A producer without ids is forgotten.
+    /// Calls `change` on the producer `name`, which is created if needed, and removed if it has no ids afterwards.
     fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
         let known = self.by_name.get_key_value(name);
         let name: Arc<[u8]> = known.map_or_else(|| name.into(), |(name, _)| Arc::clone(name));
@@ -204,8 +206,7 @@ impl Producers {
         }
     }
 
-    /// Forgets the producers whose entries are all too old. An active producer drops its old ids when it adds an
-    /// entry.
+    /// Removes the producers whose idempotent ids have all expired. Other producers drop old ids at their next XADD.
     pub fn forget_expired(&mut self, now_ms: u64) {
         while let Some((_, name)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned() {
             self.shrink(&name, now_ms);
@@ -245,7 +246,8 @@ impl Producers {
     }
 
     pub(super) fn memory(&self) -> usize {
-        // Each text has the two reference counts of its `Arc`, and is in two trees that are about two thirds full.
+        // A name or id costs its bytes plus the two counts of its `Arc`. It is in two B-trees, each about two thirds
+        // full.
         let text = |text: &Arc<[u8]>| heap_bytes(text.len() + 2 * size_of::<usize>());
         let in_trees = 2 * size_of::<(Added, Arc<[u8]>)>() * 3 / 2;
         let producers = self.by_name.iter().map(|(name, producer)| {
@@ -304,7 +306,7 @@ impl Stream {
         self.extra.as_ref()?.producers.as_deref()
     }
 
-    /// The idempotent ids that this stream remembers, to change them. `retention` is for a stream that has none yet.
+    /// The stream's idempotent ids, for changing. If the stream has no such state yet, creates it with `retention`.
     pub fn producers_mut(&mut self, retention: Retention) -> &mut Producers {
         let producers = &mut self.extra().producers;
         producers.get_or_insert_with(|| Box::new(Producers::new(retention)))
@@ -315,7 +317,7 @@ impl Stream {
         self.extra().producers = Some(Box::new(producers));
     }
 
-    /// Forgets the idempotent ids of producers that have added nothing for some time.
+    /// Removes the producers whose idempotent ids have all expired.
     #[inline]
     pub fn forget_expired_producers(&mut self, now_ms: u64) {
         if let Some(extra) = &mut self.extra

@@ -1,4 +1,4 @@
-//! Writes a stream as the commands that build it again, in parts.
+//! Writes the commands that recreate a stream, in parts.
 //!
 //! A group may have pending entries that were deleted from the stream. XCLAIM does not accept these, so the commands
 //! add them, claim them and delete them again.
@@ -10,12 +10,12 @@ use crate::value::{Item, Value};
 use dovetail_memory::{Body, EntryRef};
 use std::collections::BTreeSet;
 
-/// How many nodes of entries a part has.
+/// The commands for this many nodes of a stream are written in one step.
 const PART_NODES: usize = 4;
-/// How many consumers and pending entries a part has.
+/// The commands for this many consumers and pending entries are written in one step.
 const PART_COMMANDS: usize = 64;
 
-/// Writes the commands that build the stream in `entry` again.
+/// Writes the commands that recreate the stream in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Body::Object(Value::Stream(stream)) = entry.body() else {
         return;
@@ -40,8 +40,8 @@ pub(in crate::value) fn commands_from(
                 return Some(StreamPart::Entries(next));
             }
             if !stream.groups().is_empty() {
-                // Set the counters before the groups: a group cannot have read more entries than were added. In an
-                // empty stream, XSETID may have set the last id below deleted entries that are still pending.
+                // Write XSETID before the groups: a group cannot have read more entries than were added. In an empty
+                // stream, pending ids may be above the last id (after XSETID), so use the higher of the two for now.
                 let last = last_pending(stream.groups()).filter(|_| stream.is_empty());
                 set_counters(
                     stream,
@@ -95,7 +95,7 @@ fn add_producers(producers: &Producers, now_ms: u64, out: &mut impl CommandSink)
     }
 }
 
-/// Sets the last id and the number of added entries.
+/// Writes the XSETID that sets the last id and the number of added entries. `more`: further arguments.
 fn set_counters(stream: &Stream, last: StreamId, more: &[Word<'_>], out: &mut impl CommandSink) {
     let last = last.text();
     let words = [
@@ -108,8 +108,9 @@ fn set_counters(stream: &Stream, last: StreamId, more: &[Word<'_>], out: &mut im
     out.command(&[&words[..], more].concat());
 }
 
-/// Writes commands that remove the entries added only for XCLAIM, starting at `from`. Entries at the front are
-/// trimmed, because XDEL would change the highest deleted id. Returns the id at which to continue.
+/// Writes commands that remove the placeholder entries which were added only so that XCLAIM accepts their ids, from
+/// `from` on. Those at the front are removed with XTRIM, because XDEL would change the highest deleted id. Returns
+/// the id at which to continue.
 fn delete_again(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> Option<StreamId> {
     let last = last_pending(stream.groups())?;
     if stream.is_empty() {
@@ -145,7 +146,7 @@ fn last_pending(groups: &Groups) -> Option<StreamId> {
     last.max().flatten()
 }
 
-/// The id at which the part that begins at `from` ends; at most `until`.
+/// The last id of the batch of `PART_NODES` nodes that begins at `from`, but at most `until`.
 fn end_of_part(stream: &Stream, from: StreamId, until: StreamId) -> StreamId {
     let last = stream.full.range(from..).nth(PART_NODES - 1);
     last.map_or(until, |(id, _)| until.min(*id))
@@ -192,7 +193,8 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> O
     };
     let (deleted, end) = deleted_but_pending(stream, from, end_of_part(stream, from, until));
     if from == StreamId::MIN && stream.is_empty() && deleted.is_empty() {
-        // The key must exist, with a last id that XSETID can set.
+        // Create the empty stream: add a dummy entry with the lowest id and trim it at once. XSETID sets the last id
+        // later.
         let words = [b"XADD", &b""[..], b"MAXLEN", b"0", b"0-1", b"x", b"y"];
         let mut words = words.map(text);
         words[1] = Word::Key;
@@ -281,7 +283,7 @@ fn add_to_group(
         *left -= 1;
         claim(name, group, pending, out);
     }
-    // XCLAIM for the empty name at the time 0 releases an entry.
+    // An entry released by XNACK is written as an XCLAIM for the empty consumer name at time 0.
     for pending in group.pending().released() {
         claim(name, group, pending, out);
     }

@@ -1,9 +1,9 @@
-//! Streams as snapshots contain them: a node is a listpack.
+//! Converts streams to and from their form in snapshots, where each node is a listpack.
 //!
-//! Elements of the listpack: the number of entries, the number of deleted ones, the number of shared names, the
-//! names, 0. Then for each entry its flags, the distances of its time and of its sequence number from the
-//! node's first id, its values (with the number of fields and their names if they are not the shared ones), and
-//! the number of these elements. Deleted entries are not written, and skipped when they are read.
+//! The listpack begins with the number of entries, the number of deleted entries, the number of shared field names,
+//! these names, and 0. Each entry then has: its flags; its time and sequence number, relative to the node's first
+//! id; its values (with a field count and names, unless it uses the shared names); and its number of listpack items.
+//! Deleted entries are not written, and are skipped when read.
 
 use super::groups::{Group, is_release};
 use super::node::{Limits, Node};
@@ -16,7 +16,7 @@ use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Iter, Listpack, fore
 
 /// The flag of a deleted entry.
 const DELETED: i64 = 1;
-/// The flag of an entry that has the shared names.
+/// The flag of an entry that uses the field names stored at the start of its listpack.
 const SHARED_NAMES: i64 = 2;
 /// No limits apply while loading, so that each node of the snapshot stays one node.
 const NO_LIMITS: Limits = Limits {
@@ -25,7 +25,7 @@ const NO_LIMITS: Limits = Limits {
 };
 
 impl Stream {
-    /// Calls `visit` with the first id and the listpack of each node that has entries from `from` on, until it
+    /// Calls `visit` with the first id and the listpack of each node, starting at the entry id `from`, until `visit`
     /// returns false. Returns the id at which to continue; `None` at the end.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
 
-/// A name or value that was read.
+/// A field name or value that was read from the listpack of a stream node.
 #[derive(Clone, Copy, Debug)]
 enum Text<'a> {
     Int(Digits),
@@ -264,7 +264,7 @@ impl StreamLoader {
         Ok(())
     }
 
-    /// How many entries were added up to the one with this id; `None` if that is unknown.
+    /// How many entries were ever added up to and including `id`; `None` if that is unknown.
     #[must_use]
     pub fn entries_until(&self, id: StreamId) -> Option<u64> {
         self.stream.entries_until(id)
@@ -287,8 +287,8 @@ impl StreamLoader {
 }
 
 impl Group {
-    /// Assigns the pending entry `id` to the consumer with this number, or marks it as released if the consumer is
-    /// `None`. The entry must be in `deliveries`, which are sorted by id.
+    /// Assigns the pending entry `id` to the consumer with this number, or marks it as released (XNACK) if the
+    /// consumer is `None`. The entry must be in `deliveries`, which are sorted by id.
     ///
     /// # Errors
     /// When there is no such entry, or another consumer has it.

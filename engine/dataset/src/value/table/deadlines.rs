@@ -3,7 +3,7 @@
 use super::Table;
 use dovetail_memory::{RankTree, Shape, heap_bytes};
 
-/// The tree stores deadlines as scores, which are exact up to this number.
+/// The tree stores deadlines as `f64` scores, which represent integers exactly up to this number.
 const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 
 #[expect(clippy::cast_precision_loss, reason = "deadlines are below 2^53")]
@@ -22,7 +22,7 @@ fn deadline_of(score: f64) -> u64 {
 }
 
 impl Table {
-    /// Whether an element has a deadline.
+    /// Whether any element has a deadline.
     #[inline]
     pub(in crate::value) fn has_deadlines(&self) -> bool {
         self.deadlines.is_some()

@@ -46,7 +46,7 @@ pub enum Direction {
     Descending,
 }
 
-/// A sorted set to read.
+/// A read-only view of a sorted set, in any encoding.
 #[derive(Clone, Copy, Debug)]
 pub enum ZsetRef<'a> {
     /// A listpack in the record.
@@ -103,11 +103,11 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The number of members at the beginning for which `holds` is true. It must be false for all
-    /// members after the first one for which it is false.
+    /// The rank of the first member for which `holds` is false, or the length if there is none. `holds` must also be
+    /// false for all later members.
     ///
-    /// `holds` is also called for values between two members: a score with a prefix of a member, or
-    /// with no bytes.
+    /// `holds` may be called with a pair that is not in the set: a score with a prefix of a member, or with no
+    /// bytes.
     #[must_use]
     pub fn partition_point(self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
         match self {
@@ -202,10 +202,10 @@ impl<'a> ZsetRef<'a> {
     }
 }
 
-/// The members that the caller is about to set in a sorted set. They decide its encoding.
+/// The count and size of the members that the caller is about to add to a sorted set. They decide its encoding.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMembers {
-    /// The number of these members; some may already be in the sorted set.
+    /// The number of members to add; some may already be in the sorted set.
     pub count: usize,
     /// Bytes of the longest member.
     pub longest_bytes: usize,
@@ -238,7 +238,7 @@ pub fn create<'a>(
 /// Converts the sorted set in `entry` to a tree if the `expected` members would exceed the limits of a listpack.
 ///
 /// # Panics
-/// When `entry` holds no sorted set, here and below.
+/// When `entry` holds no sorted set. This also applies to the other functions that change a sorted set.
 #[inline]
 pub fn expect_members(entry: &mut EntryMut<'_, Value>, expected: NewMembers, limits: &Limits) {
     if !limits.allows(expected.count, expected.longest_bytes) {
@@ -266,8 +266,7 @@ pub fn insert(
     large(entry).insert(member, score)
 }
 
-/// Removes `member` and returns its score. The sorted set may be empty afterwards; the caller then removes
-/// the key, here and below.
+/// Removes `member` and returns its score. The sorted set may be empty afterwards; the caller then removes the key.
 #[inline]
 pub fn remove(entry: &mut EntryMut<'_, Value>, member: &[u8]) -> Option<f64> {
     debug_assert!(is_zset(entry), "the caller has checked the type");
@@ -277,7 +276,7 @@ pub fn remove(entry: &mut EntryMut<'_, Value>, member: &[u8]) -> Option<f64> {
     }
 }
 
-/// Removes the members with these ranks, which must exist.
+/// Removes the members with these ranks, which must exist. If none is left, the caller removes the key.
 pub fn remove_range(entry: &mut EntryMut<'_, Value>, ranks: Range<usize>) {
     debug_assert!(is_zset(entry), "the caller has checked the type");
     if ranks.is_empty() {
@@ -347,7 +346,7 @@ pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
     }
 }
 
-/// Writes the commands that build the sorted set in `entry` again.
+/// Writes the commands that recreate the sorted set in `entry`.
 pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
     let Some(zset) = ZsetRef::of(entry) else {
         return;

@@ -11,7 +11,7 @@ use dovetail_memory::listpack::{self, Encoded, Item, Listpack};
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// A small sorted set to read. Its positions are byte positions of members in the listpack.
+/// A read-only view of a small sorted set. Its methods address members by their byte offset in the listpack.
 #[derive(Clone, Copy, Debug)]
 pub struct Pairs<'a>(Listpack<'a>);
 
@@ -135,7 +135,7 @@ impl<'a> Pairs<'a> {
         })
     }
 
-    /// The members before rank `rank` down to the first, with their scores.
+    /// The members with a rank below `rank`, highest first, with their scores.
     pub(super) fn rev_iter_before(self, rank: usize) -> impl Iterator<Item = (Item<'a>, f64)> {
         let mut at = self.0.seek(2 * rank);
         std::iter::from_fn(move || {

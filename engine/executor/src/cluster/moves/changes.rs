@@ -30,7 +30,7 @@ impl Default for ChangeFeed {
 }
 
 impl Exports {
-    /// Begins to collect changes, from this moment on.
+    /// Begins to collect this node's changes, so that they can be forwarded to the targets of moves.
     pub(super) fn begin_slot_feed(&mut self, world: &mut World) {
         if world.replication.slot_changes.is_some() {
             return;
@@ -39,11 +39,11 @@ impl Exports {
         world.ctx().flush_propagation();
         world.replication.slot_changes = Some(Vec::new());
         world.ctx().update_recording();
-        // The first change must name its database.
+        // Make sure that a SELECT precedes the first change.
         world.propagation.force_select();
     }
 
-    /// Passes on the changes since the last call.
+    /// Forwards the changes made since the last call to the targets of moves.
     pub(super) fn pass_on_slot_changes(&mut self, world: &mut World) {
         let Some(changes) = &mut world.replication.slot_changes else {
             return;
@@ -73,17 +73,17 @@ impl Exports {
         }
         self.feed = feed;
         if let Some(why) = failure {
-            // Once the last change was sent, nothing here concerns the target any more.
+            // Skip the exports that have sent their last change: their targets need no more.
             let open = self.all.iter().filter(|it| !it.is_final());
             let names: Vec<_> = open.map(Export::name).collect();
             names.iter().for_each(|name| fail_move(world, *name, &why));
         }
     }
 
-    /// Gives one change to the targets that need it.
+    /// Forwards one change to the targets of the moves that need it.
     ///
     /// # Errors
-    /// When the change concerns all keys.
+    /// If the change affects all keys (such as FLUSHALL), or its command is unknown.
     fn pass_on_slot_change(
         &mut self,
         world: &mut World,

@@ -1,9 +1,8 @@
-//! Gives hash slots to another node.
+//! The source side of a move: sends hash slots to another node.
 //!
-//! Shape: keys and changes go into one queue. The poller gets the queue whenever it has sent most of the previous
-//! data. Each time, some more keys are added, so the copy always advances, however much clients write. When the
-//! queue grows too long, clients that write to these slots wait until it is shorter: they are never faster than the
-//! target.
+//! Shape: keys and changes go into one queue, which is handed to the poller whenever that has sent most of the
+//! previous data. Each time, some more keys are added, so the copy advances however much clients write. When the
+//! queue grows too long, clients that write to these slots wait, so they cannot outrun the target.
 //! Invariant: once the target has the permission to take over, this node accepts no write to the slots until it is
 //! certain that the target has not taken over.
 
@@ -29,7 +28,7 @@ use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Close;
 use std::rc::Rc;
 
-/// Bytes of keys that are added to the queue at a time, at least and at most.
+/// The minimum and the maximum number of bytes of keys that are added to the queue at a time.
 const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
 /// How long adding keys may take in a turn, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
@@ -37,19 +36,19 @@ const SLICE_NANOS: u64 = 200_000;
 const STEPS_MAX: u32 = 64;
 /// How many keys are read in a step.
 const KEYS_PER_STEP: usize = 64;
-/// The poller gets more while it has fewer bytes than this.
+/// More data is given to the poller while it has fewer unsent bytes than this.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
-/// Writers wait while more than this many bytes of their changes wait.
+/// Clients that write to the moving slots wait when the queue for the target exceeds this many bytes.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// Waiting writers go on when the queue has fewer bytes than this.
+/// Throttled clients may write again when the queue for the target has shrunk to this many bytes.
 const QUEUE_BYTES_LOW: usize = 256 << 10;
-/// The longest message of the target.
+/// The maximum length of a message from the target, in bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// How long to wait for the target to process the last keys, before telling it that all keys were sent.
 const SETTLING_MAX: Micros = Micros::from_millis(1_500);
 /// How long to wait for the queue of changes to shrink, before writes are held back anyway.
 const CATCH_UP_MAX: Micros = Micros::from_secs(1);
-/// How long writes are held back for a target that does not ask for the permission to take over.
+/// The longest time that writes stay paused while waiting for the target to ask for permission to take over.
 const PAUSE_MAX: Micros = Micros::from_secs(3);
 /// After this time the target can no longer use its permission to take over. The extra second allows for clocks that
 /// differ in speed.
@@ -58,15 +57,15 @@ const GRANT_OVER_AFTER: Micros = GRANT_VALID_FOR.plus(Micros::from_secs(1));
 /// Whether the target has processed all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Settling {
-    /// It still gets some.
+    /// Keys are still being sent to the target.
     Copying,
-    /// It was asked at this time.
+    /// At this time the target was asked to confirm that it has processed all keys.
     Asked(Micros),
     /// It has.
     Done,
 }
 
-/// Slots on their way to another node.
+/// One move of hash slots from this node to another node.
 #[derive(Debug)]
 pub(super) struct Export {
     pub(super) name: NodeId,
@@ -83,11 +82,11 @@ pub(super) struct Export {
     pub(super) heard_at: Micros,
     pub(super) acked_at: Micros,
     pub(super) settling: Settling,
-    /// The view of the cluster in which all slots belong to this node.
+    /// The view of the cluster in which this node last checked that it still owns the moving slots.
     pub(super) view: Option<Rc<ClusterView>>,
     /// When the target had all keys, and asked for the last changes.
     pub(super) pause_asked_at: Option<Micros>,
-    /// Too many changes wait.
+    /// The queue for the target is too long, so writes to the slots wait.
     pub(super) is_throttled: bool,
     pub(super) paused_at: Option<Micros>,
     pub(super) granted_at: Option<Micros>,
@@ -99,7 +98,7 @@ pub(super) struct Export {
 }
 
 impl Export {
-    /// The name of the job.
+    /// The name that identifies this move.
     pub(super) const fn name(&self) -> NodeId {
         self.name
     }
@@ -119,8 +118,8 @@ impl Export {
         self.paused_at.is_some()
     }
 
-    /// Adds a change to the queue, if the target needs it. `is_newer` marks the command as optional: a Valkey node
-    /// may not know it, and can skip it.
+    /// Adds a change to the queue, if the target needs it. If `is_newer` is set, the command is wrapped so that a
+    /// Valkey node that does not know it can skip it.
     pub(super) fn on_change(
         &mut self,
         db: DbIndex,
@@ -144,7 +143,8 @@ impl Export {
         }
     }
 
-    /// Adds a key to the queue, until that has `most` bytes. The rest of a large key follows later.
+    /// Serializes a key into the queue, stopping when the queue has `most` bytes. The rest of a large key follows
+    /// later.
     fn add_key(&mut self, db: DbIndex, entry: Entry<'_>, mut from: PartStart, most: usize) {
         self.select(db);
         while let Some(next) = write_key_part(&mut self.queue, entry, from) {
@@ -162,15 +162,15 @@ impl Export {
         write_sync(&mut self.queue, &[word]);
     }
 
-    /// How many bytes of keys may be added now. While clients write much, they get a larger part of the connection, so
-    /// that the copy ends.
+    /// How many bytes of keys may be added to the queue now. The budget grows with the queued changes, so that the
+    /// copy finishes even if clients write a lot.
     fn key_budget(&self) -> usize {
         let [least, most] = PIECE_BYTES;
         (self.queue.len() / 2).clamp(least, most)
     }
 }
 
-/// All slots on their way to other nodes.
+/// All running moves of hash slots from this node to other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Exports {
     pub(super) all: Vec<Export>,
@@ -178,7 +178,7 @@ pub(super) struct Exports {
 }
 
 impl Exports {
-    /// Connects to the target.
+    /// Begins the export `name` by connecting to its target.
     pub(super) fn begin_export(&mut self, world: &mut World, name: NodeId) {
         let now = world.now;
         let Some(job) = world.migrations.find_running(name) else {
@@ -233,7 +233,7 @@ impl Exports {
         }
     }
 
-    /// When more can be sent without a new event.
+    /// When the exports can send more data, unless an event comes first.
     pub(super) fn next_export_slice(&self, world: &World) -> Micros {
         let exports = self.all.iter().map(|export| {
             let has_keys = export.missing_replies == 0 && !export.transfer.is_complete();
@@ -268,7 +268,7 @@ impl Exports {
     }
 }
 
-/// Whether the poller can take more, so that the target always has something to do.
+/// Whether the poller has sent enough to be given more data for the target.
 fn has_room(world: &World, export: &Export) -> bool {
     world.outbound.unsent(export.ticket) < UNSENT_BYTES_MAX
 }
@@ -279,7 +279,7 @@ fn has_new_view(world: &World, export: &Export) -> bool {
     !matches!((present, known), (Some(present), Some(known)) if std::ptr::eq(present, known))
 }
 
-/// Whether a slot does not belong to this node any more.
+/// Whether this node no longer owns at least one of the export's slots.
 fn has_lost_slots(world: &World, export: &mut Export) -> bool {
     if has_new_view(world, export) {
         export.view = world.cluster.as_deref().map(|bus| bus.view());
@@ -342,7 +342,8 @@ fn continue_export(world: &mut World, export: &mut Export) -> Result<(), String>
     Ok(())
 }
 
-/// Adds more keys if the poller has sent most of what it has. After the last key, the target is told that it has all.
+/// Queues more keys if the poller has sent most of its data. After the last key, tells the target that the copy is
+/// complete.
 fn copy_keys(world: &mut World, export: &mut Export) {
     let now = world.now;
     if !has_room(world, export) || (!export.transfer.is_complete() && !export.pace.is_due(now)) {
@@ -423,10 +424,10 @@ fn copy_keys_at(world: &World, export: &mut Export, place: Place, most: usize) {
     export.transfer.advance(cursor, world.keyspace.count());
 }
 
-/// Holds back writes, and sends the last changes, if the target has asked for it.
+/// Pauses writes to the slots and sends the last changes, if the target has asked for the pause.
 fn pause_if_asked(world: &mut World, export: &mut Export) {
-    // Wait for MIGRATE and FLUSHSLOT, which still remove keys. Wait for `nodes.conf`, too: after a restart, this
-    // node must know that the keys are copies.
+    // Wait for MIGRATE and FLUSHSLOT, which still remove keys. Also wait until `nodes.conf` is saved: after a
+    // restart, this node must know that its keys in these slots may be only copies.
     let is_ready = is_pause_short(world, export)
         && export.transfer.is_complete()
         && world.is_cluster_settled()
@@ -439,7 +440,8 @@ fn pause_if_asked(world: &mut World, export: &mut Export) {
     }
 }
 
-/// Whether the target has asked for the last changes, and not too many wait to be sent.
+/// Whether the write pause may begin: the target has asked for it, and few bytes are unsent or `CATCH_UP_MAX` has
+/// passed.
 fn is_pause_short(world: &World, export: &Export) -> bool {
     let waiting = world.outbound.unsent(export.ticket);
     let limit = world.config.cluster.slot_migration_max_failover_repl_bytes;
@@ -448,7 +450,7 @@ fn is_pause_short(world: &World, export: &Export) -> bool {
     asked_at.is_some_and(|at| is_short || world.now.monotonic.minus(at) > CATCH_UP_MAX)
 }
 
-/// Gives the queue to the poller if that has sent most of what it had before, and decides whether writers must wait.
+/// Hands the queue to the poller if most of the previous data was sent, and decides whether to throttle writes.
 fn give_queue(world: &mut World, export: &mut Export) {
     if has_room(world, export)
         && !export.queue.is_empty()
@@ -463,7 +465,7 @@ fn give_queue(world: &mut World, export: &mut Export) {
     export.is_throttled = export.queue.len() > limit;
 }
 
-/// The target owns the slots.
+/// Marks an export as successful and logs it, now that the target owns the slots.
 fn complete_export(world: &mut World, export: &mut Export) {
     export.is_over = true;
     let pause = export
@@ -484,8 +486,8 @@ fn complete_export(world: &mut World, export: &mut Export) {
         .end(export.name, Stage::Succeeded, "", world.now.unix_ms());
 }
 
-/// Checks whether a target that has the permission to take over, but has not announced a takeover, can still take
-/// over.
+/// Checks whether the target can still use its permission to take over the slots, if it has not announced a takeover
+/// yet.
 fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
     if let Some(version) = export.kept_in {
         return match world.saved_cluster_version() >= version {

@@ -28,27 +28,28 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Reading;
 
-/// The poller stops to read when this many bytes have arrived that were not executed.
+/// Reading from the source stops when this many received bytes are waiting to be executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;
-/// How long the stream is executed in a turn, in nanoseconds. Other clients wait that long. The target has more to do than the
-/// source, so the move takes as long as it does.
+/// How long imported commands are executed per turn, in nanoseconds; clients wait that long. The target has more
+/// work than the source, so its speed decides how long a move takes.
 const SLICE_NANOS: u64 = 500_000;
 /// The number of commands that are executed in a step.
 const COMMANDS_PER_STEP: usize = 16;
 /// The maximum number of steps of a slice.
 const STEPS_MAX: u32 = 64;
-/// How long the replicas have for the last changes while the source holds back writes.
+/// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
 const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
 
-/// The next message to the source. It is sent when the replicas have everything that came before.
+/// The next message to the source. It is sent once this node's replicas have all changes imported before it.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     word: &'static [u8],
-    /// The end of the replication stream at that time; `None` until the changes of this turn are in it.
+    /// The offset that the replicas must reach first. `None` until the changes of this turn are in the replication
+    /// stream.
     offset: Option<u64>,
 }
 
-/// Slots on their way to this node.
+/// One move of hash slots from another node to this node.
 #[derive(Debug)]
 pub(super) struct Import {
     name: NodeId,
@@ -57,9 +58,9 @@ pub(super) struct Import {
     reader: Reader,
     /// How many bytes have arrived.
     received: u64,
-    /// Commands may be left to execute.
+    /// Some received commands may not have been executed yet.
     has_more: bool,
-    /// The poller does not read the connection.
+    /// Reading from the source is paused.
     is_paused: bool,
     db: DbIndex,
     heard_at: Micros,
@@ -68,28 +69,28 @@ pub(super) struct Import {
     paused_at: Option<Micros>,
     /// When the permission to take over was requested.
     requested_at: Option<Micros>,
-    /// The source gives the slots away.
+    /// The source has given permission to take over the slots.
     is_granted: bool,
-    /// How many `ACK` are to be answered.
+    /// The number of `ACK` messages from the source that still need an answer.
     acks: usize,
     pace: Pace,
 }
 
 impl Import {
-    /// The name of the job.
+    /// The name that identifies this move.
     pub(super) const fn name(&self) -> NodeId {
         self.name
     }
 }
 
-/// All slots on their way to this node.
+/// All running moves of hash slots to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Imports {
     pub(super) all: Vec<Import>,
 }
 
 impl Imports {
-    /// Prepares for the keys of a source.
+    /// Begins the import `name`, whose keys arrive on `conn`.
     pub(super) fn begin_import(&mut self, world: &mut World, name: NodeId, conn: ConnId) {
         let now = world.now;
         let Some(job) = world.migrations.find_running(name) else {
@@ -98,13 +99,13 @@ impl Imports {
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
         announce_import(world, name);
-        // Delete old keys in these slots: from a recent move away, or from an interrupted move.
+        // Delete old keys in these slots. They may be left from an earlier export or from an interrupted move.
         for slot in slots.iter() {
             empty_slot_now(world, slot);
         }
         if world.clients.get(IMPORTER).is_none() {
             let mut importer = Conn::internal(IMPORTER, now.monotonic);
-            // As inside a transaction, its commands must never block.
+            // Imported commands must never block, just like those inside a transaction.
             importer.session.flags.set(SessionFlags::EXECUTING);
             world.clients.add_detached(importer);
         }
@@ -156,7 +157,7 @@ impl Imports {
         }
     }
 
-    /// Keeps the bytes of a source until the end of the turn.
+    /// Buffers bytes received from a source; they are executed at the end of the turn.
     pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
         if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
             import.heard_at = now.monotonic;
@@ -166,7 +167,7 @@ impl Imports {
         }
     }
 
-    /// Executes what has arrived.
+    /// Executes the commands that the sources have sent.
     pub(super) fn execute_streams(&mut self, world: &mut World) {
         for import in &mut self.all {
             if import.has_more && import.pace.is_due(world.now) {
@@ -378,7 +379,7 @@ fn continue_import(world: &mut World, import: &mut Import) -> Result<(), String>
         }
         None => Stage::Following,
     };
-    // The answer waits until the log has the changes, if the replies to writes do so.
+    // Treat the answer to the source like the reply to a write: it waits for the log if such replies do.
     let end = world.propagation.last_record_end();
     if let Some(conn) = world.clients.get_mut(import.conn) {
         conn.session.last_write_offset = end;
@@ -394,8 +395,8 @@ fn answer_source(world: &mut World, conn: ConnId, word: &[u8]) {
     world.append_output(conn, &bytes);
 }
 
-/// Makes this node the owner of the imported slots. The bus saves that first. Then it tells all nodes, and clients
-/// can use the keys.
+/// Makes this node the owner of the imported slots. The bus first saves `nodes.conf` and then tells all nodes. After
+/// that, clients can use the keys.
 fn take_slots_over(world: &mut World, import: &Import) -> Result<(), String> {
     let requested_at = import.requested_at.unwrap_or_default();
     if world.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {

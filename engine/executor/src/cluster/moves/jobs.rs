@@ -1,4 +1,4 @@
-//! The steps that exports, imports and requests have in common.
+//! Helpers that the exports, imports and import requests of hash slots share.
 
 use crate::outbound::server_login;
 use crate::world::World;
@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 
 /// The time between two checks of the timers of all moves.
 pub(crate) const TICK: Micros = Micros::from_millis(100);
-/// The time between two `ACK`.
+/// The time between two `ACK` messages to the other node of a move.
 pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
 
-/// Ends a job without success.
+/// Ends the move `name` as failed, for the reason `why`.
 pub(super) fn fail_move(world: &mut World, name: NodeId, why: &str) {
     let Some(job) = world.migrations.find_running(name) else {
         return;
@@ -47,7 +47,8 @@ pub(super) fn note_ack(world: &mut World, name: NodeId) {
     }
 }
 
-/// Hides the keys of slots that belong to other nodes, and lets them expire only when their source says so.
+/// Hides from clients the keys in other nodes' slots. These keys do not expire here: their source sends the
+/// deletion.
 pub(crate) fn hide_arriving_keys(world: &mut World) {
     let mut copied = world.migrations.slots.emptying().clone();
     let arriving = world.migrations.running();
@@ -62,9 +63,9 @@ pub(crate) fn hide_arriving_keys(world: &mut World) {
     world.keyspace.keeps_expired = world.ctx().keeps_expired();
 }
 
-/// Records in `nodes.conf` the slots whose keys this node may delete after a crash: the `copied` slots, and those
-/// that it gives away soon. The latter are recorded before writes are held back, because writing the file takes
-/// time. Orphaned slots are left out: their keys may exist on no other node.
+/// Records in `nodes.conf` the slots whose keys are only copies, which this node may delete after a crash: those in
+/// `copied`, and those that it is about to give away. The latter are recorded before writes are paused, because
+/// saving the file takes time. Orphaned slots are left out: their keys may exist on no other node.
 fn note_copied_slots(world: &mut World, mut copied: SlotSet) {
     let leaving = world.migrations.running().filter(|job| {
         let has_all = matches!(job.stage, Stage::Following | Stage::Paused | Stage::Granted);
@@ -76,7 +77,7 @@ fn note_copied_slots(world: &mut World, mut copied: SlotSet) {
     }
 }
 
-/// Where a node takes commands.
+/// The address at which node `id` accepts commands.
 pub(super) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
     let uses_tls = world.config.tls.tls_replication;
     let view = world.cluster.as_deref()?.present_view();
@@ -94,7 +95,7 @@ pub(super) fn write_sync(out: &mut Vec<u8>, words: &[&[u8]]) {
     command(out, [&name, words].concat());
 }
 
-/// Writes AUTH, if other nodes need it. Returns whether they do.
+/// Writes AUTH if this node has a password for other nodes. Returns whether it has written it.
 pub(super) fn write_login(out: &mut Vec<u8>, config: &Config) -> bool {
     let login = server_login(config);
     if !login.is_empty() {

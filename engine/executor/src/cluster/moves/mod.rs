@@ -1,8 +1,8 @@
-//! Moves whole hash slots between this node and others. `context::slot_migration` has the jobs and the conversation.
+//! Moves whole hash slots between this node and others. The jobs and the protocol are in `context::slot_migration`.
 //!
-//! Shape: a duty at the end of each turn continues all moves. Then every change of the turn is recorded, so what a target
-//! gets is the dataset at one moment. [`export`] gives slots away, and [`import`] takes them. `leftovers` deletes the keys
-//! that are left.
+//! Shape: a duty continues all moves at the end of each turn. By then every change of the turn is recorded, so a
+//! target gets a consistent state of the dataset. [`export`] sends slots, and [`import`] receives them. `leftovers`
+//! deletes the keys that remain.
 
 mod changes;
 mod export;
@@ -44,7 +44,7 @@ impl Moves {
         self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
     }
 
-    /// Makes all moves due at once, because something has happened that they may have waited for.
+    /// Makes all moves due at once. Call it after an event that they may be waiting for.
     pub(super) const fn look_now(&mut self) {
         self.next_tick = AT_ONCE;
     }
@@ -70,8 +70,8 @@ impl Moves {
         self.imports.add_input(world.now, conn, bytes);
     }
 
-    /// Begins new moves, cleans up after those that have ended, and makes the changes that this needs. The log and the
-    /// replicas get them in this turn.
+    /// Begins new moves and cleans up after finished ones. The resulting changes of the dataset reach the log and
+    /// the replicas in this turn.
     pub(super) fn prepare_slot_moves(&mut self, world: &mut World) {
         if world.is_loading() {
             return;
@@ -92,8 +92,7 @@ impl Moves {
         }
     }
 
-    /// Continues all moves, as far as possible now. The log and the replicas have all changes of this turn, and no
-    /// further change is made before the next turn.
+    /// Continues all moves. Call it after the last change of this turn has reached the log and the replicas.
     pub(super) fn continue_slot_moves(&mut self, world: &mut World) {
         if self.has_no_move() || world.is_loading() {
             return;
@@ -109,7 +108,7 @@ impl Moves {
         }
     }
 
-    /// Follows a new view of the cluster: clients that wait for slots which have moved need not wait any longer.
+    /// Applies a new view of the cluster, and releases the clients that were waiting for slots that have now moved.
     pub(super) fn follow_slot_owners(&mut self, world: &mut World) {
         if !self.exports.all.is_empty() {
             self.exports.complete_exports(world);
@@ -173,7 +172,7 @@ impl Moves {
         for (name, slots) in copied {
             let view = world.cluster.as_deref().map(|bus| bus.view());
             let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
-            // Other replicas of the former primary may hear from this node that the move had begun.
+            // Announce the end in both cases: this node may have told the other replicas that the move had begun.
             if slots.iter().all(is_mine) {
                 world
                     .migrations
@@ -185,12 +184,12 @@ impl Moves {
                 announce_end(world, name, Stage::Failed, why);
             }
         }
-        // For replicas, the end of a move means that its keys are deleted. But this node may keep them for now, so
-        // announce them again.
+        // Replicas take the end of a move to mean that its keys are deleted. This node may still keep the keys, so
+        // tell the replicas about them again.
         self.imports.announce_again(world);
     }
 
-    /// Holds back writes to the slots whose export needs that, and lets writes to other slots go on.
+    /// Pauses writes to the slots whose exports need a pause, and resumes writes to all other slots.
     pub(super) fn hold_slots(&mut self, world: &mut World) {
         let mut held = HeldSlots::default();
         for export in &self.exports.all {
@@ -235,9 +234,9 @@ pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
     hide_arriving_keys(world);
 }
 
-/// Ends imports that cannot succeed in a new view: this node owns the slots although the source has not given them
-/// away, or a replica has replaced the source. If the source has lost power, its connection would look open for a
-/// long time.
+/// Fails the imports that cannot succeed in the new view: this node owns the slots without the source's permission,
+/// or the source was replaced by its replica. Waiting for the connection to close could take long after a power
+/// loss.
 pub(super) fn fail_overtaken_imports(world: &mut World, view: &ClusterView) {
     let is_replica = |id| {
         view.nodes

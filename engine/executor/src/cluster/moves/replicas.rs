@@ -1,8 +1,8 @@
-//! Tells the replicas which keys of this node belong to other nodes. Clients may not see these keys, and a replica
-//! that replaces this node must know that they are only copies.
+//! Tells the replicas which keys of this node belong to other nodes. Clients must not see these keys, and a promoted
+//! replica must know that they are only copies.
 //!
-//! Shape: each change is announced when it happens, with Valkey's commands. A replica that begins to follow gets
-//! `MOVES`, which only Dovetail knows: it lists the open slots and the leftover keys at that moment.
+//! Shape: each change is announced when it happens, with Valkey's commands. A new replica gets `MOVES`, which only
+//! Dovetail knows: it lists the migrating and importing slots, and the leftover keys, at that moment.
 
 use super::import::Imports;
 use super::jobs::{write_establish, write_sync};
@@ -21,7 +21,7 @@ impl Imports {
         } else {
             announce_open_slots(world);
         }
-        // Replicas that were following already get the announcement twice, which only Dovetail accepts.
+        // Replicas that were already connected get the announcement a second time, which only Dovetail tolerates.
         let gets_snapshot = |row: &Replica| {
             let is_sent = matches!(row.stage, SyncStage::ReceivingSnapshot(_));
             is_sent || matches!(row.stage, SyncStage::WaitingForFile(_))
@@ -51,7 +51,7 @@ pub(super) fn announce_import(world: &mut World, name: NodeId) {
     }
 }
 
-/// Slots do not arrive any more.
+/// Tells the replicas that the import `name` has ended in `stage`.
 pub(super) fn announce_end(world: &mut World, name: NodeId, stage: Stage, why: &str) {
     let state = match stage {
         Stage::Succeeded => b"SUCCESS".as_slice(),
@@ -64,8 +64,8 @@ pub(super) fn announce_end(world: &mut World, name: NodeId, stage: Stage, why: &
     tell_replicas(world, &[&head[..], &rest].concat());
 }
 
-/// Tells replicas that run Dovetail which slots are open, and which keys of other nodes are left here. What they have noted
-/// before does not count any more.
+/// Tells the replicas that run Dovetail which slots are migrating or importing, and which keys of other nodes are
+/// left here. This replaces all earlier announcements.
 fn announce_former_moves(world: &mut World) {
     let Some(bus) = world.cluster.as_deref() else {
         return;
@@ -110,7 +110,7 @@ fn announce_open_slots(world: &mut World) {
     }
 }
 
-/// The word of SETSLOT for the state of this slot.
+/// The argument of CLUSTER SETSLOT for the state of this slot: MIGRATING or IMPORTING.
 const fn open_word(open: &OpenSlot) -> &'static [u8] {
     match open.is_importing {
         true => b"IMPORTING",

@@ -15,10 +15,10 @@ use dovetail_seam::poller::Close;
 
 /// How long the owner has to answer and to connect.
 const ANSWER_TIME_MAX: Micros = Micros::from_secs(10);
-/// The longest reply.
+/// The maximum length of the owner's reply, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// A request to the owner of slots.
+/// A request that asks the owner of hash slots to move them to this node.
 #[derive(Debug)]
 pub(super) struct SlotRequest {
     name: NodeId,

@@ -1,4 +1,4 @@
-//! The conversation with the node that gets hash slots.
+//! The messages that the source of a move of hash slots exchanges with the target node.
 
 use super::export::{Export, Settling};
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish, write_login};
@@ -14,8 +14,8 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
     match event {
         ConnectionEvent::Open => greet_target(world, export),
         ConnectionEvent::Drained => {}
-        // This node has granted the slots, so the target probably owns them. Ask it now: it may not announce that
-        // before its next heartbeat.
+        // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
+        // its next heartbeat.
         ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
             let target = export.target;
             if let Some(bus) = world.cluster.as_deref_mut() {
@@ -45,7 +45,7 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
     }
 }
 
-/// Logs in, and says what will come.
+/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the move.
 fn greet_target(world: &World, export: &mut Export) {
     if let Some(job) = world.migrations.find(export.name) {
         export.missing_replies += 1 + usize::from(write_login(&mut export.queue, &world.config));

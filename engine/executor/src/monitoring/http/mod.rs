@@ -18,13 +18,12 @@ use request::{HEAD_BYTES_MAX, Parsed};
 pub(crate) use response::{Response, Status};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The maximum number of connections. For each further one, the server closes a refused connection, or else the one
-/// that has been quiet for longest. They fit into the descriptors that the server reserves, so visitors take none
-/// from clients.
+/// The maximum number of HTTP connections. To accept another, the server closes one that it has refused, or else the
+/// longest idle one. They use reserved file descriptors, so visitors take none from clients.
 const CONNECTIONS_MAX: usize = 16;
-/// The time for sending a whole request.
+/// The time that a visitor has to send a whole request.
 const REQUEST_TIME: Micros = Micros::from_secs(10);
-/// The time for reading a whole response.
+/// The time that a visitor has to read a whole response.
 const RESPONSE_TIME: Micros = Micros::from_secs(30);
 /// How long a connection may stay open between two requests. Prometheus sends one each minute.
 const IDLE_TIME: Micros = Micros::from_secs(150);
@@ -33,18 +32,18 @@ const IDLE_TIME: Micros = Micros::from_secs(150);
 const REFUSAL_TIME: Micros = Micros::from_secs(1);
 /// The least time between two responses.
 const PAUSE_MIN: Micros = Micros(1_000);
-/// After a response, the server waits for this many times as long as the response has taken. So responses take at most
-/// a twentieth of the time.
+/// After a response, the server pauses this many times as long as the response took. So responses use at most 5% of
+/// the time.
 const PAUSE_FACTOR: u64 = 19;
 
-/// How far a connection has come.
+/// The state of an HTTP connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The server waits for a request, or for the rest of it.
     Reading,
     /// A request waits for its response.
     Waiting,
-    /// The poller closes the connection, or does so when the deadline has passed.
+    /// The connection is being closed, either at once or at its deadline.
     Closing,
 }
 
@@ -68,7 +67,7 @@ struct Connection {
 #[derive(Debug, Default)]
 pub(crate) struct HttpServer {
     connections: BTreeMap<ConnId, Connection>,
-    /// The requests without a response, the oldest first, and those that were refused.
+    /// The requests that wait for a response, oldest first. A refused request is stored as its error status.
     queue: VecDeque<(ConnId, Result<Request, Status>)>,
     /// When the next request may get its response.
     next_response: Micros,
@@ -76,9 +75,9 @@ pub(crate) struct HttpServer {
     output: Vec<(ConnId, ReplyBuf)>,
 }
 
-/// The events of the poller.
+/// Handlers for the events of the poller.
 impl HttpServer {
-    /// A visitor has connected.
+    /// Handles a new connection of a visitor.
     pub(crate) fn on_accepted(
         &mut self,
         now: Micros,
@@ -112,7 +111,7 @@ impl HttpServer {
         self.connections.contains_key(&conn)
     }
 
-    /// A visitor has sent something.
+    /// Handles bytes received from a visitor.
     pub(crate) fn on_received(&mut self, now: Micros, conn: ConnId, bytes: &[u8]) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
@@ -128,7 +127,7 @@ impl HttpServer {
         if connection.is_free() {
             self.read_request(conn);
         } else if connection.input.len() > HEAD_BYTES_MAX {
-            // No program sends so much without waiting for the first response.
+            // Close the connection: no legitimate program sends this much before it has the first response.
             connection.deadline = now;
         }
     }
@@ -165,7 +164,7 @@ impl HttpServer {
         }
     }
 
-    /// A connection was closed.
+    /// Forgets a connection that was closed.
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         self.connections.remove(&conn);
     }
@@ -197,7 +196,7 @@ impl HttpServer {
 
 /// The work of each turn.
 impl HttpServer {
-    /// When there is something to do, if no visitor sends anything.
+    /// When the HTTP server next has work, unless a visitor sends something first.
     pub(crate) fn due(&self) -> Micros {
         let deadlines = self.connections.values().map(|it| it.deadline);
         let response = (!self.queue.is_empty()).then_some(self.next_response);
@@ -231,13 +230,13 @@ impl HttpServer {
         None
     }
 
-    /// Begins the pause after a response that has taken the time `cost`.
+    /// Starts the pause before the next response. `cost` is the time that the last response took.
     pub(crate) fn rest(&mut self, now: Micros, cost: Micros) {
         let pause = Micros(cost.0 * PAUSE_FACTOR).max(PAUSE_MIN);
         self.next_response = now.plus(pause);
     }
 
-    /// Responds to a request, or to one that was refused.
+    /// Writes the response to a request, which may be a refusal.
     pub(crate) fn respond(
         &mut self,
         now: Micros,
@@ -306,7 +305,7 @@ impl HttpServer {
 }
 
 impl Connection {
-    /// Whether the poller closes the connection at once.
+    /// Whether the poller has been told to close the connection, so that no deadline is needed.
     fn is_closed(&self) -> bool {
         self.stage == Stage::Closing && self.deadline == Micros::NEVER
     }

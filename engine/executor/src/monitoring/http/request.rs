@@ -25,11 +25,11 @@ pub(crate) struct Request {
 /// The result of reading the first bytes of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
-    /// A part of a head.
+    /// The head of the request has not arrived completely.
     Incomplete,
-    /// A head of this length.
+    /// A complete request, and the length of its head in bytes.
     Complete(Request, usize),
-    /// No request that the server answers. What follows cannot be understood either.
+    /// The request is refused with this status. The bytes after it cannot be parsed either.
     Refused(Status),
 }
 
@@ -80,7 +80,7 @@ fn accept(request: &httparse::Request<'_, '_>) -> Result<Request, Status> {
     let mut options = options.split(|byte| *byte == b',');
     let closes = options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
     let target = request.path.unwrap_or_default();
-    // A proxy may send the whole address.
+    // A proxy may send an absolute URL instead of a path.
     let address = target.strip_prefix("http://").map(|address| {
         let end = address.find('/').unwrap_or(address.len());
         address.split_at(end)

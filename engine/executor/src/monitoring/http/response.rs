@@ -36,8 +36,8 @@ impl Status {
     }
 }
 
-/// The headers of all responses. A browser runs only scripts of this server, shows the page in no frame of another
-/// site, and sends nothing to other servers.
+/// The headers of every response. They tell a browser to run only this server's scripts, not to show the page in
+/// another site's frame, and to send nothing to other servers.
 const HEADERS: &str = "Cache-Control: no-store\r\n\
     Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
     img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\

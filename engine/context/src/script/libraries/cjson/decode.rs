@@ -21,7 +21,7 @@ enum Token {
     Colon,
     Comma,
     End,
-    /// Not a token; holds the description for the message.
+    /// Invalid input, with a description for the error message.
     Error(&'static str),
 }
 

@@ -10,7 +10,7 @@ use mlua::{LightUserData, Lua, MultiValue, Table, Value};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// How NaN and infinities are encoded, which JSON does not have.
+/// How `cjson` encodes NaN and infinities, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Invalid {
     Refused,
@@ -52,7 +52,7 @@ type Shared = Rc<Cell<Settings>>;
 /// Selects one setting.
 type Field<T> = fn(&mut Settings) -> &mut T;
 
-/// Creates the table of functions, which use these settings.
+/// Creates the Lua table `cjson`, whose functions use the settings in `shared`.
 pub(in crate::script) fn cjson(lua: &Lua, shared: &Shared) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let settings = Rc::clone(shared);
@@ -147,7 +147,8 @@ fn in_range(
     Err(raise::bad_argument(lua, 1, function, &complaint))
 }
 
-/// Argument `index` as one of `words`, or a boolean for the first two; if it is given.
+/// Parses the optional argument `index` as one of `words`, and returns its position there. `false` means 0, `true`
+/// means 1.
 fn choice(
     lua: &Lua,
     args: &MultiValue,

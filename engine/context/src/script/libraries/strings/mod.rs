@@ -15,13 +15,14 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use pattern::{Capture, Matcher};
 use std::ops::Range;
 
-/// How many steps Lua's own functions may need for one call in the worst case: about half a millisecond.
+/// Lua's own pattern functions cannot be interrupted, so they are used only up to this many steps: about half a
+/// millisecond.
 const QUICK_STEPS: usize = 200_000;
-/// The step limit for a search that reads the text only once. Only a long string needs so many steps, and with long
-/// strings ticks are frequent anyway.
+/// The higher step limit for a pattern that reads the text only once. Only a long string needs so many steps, and a
+/// script with long strings yields to the executor often anyway.
 const LINEAR_STEPS: usize = 8_000_000;
 
-/// The functions that the prelude uses for long texts.
+/// Creates the table of interruptible string functions, which prelude.lua uses for long texts.
 pub(in crate::script) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let run = lua.create_function(|_, pattern: LuaString| Ok(quick_len(&pattern.as_bytes())))?;
@@ -56,7 +57,7 @@ pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
 /// The longest text for which a search for this pattern is quick even in the worst case. -1 if there is no such
 /// length.
 fn quick_len(pattern: &[u8]) -> i64 {
-    // The search also chooses where the match begins.
+    // Add one, because trying each start position is one more level of backtracking.
     let choices = 1 + pattern::choices(pattern);
     let most = if choices == 1 {
         LINEAR_STEPS
@@ -78,7 +79,7 @@ fn as_count(number: f64) -> usize {
     usize::try_from(truncated(number) as i32).unwrap_or(0)
 }
 
-/// Where `find` and `match` begin in a text of `len` bytes, by their third argument.
+/// The offset at which `find` and `match` begin in a text of `len` bytes, from their third argument (`init`).
 fn beginning(lua: &Lua, args: &MultiValue, len: usize, function: &str) -> mlua::Result<usize> {
     let position = numbers::optional(lua, args, 2, function)?.map_or(1, truncated);
     let distance = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX);
@@ -98,7 +99,8 @@ const fn number(position: usize) -> Value {
     Value::Number(position as f64)
 }
 
-/// The values of a match: `first`, then at least `least` captures.
+/// The return values for a match: the values in `first`, then the captures. With `least` = 1, a pattern without
+/// captures yields the whole match.
 fn with_captures(
     lua: &Lua,
     first: &[Value],

@@ -1,8 +1,8 @@
 //! Matches the patterns of Lua 5.1, and counts the steps.
 //!
-//! A pattern has no alternatives, so a match walks through it from left to right. At each item that may take more or
-//! fewer bytes it notes a [`Choice`]; after a mismatch it goes back to the last one. As in Lua, an error in a pattern is
-//! found only when a match gets there, and a pattern ends at its first zero byte.
+//! A pattern has no alternatives, so it is matched from left to right. Each item with a quantifier pushes a
+//! [`Choice`], and a mismatch backtracks to the latest one. As in Lua, an error in a pattern is found only when
+//! matching reaches it, and a pattern ends at its first zero byte.
 
 use crate::script::pace::Steps;
 use crate::script::raise;
@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// How many captures a pattern may have.
 const CAPTURES_MAX: usize = 32;
-/// How many choices may be open at a time.
+/// The maximum number of backtracking points that a match may have at a time.
 const CHOICES_MAX: usize = 32 * 1024;
 
 /// What a pair of parentheses has captured.
@@ -21,7 +21,7 @@ pub(super) enum Capture<'a> {
     Position(usize),
 }
 
-/// How far a match has come.
+/// The state of a match in progress: its positions in the text and in the pattern, and its captures.
 #[derive(Clone, Copy, Default)]
 struct Place {
     /// The next byte of the text.
@@ -41,9 +41,9 @@ struct Choice {
 }
 
 enum Change {
-    /// Match one byte fewer, but do not go back beyond this position in the text.
+    /// A greedy item: retry with one byte fewer, but not before this offset in the text.
     Fewer(usize),
-    /// Take another byte, if it is in the class at this range of the pattern.
+    /// A lazy item (`-`): retry with one more byte, if it is in the class at this range of the pattern.
     More(Range<usize>),
 }
 
@@ -54,9 +54,9 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     /// The pattern matches only where the search begins.
     is_anchored: bool,
-    /// The beginning of each capture, and its end. `()` has none.
+    /// The start and end offsets of each capture. A position capture `()` has no end.
     spans: [(usize, Option<usize>); CAPTURES_MAX],
-    /// The end of the last match.
+    /// The state at the end of the last successful match.
     last: Place,
     choices: Vec<Choice>,
     steps: Steps<'a>,
@@ -81,7 +81,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether there is one match at most.
+    /// Whether the pattern is anchored by `^`, so that it matches at most once.
     pub(super) const fn is_anchored(&self) -> bool {
         self.is_anchored
     }
@@ -104,7 +104,8 @@ impl<'a> Matcher<'a> {
         self.last.captures
     }
 
-    /// A capture of the last match, which is `whole`. If the pattern has none, the whole match is the first one.
+    /// Capture `index` of the last match, whose range is `whole`. If the pattern has no captures, capture 0 is the
+    /// whole match.
     pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> mlua::Result<Capture<'a>> {
         if index >= self.last.captures {
             return match index {
@@ -121,7 +122,8 @@ impl<'a> Matcher<'a> {
         })
     }
 
-    /// Counts work. An error if the script is killed.
+    /// Counts `steps` of work, so that a long match yields to the executor. Returns an error if the script is
+    /// killed.
     #[inline]
     pub(super) fn count(&mut self, steps: usize) -> mlua::Result<()> {
         self.done += steps;
@@ -234,7 +236,7 @@ impl<'a> Matcher<'a> {
         Ok(start..end)
     }
 
-    /// Whether the text has a byte of this class at a position.
+    /// Whether the byte at offset `at` of the text is in `class`, a range of the pattern.
     #[inline]
     fn has_class(&mut self, at: usize, class: Range<usize>) -> mlua::Result<bool> {
         self.count(class.len())?;
@@ -310,7 +312,7 @@ fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
         [b'[', ..] => start + 1,
         _ => return Ok(start + 1),
     };
-    // The first byte of a set does not end it.
+    // Check for `]` only after the first byte: a `]` at the start of a set is an ordinary member.
     while let Some(byte) = pattern.get(end) {
         end += 1 + usize::from(*byte == b'%');
         if pattern.get(end) == Some(&b']') {
@@ -348,7 +350,7 @@ fn is_in(class: &[u8], byte: u8) -> bool {
     }
 }
 
-/// `set` ends with its `]`.
+/// Whether `byte` is in a set such as `[a-z]`. The slice `set` includes the closing `]`.
 #[inline]
 fn is_in_set(mut set: &[u8], byte: u8) -> bool {
     loop {
@@ -365,7 +367,7 @@ fn is_in_set(mut set: &[u8], byte: u8) -> bool {
     }
 }
 
-/// Whether a byte is in the class `%name`. A capital letter names all other bytes.
+/// Whether `byte` is in the class `%name`, such as `%d`. An upper-case name means the complement.
 #[inline]
 fn is_named(name: u8, byte: u8) -> bool {
     let is_member = match name.to_ascii_lowercase() {
