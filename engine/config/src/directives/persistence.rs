@@ -101,8 +101,8 @@ group! {
         stop_writes_on_bgsave_error: bool = true,
         "stop-writes-on-bgsave-error", Kind::Bool, Mutable, Live;
 
-        /// Whether the server checks the data of RESTORE and of snapshots in full; `clients` checks only
-        /// data from clients.
+        /// In Redis, whether the data of RESTORE are checked in full. This server always checks them in
+        /// full, whatever the value is.
         sanitize_dump_payload: SanitizePayload = SanitizePayload::No,
         "sanitize-dump-payload", choice::<SanitizePayload>(), Mutable, Live;
 
