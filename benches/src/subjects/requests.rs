@@ -1,7 +1,7 @@
 //! Throughput, latency and CPU cost over sockets.
 //!
-//! All servers run for a whole round, or until the data must change. A measurement connects, warms up, reads the CPU time,
-//! runs the load, and reads the CPU time again.
+//! Within a round (one pass over all loads), a server is reused from one load to the next, and restarted when a load
+//! needs another dataset. A measurement connects, warms up, reads the CPU time, runs the load, and reads it again.
 
 use anyhow::Result;
 

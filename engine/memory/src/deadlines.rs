@@ -58,7 +58,8 @@ impl Deadlines {
         self.queues.memory()
     }
 
-    /// The word that a record stores for this deadline: the deadline plus the mark bit of the current queue.
+    /// The `u64` that a record stores for this deadline. Its top bit says that the key is in the current queue, not in
+    /// the old one that a rebuild empties.
     #[inline]
     pub(crate) fn word(&self, deadline: u64) -> u64 {
         debug_assert_eq!(deadline & DEADLINE_MARK, 0, "a deadline is below 2^63");

@@ -405,8 +405,8 @@ pub(crate) struct RecordMut<'a> {
 impl<'a> RecordMut<'a> {
     /// # Safety
     ///
-    /// `at` points to memory that is large enough for every layout that is used with this value. Nothing else
-    /// accesses it during `'a`.
+    /// `at` points to enough memory for every `Plan` that is later passed to this `RecordMut`. Nothing else
+    /// accesses that memory during `'a`.
     #[inline]
     pub(crate) unsafe fn new(at: NonNull<u8>) -> Self {
         Self {

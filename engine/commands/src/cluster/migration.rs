@@ -209,6 +209,7 @@ fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
 }
 
 /// Handles CLUSTER SYNCSLOTS ESTABLISH, which begins a slot move. The executor handles the later SYNCSLOTS messages.
+/// On a replica, this also handles the SYNCSLOTS messages from its primary.
 pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.conn == PRIMARY {
         return replicas::hear(ctx, args);

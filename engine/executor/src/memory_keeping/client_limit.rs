@@ -32,8 +32,8 @@ impl Default for ClientLimit {
 }
 
 impl ClientLimit {
-    /// How many bytes of replies a connection may get in this turn, and the directive that sets this limit. Replies
-    /// to other clients in this turn count, too.
+    /// How many bytes of replies a connection may get in this turn, and the directive that sets this limit: the
+    /// tighter of `client-output-buffer-limit` and the room that all clients leave under `maxmemory-clients`.
     pub(crate) fn output_room(
         &self,
         id: ConnId,

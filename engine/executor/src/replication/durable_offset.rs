@@ -10,8 +10,8 @@ const MARKS_MAX: usize = 256;
 pub(super) struct LoggedOffsets {
     marks: VecDeque<(u64, u64)>,
     durable: u64,
-    /// The offset at which the primary asked for an acknowledgement. It gets a second one when the changes up to
-    /// there are on disk.
+    /// The stream offset at which the primary asked for an acknowledgement. The replica sends one at once, and a
+    /// second when the changes up to this offset are on disk.
     pub(super) awaited: Option<u64>,
 }
 
