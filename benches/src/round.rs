@@ -22,7 +22,7 @@ pub(crate) struct Subject {
     pub(crate) name: &'static str,
     /// The title on the page.
     pub(crate) title: &'static str,
-    /// What is measured.
+    /// A description of the benchmark, for its users.
     pub(crate) text: &'static str,
     /// The words (parameters) that the subject accepts, apart from those that choose servers.
     pub(crate) words: &'static [Word],

@@ -52,7 +52,7 @@ pub(crate) struct Entry {
     pub(crate) name: Option<String>,
     /// The title on the page.
     pub(crate) title: Option<String>,
-    /// What is measured.
+    /// A description of the measurement, for the reader of the results.
     pub(crate) text: Option<String>,
     /// The name of the benchmark and its parameters, as on the command line.
     command: String,
@@ -65,7 +65,7 @@ pub(crate) struct Entry {
 pub(crate) struct Question {
     /// The section of the plan that asks for this benchmark.
     pub(crate) entry: Entry,
-    /// What is measured.
+    /// The benchmark that this step runs.
     pub(crate) subject: &'static Subject,
     /// The parameters that the plan or the user has given.
     pub(crate) given: Words,

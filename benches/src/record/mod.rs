@@ -33,7 +33,7 @@ pub(crate) struct Section {
     pub(crate) name: String,
     /// The title on the page.
     pub(crate) title: String,
-    /// What was measured.
+    /// A description of the measurement, for the reader of the results.
     pub(crate) text: String,
     /// The command that repeats the measurement.
     pub(crate) command: String,

@@ -16,7 +16,7 @@ pub(crate) struct Row {
     pub(crate) system: String,
     /// The type of the system.
     pub(crate) kind: Kind,
-    /// What was measured.
+    /// The numbers that the benchmark has measured for this row.
     pub(crate) figures: Vec<Figure>,
     /// Warnings, and results that are not numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -22,7 +22,7 @@ const LITTLE_PERCENT: u64 = 60;
 const FIRST_PAUSE: Micros = Micros::from_millis(5_000);
 const LONGEST_PAUSE: Micros = Micros::from_millis(80_000);
 
-/// Who serves the connections: the event loop's thread, or the I/O threads.
+/// Either the event loop's thread or the I/O threads serve the connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Server {
     EventLoop,
@@ -93,8 +93,8 @@ impl Default for Balance {
 }
 
 impl Balance {
-    /// Who serves the connections now: the event loop or the I/O threads. During a trial, this is the opposite of
-    /// the best choice so far.
+    /// Returns whether the event loop or the I/O threads serve the connections now. During a trial, this is the
+    /// opposite of the best choice so far, so that the two can be compared.
     pub(super) fn server(&self) -> Server {
         match (self.best, self.stage) {
             (best, Stage::Settled) => best,
