@@ -22,7 +22,7 @@ struct Client {
 struct EchoServer {
     clients: Vec<Client>,
     answered: Vec<u32>,
-    /// Number of clients that sent something in this tick, and in the last one.
+    /// The number of clients that have sent something in this turn. The next field counts the previous turn.
     active: u32,
     active_before: u32,
     tick_ends: Micros,

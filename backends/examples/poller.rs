@@ -23,7 +23,7 @@ const CLIENT: ConnId = ConnId {
     generation: 0,
 };
 
-/// What happens to the client next.
+/// The next step of the pretend client: it connects, sends its request, waits for the reply, or disconnects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Connects,
@@ -40,7 +40,7 @@ struct InMemory {
     reply: Vec<u8>,
 }
 
-/// A waker for a loop that never sleeps.
+/// A waker that does nothing, because the event loop of this example never sleeps.
 struct NoWaker;
 
 impl Wake for NoWaker {
@@ -164,7 +164,7 @@ impl Poller for InMemory {
     }
 }
 
-/// The clock of the example: it stands still.
+/// The host of this example. Its clock always shows the same time.
 struct Frozen;
 
 impl LoopHost<()> for Frozen {

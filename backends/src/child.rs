@@ -23,7 +23,7 @@ use std::{fmt, io};
 
 /// The size of a progress message. It has three `u64`: keys written, private memory in bytes, and the time.
 const MESSAGE_BYTES: usize = 24;
-/// Marks a failure message: it takes the place of the key count, which is never this high.
+/// A message with this value in its key count field reports a failure. No real count is this high.
 const FAILURE_MARK: u64 = u64::MAX;
 /// Shortest time between two progress messages.
 const PROGRESS_EVERY: Micros = Micros::from_millis(100);
@@ -47,8 +47,7 @@ const CHUNKS_MAX: usize = 8;
 pub struct Child {
     running: Option<RunningChild>,
     wake: Option<Arc<dyn Wake>>,
-    /// Whether children keep the priority of this process, because a system call filter would kill them for changing
-    /// it.
+    /// Set if children must not lower their priority, because a system call filter would kill them for it.
     keeps_priority: bool,
 }
 
@@ -68,7 +67,7 @@ struct RunningChild {
     received: Vec<u8>,
     facts: ChildProgress,
     failure: Option<String>,
-    /// Chunks from the output pipe; `None` without one, or after its end.
+    /// Receives the chunks of the child's output. `None` if the child has no output pipe, or the pipe has ended.
     output: Option<Receiver<Vec<u8>>>,
     /// The exit status, once the child has ended. Its process id may then belong to another process.
     exit: Option<Result<Exit, SystemError>>,
@@ -190,7 +189,7 @@ impl Child {
         (facts, Some(end))
     }
 
-    /// Whether this is the process id of the child.
+    /// Whether `pid` is the running child's process id. Code that reaps orphaned processes must skip this child.
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
         self.running.as_ref().is_some_and(|it| it.pid == pid)

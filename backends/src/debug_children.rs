@@ -45,7 +45,7 @@ struct DebugChild {
 }
 
 impl DebugChildren {
-    /// Whether this is the process id of a child.
+    /// Whether `pid` is a process forked for SCRIPT DEBUG. Code that reaps orphaned processes must skip those.
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
         self.running.iter().any(|it| it.pid == pid)

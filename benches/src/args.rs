@@ -109,7 +109,7 @@ pub(crate) struct CompareArgs {
 }
 
 impl CompareArgs {
-    /// The options that choose programs, cores and the disk, for another command line.
+    /// Returns the given `--server`, `--peer`, `--cpu-*` and `--dir` options, for a command that repeats the run.
     pub(crate) fn machine_options(&self) -> Vec<String> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let core = |core: Option<usize>| core.map(|core| core.to_string());

@@ -30,7 +30,7 @@ const REPLY_KEPT: usize = 1 << 20;
 /// The length of the listen queue.
 const BACKLOG: u32 = 511;
 
-/// Clients for which the poller reserves memory at the start.
+/// The poller reserves memory for this many clients at the start.
 const EXPECTED: usize = 64;
 
 /// Serves on `port` of 127.0.0.1 until the process is killed.
@@ -65,7 +65,7 @@ impl LoopHost<ListenSocket> for ListenHost {
     }
 
     fn on_listen_failed(&mut self, _listener: ListenerId, _error: SystemError) {
-        // Without a listener the responder never answers. The process that started it reports this.
+        // Ignore the error: the benchmark that started this process notices that it never answers.
     }
 }
 
@@ -269,8 +269,8 @@ fn answer_other(name: &[u8], ends: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<
     }
 }
 
-/// Whether the null responder's reply to the command has the same shape and size as a server's.
-/// Elements are as long as the last value of a SET.
+/// Whether the null responder can imitate this command, with a reply of the same shape and size as a real server's.
+/// Its elements are as long as the last value of a SET.
 pub(crate) fn can_answer(name: &[u8]) -> bool {
     let others: [&[u8]; 12] = [
         b"GET",

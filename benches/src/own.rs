@@ -27,13 +27,13 @@ pub(crate) const PERSISTENCE_OPTION: &str = "--own-persistence";
 pub(crate) const ACK_OPTION: &str = "--own-ack";
 /// The option of [`serve`] that names an added link.
 pub(crate) const LINK_OPTION: &str = "--own-link";
-/// The value of `replication-mode` that selects an added acknowledgement policy.
+/// A policy added by another crate has no `replication-mode` of its own, so it takes over this built-in value.
 pub(crate) const ACK_PLACE: &str = ReplicationMode::Quorum.word();
 
 /// The parts that another crate has added. They are set once, when the program starts.
 static OWN: OnceLock<Own> = OnceLock::new();
 
-/// Parts of another crate.
+/// The implementations (of pollers, policies and so on) that another crate adds to the benchmarks.
 #[derive(Debug, Default)]
 pub(crate) struct Own {
     /// Eviction policies.
@@ -72,7 +72,7 @@ impl Own {
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
     }
 
-    /// Whether any added part can be measured only inside a running server.
+    /// Whether another crate has added anything but eviction policies. Such parts can be measured only in a server.
     pub(crate) fn needs_server(&self) -> bool {
         self.pollers.len() + self.persistence.len() + self.acks.len() + self.links.len() > 0
     }
@@ -95,7 +95,7 @@ fn check_names(word: &str, names: impl Iterator<Item = &'static str>) -> Result<
     Ok(())
 }
 
-/// The parts that were added.
+/// Returns the pollers, policies and other parts that another crate has added; empty if there are none.
 pub(crate) fn added() -> &'static Own {
     OWN.get_or_init(Own::default)
 }

@@ -26,7 +26,7 @@ pub(crate) struct Subject {
     pub(crate) text: &'static str,
     /// The words (parameters) that the subject accepts, apart from those that choose servers.
     pub(crate) words: &'static [Word],
-    /// Whether the subject measures servers. Otherwise it runs in this process.
+    /// True if the benchmark measures server processes; false if it measures code inside this process.
     pub(crate) has_servers: bool,
     /// The default number of rounds.
     pub(crate) rounds: u32,
@@ -37,21 +37,21 @@ pub(crate) struct Subject {
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// The subject.
+    /// The benchmark that this round runs.
     pub(crate) subject: &'static Subject,
     /// All parameters with their values, including the defaults.
     pub(crate) words: Words,
     /// The systems to measure.
     pub(crate) systems: Vec<System>,
-    /// Starts the servers.
+    /// Starts the servers, on their cores and in their directories.
     pub(crate) stage: Stage,
     /// The number of this round, from 0.
     pub(crate) number: u32,
     /// The seed of all random choices. It is the same in all rounds.
     pub(crate) seed: u64,
-    /// After this time no further load begins.
+    /// The time limit of the round: loads that have not begun by then are skipped.
     pub(crate) deadline: Option<Instant>,
-    /// The loads and systems that have failed in this or an earlier round. They are not measured again.
+    /// The pairs of a load and a system name whose measurement has failed. Later rounds skip them.
     pub(crate) failed: Vec<(Load, String)>,
     /// The results.
     pub(crate) found: Findings,
@@ -79,12 +79,12 @@ pub(crate) struct Trial<'a> {
     pub(crate) stage: &'a Stage,
     /// The seed of all random choices. It is the same for all systems, and differs from round to round.
     pub(crate) seed: u64,
-    /// Whether this is the first round. Values that hardly vary are measured only then.
+    /// True in the first round. Values that hardly vary are measured only then.
     pub(crate) is_first: bool,
 }
 
 impl Trial<'_> {
-    /// Starts the system without data, with further options.
+    /// Starts the server to measure, without data, and with `options` added to its command line.
     pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
         self.stage
             .start_empty(&self.system.with_options(options.iter().copied()))

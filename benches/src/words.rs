@@ -35,7 +35,7 @@ pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Resul
     Ok(words)
 }
 
-/// The texts that [`parse_words`] turns into these words.
+/// Formats parameters as `NAME=VALUE,VALUE` arguments: the inverse of [`parse_words`].
 pub(crate) fn texts_of(words: &Words) -> Vec<String> {
     let mut texts = Vec::new();
     for (word, values) in words {
@@ -109,7 +109,7 @@ pub(crate) enum Role {
 enum Values {
     Whole(f64, f64),
     Number(f64, f64),
-    /// One of the names that a function returns.
+    /// The value must be one of the names that this function returns.
     OneOf(fn() -> Vec<&'static str>),
     Text,
 }
@@ -135,7 +135,7 @@ impl Word {
         }
     }
 
-    /// A setting with the value `yes` or `no`.
+    /// Defines a parameter that takes one value, `yes` or `no`.
     pub(crate) const fn switch(name: &'static str, help: &'static str) -> Self {
         Self::text(name, "", help)
             .one_of(|| vec!["yes", "no"])
@@ -224,7 +224,7 @@ impl Word {
                 return Ok(found.to_owned());
             }
         };
-        // A unit causes rounding errors: 1.1k is not exactly a whole number.
+        // Allow a small rounding error: in floating point, `1.1k` may not come out as exactly 1100.
         let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
         let value =
             number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });

@@ -62,9 +62,10 @@ pub(crate) struct Settings {
     pub(crate) supervisor: Option<Supervisor>,
     /// How this process was started, so that DEBUG RESTART can start it again.
     pub(crate) invoked: Option<Invoked>,
-    /// The title of the process, if the server may change it.
+    /// Sets the process title that `ps` shows; `None` if the server may not change it.
     pub(crate) title: Option<Title>,
-    /// The implementations of the seams.
+    /// The replaceable implementations: poller, persistence, policies for acknowledging writes, and replication
+    /// link.
     pub(crate) backends: Backends,
 }
 

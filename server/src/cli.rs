@@ -24,7 +24,7 @@ pub(crate) enum Invocation {
     Other(Vec<OsString>),
 }
 
-/// The question that a health check asks the server.
+/// The kind of health check: `--check-ready` or `--check-alive`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     /// `--check-ready`: whether the server is ready to serve its data.
@@ -56,7 +56,7 @@ pub(crate) struct Sources {
     pub(crate) options: Vec<Vec<u8>>,
 }
 
-/// Whether to read configuration from standard input.
+/// Says whether the server reads more configuration lines from standard input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum StandardInput {
     /// The server does not read standard input.

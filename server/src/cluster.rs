@@ -43,7 +43,7 @@ struct NodeHost {
     journal: Journal,
     /// The channel for the results of both disk threads. A result without a version is from replacing `nodes.conf`.
     results: (Sender<Finished>, Receiver<Finished>),
-    /// Whether the cluster bus is waiting for a save to finish.
+    /// Set while a save of the cluster state, which the cluster bus has requested, runs in the background.
     is_saving: bool,
     /// Why `nodes.conf` could not be replaced. The reason is kept until the bus has asked for it.
     failure: Option<HostError>,
@@ -52,7 +52,8 @@ struct NodeHost {
     is_failing: bool,
 }
 
-/// The result of a disk job, with the version if the cluster bus requested the save.
+/// The result of a background write. It includes the saved version of the cluster state if the bus asked for the
+/// save.
 type Finished = (Option<Arc<Version>>, Done);
 
 impl NodeHost {
@@ -101,8 +102,8 @@ impl NodeHost {
         (done.result).map_err(|error| HostError(format!("{path}: {}", reason(&error))))
     }
 
-    /// Starts a job that brings `nodes.conf` up to date with the journal, or that closes the journal if the file is
-    /// up to date.
+    /// Starts a background job that writes the journal's latest version to `nodes.conf`. If that file is already up
+    /// to date, the job records this in the journal instead.
     fn replace_file(&mut self) {
         if self.is_failing {
             return;

@@ -16,7 +16,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
-/// A configuration and its file.
+/// A loaded configuration, and the path of the file that it came from.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) config: Config,
@@ -93,7 +93,7 @@ fn working_directory() -> io::Result<Text> {
     Ok(Text::from(here.as_os_str().as_bytes()))
 }
 
-/// The text of an error, with the file that contains the wrong line.
+/// Converts a configuration error to a message that says where the wrong line is: in a file or on the command line.
 fn with_place(error: &LoadError, source: &SourceFiles) -> anyhow::Error {
     let LoadError::Line { number, line, .. } = error else {
         return anyhow!(error.to_string());
@@ -289,7 +289,7 @@ fn write_in_place(path: &Path, old: &[u8], new: &[u8]) -> io::Result<()> {
         file.sync_all()
     };
     put(new).inspect_err(|_| {
-        // The caller reports the first error.
+        // Try to restore the old text. Ignore a failure here: the caller reports the first error.
         let _ignored = put(old);
     })
 }

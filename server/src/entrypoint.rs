@@ -23,7 +23,7 @@ pub(crate) enum Wanted {
     Other(Vec<OsString>),
 }
 
-/// Whether the program was called as the entry point of an image.
+/// Whether the program runs as the container image's entry point: its name ends in `dovetail-entrypoint`.
 pub(crate) fn is_entrypoint(program: &OsStr) -> bool {
     program.as_bytes().ends_with(b"dovetail-entrypoint")
 }

@@ -68,7 +68,7 @@ struct Answer {
     replication: String,
 }
 
-/// The arguments of process 1, if it runs this program. In a container, process 1 is the server.
+/// Parses the command line of process 1, which is the server in a container. `None` if it runs another program.
 fn first_process() -> Option<Invocation> {
     let is_ours = fs::read_link("/proc/1/exe").ok()? == std::env::current_exe().ok()?;
     let words = fs::read("/proc/1/cmdline").ok()?;
@@ -118,7 +118,7 @@ fn connect(config: &Config, port: u16) -> Result<TcpStream> {
     Err(failure)
 }
 
-/// An address at which a program on this machine reaches a server that listens on `address`.
+/// Replaces a wildcard listening address, such as `0.0.0.0`, by the loopback address, so that one can connect to it.
 fn from_this_machine(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {

@@ -73,7 +73,7 @@ pub(crate) struct ServerHost {
     pub(crate) config_file: Option<PathBuf>,
     /// The configuration that was last applied to the process.
     pub(crate) applied: Config,
-    /// The out-of-memory score.
+    /// Sets the score by which the kernel chooses a process to kill when memory runs out (`oom-score-adj`).
     pub(crate) oom_score: OomScore,
     /// Whether the server is a replica.
     pub(crate) is_replica: bool,
@@ -93,7 +93,7 @@ pub(crate) struct ServerHost {
     pub(crate) resources: Resources,
     /// How this process was started, for DEBUG RESTART; `None` if it cannot be started again.
     pub(crate) invoked: Option<Invoked>,
-    /// The title of the process, if the server may change it.
+    /// Sets the process title that `ps` shows; `None` if the server may not change it.
     pub(crate) title: Option<Title>,
     /// Writes to the server's log while the event loop is blocked.
     pub(crate) watchdog: Watchdog,
@@ -169,7 +169,7 @@ impl ServerHost {
     }
 }
 
-/// The signals since the last call. SIGHUP reopens the log. A second SIGINT ends the process at once.
+/// Returns the stop signals that arrived since the last call. SIGHUP reopens the log. A second SIGINT exits at once.
 pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
     let arrived = signal::arrived();
     if arrived.hangups > 0 {

@@ -77,7 +77,7 @@ pub(crate) struct Bind {
     need: Need,
 }
 
-/// Whether the start fails if an address cannot be used.
+/// Says whether an address of `bind` is required, or optional because it has a leading `-`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Required,
@@ -166,12 +166,12 @@ impl Drop for SocketFile {
 pub(crate) struct Listeners {
     tcp: Vec<Listener>,
     unix: Option<UnixListener>,
-    /// New sockets that the poller does not have yet.
+    /// Listening sockets that are open, but not yet handed to the poller.
     new_sockets: Vec<(ListenerId, ListenSocket)>,
     next: u32,
 }
 
-/// The TCP listeners after a change of the configuration.
+/// A pending change of the TCP listeners: the existing ones to keep, and the newly opened ones.
 #[derive(Debug, Default)]
 struct ListenerChange {
     kept: Vec<(SocketAddr, ListenerPurpose)>,
@@ -240,7 +240,7 @@ impl Listeners {
         ListenerId { purpose, number }
     }
 
-    /// Whether no client can connect.
+    /// Whether there is no listener at all, neither on TCP nor on a unix socket.
     pub(crate) fn is_empty(&self) -> bool {
         self.addresses().is_empty() && self.unix.is_none()
     }

@@ -55,7 +55,7 @@ impl Role {
     }
 }
 
-/// The contents of a line.
+/// The data for one line of the server's log, before it is formatted.
 #[derive(Clone, Copy, Debug)]
 struct Entry<'a> {
     pid: u32,
@@ -108,7 +108,7 @@ impl LogFile {
         Ok(Self { file, identity })
     }
 
-    /// Whether `path` still leads to this file.
+    /// Whether `path` still names this open file. It does not after log rotation has renamed or deleted the file.
     fn is_at(&self, path: &Path) -> bool {
         std::fs::metadata(path).is_ok_and(|found| identity(&found) == self.identity)
     }

@@ -8,7 +8,7 @@ const FILE: &str = "/proc/self/oom_score_adj";
 /// The lowest and the highest score that the kernel accepts.
 const LIMITS: (i32, i32) = (-1000, 1000);
 
-/// The processes that have a score of their own, in the order of `oom-score-adj-values`.
+/// The role of a process, which selects its out-of-memory score. The order is that of `oom-score-adj-values`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Process {
     Primary = 0,
@@ -53,7 +53,7 @@ impl OomScore {
     }
 }
 
-/// The score of `process`; `None` with `oom-score-adj no`.
+/// Computes the out-of-memory score for `process` from its original score `before`; `None` with `oom-score-adj no`.
 fn wanted(config: &Config, process: Process, before: i32) -> Option<i32> {
     let value = config.process.oom_score_adj_values.0[process as usize];
     let score = match config.process.oom_score_adj {

@@ -39,7 +39,7 @@ impl Resources {
         self.limit().is_some()
     }
 
-    /// The limit of the container or service, if it is below the memory of the machine.
+    /// The memory limit of the container or service in bytes; `None` unless it is below the machine's memory.
     fn limit(&self) -> Option<u64> {
         let limit = self.allowance.memory_bytes;
         limit.filter(|limit| *limit < self.machine_bytes)
@@ -55,7 +55,7 @@ impl Resources {
         self.allowance.cpu_percent.unwrap_or(0)
     }
 
-    /// Chooses the values of the directives that the operator has set to `auto`.
+    /// Computes `maxmemory` and `maxmemory-clients` from the available memory, where they are set to `auto`.
     pub(crate) fn choose(&self, config: &mut Config) {
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {

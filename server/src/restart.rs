@@ -19,7 +19,7 @@ pub(crate) fn pause() {
     }
 }
 
-/// How this process was started.
+/// The program, arguments and working directory with which this process was started, kept for DEBUG RESTART.
 #[derive(Clone, Debug)]
 pub(crate) struct Invoked {
     program: PathBuf,

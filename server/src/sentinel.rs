@@ -181,7 +181,7 @@ struct HostProcess {
     file: PathBuf,
     /// The configuration of the process.
     config: Config,
-    /// Whether a client has changed the log level.
+    /// Set once a client has changed the log level, so that saving the configuration file also writes `loglevel`.
     has_new_level: bool,
     scripts: Vec<Child>,
     /// Whether a SIGINT has arrived already.

@@ -289,8 +289,7 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     }
 }
 
-/// If only local clients can connect, the setting that would let in clients on other machines, for a hint in the
-/// log.
+/// If only local clients can connect, returns the setting that would admit remote ones, for a hint in the log.
 fn remedy_for_others(config: &Config) -> Option<&'static str> {
     let this_machine = Config::default().network.bind;
     if config.network.port == 0 {
@@ -302,7 +301,7 @@ fn remedy_for_others(config: &Config) -> Option<&'static str> {
     }
 }
 
-/// The port of the cluster bus, if it is open to all machines and does not ask nodes for a certificate.
+/// Returns the cluster bus port if it needs a security warning: it listens on all addresses without `tls-cluster`.
 fn open_bus_port(config: &Config) -> Option<u16> {
     let mut addresses = config.network.bind.0.iter();
     let is_everywhere = addresses.any(|address| {

@@ -18,10 +18,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// the log otherwise.
 const FAILURES_EVERY: Micros = Micros::from_secs(1);
 
-/// Who logs the TLS failure of an outgoing connection.
+/// Selects which code logs a TLS failure of an outgoing connection, so that it is not logged twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutgoingFailures {
-    /// The `Machine` that opened the connection logs the failure.
+    /// The engine, which opened the connection, logs the failure.
     LoggedByMachine,
     /// The TLS module logs the failure.
     LoggedHere,
@@ -39,9 +39,9 @@ struct State {
     /// Why the certificate files on disk cannot be used. It is stored so that it is logged once, not at every check.
     problem: Option<String>,
     now: Micros,
-    /// When to look for changed files.
+    /// The time of the next check for changed certificate files.
     next_check: Micros,
-    /// When the next failed connection may be logged.
+    /// The earliest time at which another failed TLS connection is logged. This limits the rate of such lines.
     next_failure: Micros,
     /// How many failed connections were not logged since the last line.
     unlogged_failures: u64,

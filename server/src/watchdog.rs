@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-/// Counts how often the event loop has read the clock: at the beginning and at the end of each wait.
+/// A counter that the event loop raises before and after each wait. If it stops rising, the loop is blocked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeat(Arc<AtomicU64>);
 

@@ -81,7 +81,7 @@ impl Control {
         self.role.borrow().is_none()
     }
 
-    /// The state for INFO.
+    /// Returns the state of the JetStream link, for INFO.
     pub(crate) fn status(&self) -> LinkStatus {
         self.lock().status.clone()
     }
@@ -123,7 +123,7 @@ impl Control {
         self.waker.wake();
     }
 
-    /// The next line for the log of the server.
+    /// Takes the next line that the JetStream thread has queued for the server's log.
     pub(crate) fn take_notice(&self) -> Option<LinkNotice> {
         self.lock().notices.pop_front()
     }

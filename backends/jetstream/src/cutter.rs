@@ -14,7 +14,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_context::replication::ReplicationId;
 use dovetail_seam::replication::Boundary;
 
-/// A message has at most about this many bytes: the servers of NATS refuse more than 1 MiB.
+/// The target size of a message. It is well below 1 MiB, because NATS servers refuse larger messages.
 const MESSAGE_BYTES: u64 = 256 << 10;
 
 /// Buffers the replication stream and cuts it into messages.
@@ -28,9 +28,9 @@ pub(crate) struct Cutter {
     complete: Boundary,
     /// The selected database at `start`.
     db: DbIndex,
-    /// The first pending byte is in the middle of a change.
+    /// Whether the buffered bytes continue a long change, whose beginning went into an earlier message.
     is_inside_change: bool,
-    /// The running search for the ends of changes after `complete`.
+    /// The state of the parser that searches for the ends of changes after `complete`, while a search runs.
     search: Option<Search>,
 }
 
@@ -78,7 +78,7 @@ impl Cutter {
         if self.complete.offset > self.start {
             self.cut(out);
         }
-        // The rest of a long change follows in other messages.
+        // Send the beginning of a long, incomplete change now. Its rest follows in later messages.
         self.cut_long_change(end, out);
         Ok(())
     }

@@ -31,7 +31,7 @@ const PIECE_BYTES: usize = 256 << 10;
 /// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// The follower has everything before this offset.
+    /// The stream offset at which the gap begins: the follower has all changes before it.
     offset: u64,
     /// The sequence of the first message after the gap.
     sequence: u64,

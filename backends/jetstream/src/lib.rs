@@ -44,7 +44,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 /// server, because a machine without power or network does not close its connections.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The link to a log in JetStream.
+/// The replication link that carries changes between servers through a log in NATS JetStream.
 #[derive(Debug)]
 pub struct JetStream {
     control: Arc<Control>,

@@ -19,7 +19,7 @@ use futures_util::StreamExt as _;
 /// The number of copies of the log and of its snapshots, if there are enough NATS servers.
 const COPIES: usize = 3;
 
-/// An open log.
+/// A handle to the log in NATS: its stream of messages, and its object store with snapshots.
 #[derive(Clone)]
 pub(crate) struct Log {
     pub(crate) client: Client,
@@ -148,7 +148,7 @@ impl Log {
         }
     }
 
-    /// The last announcement of a snapshot.
+    /// Finds the last valid message that announces a snapshot, and returns it with its sequence.
     ///
     /// # Errors
     /// When the servers do not answer.
@@ -165,7 +165,7 @@ impl Log {
         if let Some(Message::Snapshot(known)) = valid(&found.headers, &found.payload) {
             return Ok(Some((found.sequence, known)));
         }
-        // Another program has written the last message: check the earlier ones.
+        // The last announcement is invalid, probably written by another program: search the earlier messages.
         let extent = self.extent().await?;
         for sequence in (extent.first..found.sequence).rev() {
             if let Some(Message::Snapshot(known)) = self.read(sequence).await? {
@@ -175,7 +175,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Where the log ends.
+    /// Finds the end of the last complete change in the log, where a publisher continues.
     ///
     /// # Errors
     /// When the servers do not answer.

@@ -44,7 +44,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// Which part of a change a message has. Almost all messages have whole changes.
+/// Tells whether a message holds whole changes (the usual case), or one part of a change that is too long for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// Whole commands and whole transactions.
@@ -103,7 +103,7 @@ pub(crate) struct Changes {
 /// Announces a snapshot in the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
-    /// The position at which the changes in the earlier messages end.
+    /// The stream position that the log had reached when this announcement was written.
     pub(crate) at: Position,
     /// The name of the object.
     pub(crate) object: String,
@@ -111,12 +111,12 @@ pub(crate) struct Announcement {
     pub(crate) snapshot: Position,
     /// The sequence of the first message with changes that are not in the snapshot.
     pub(crate) next_sequence: u64,
-    /// The sequence of the announcement since which the log has no gap. It is this announcement's own sequence if
-    /// the log starts over with this snapshot.
+    /// The sequence of the announcement that begins the gapless part of the log. It is this announcement's own
+    /// sequence if the log starts over with this snapshot.
     pub(crate) begin: u64,
 }
 
-/// A valid message.
+/// A verified message of the log: either changes, or the announcement of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     /// Changes.

@@ -48,7 +48,7 @@ struct Queues {
     to_engine_bytes: usize,
     /// The number of bytes that the engine has sent and that the task has not released with `settle` yet.
     unsettled: usize,
-    /// The task sleeps until there are bytes for it.
+    /// Set while the async task waits for bytes, so that the engine knows that it must wake the task.
     is_task_asleep: bool,
     has_engine_closed: bool,
 }
@@ -83,7 +83,7 @@ pub(crate) struct EngineEnd(Arc<Shared>);
 #[derive(Debug)]
 pub(crate) struct TaskEnd(Arc<Shared>);
 
-/// The engine has closed the connection.
+/// The error of a task that uses the pipe after the engine has closed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EngineHasClosed;
 
@@ -95,7 +95,7 @@ impl fmt::Display for EngineHasClosed {
 
 impl std::error::Error for EngineHasClosed {}
 
-/// Both ends of a new connection. `waker` wakes the event loop.
+/// Creates an in-memory connection between the engine and an async task. `waker` wakes the event loop.
 pub(crate) fn pipe(waker: Arc<dyn Wake>) -> (EngineEnd, TaskEnd) {
     let shared = Arc::new(Shared {
         queues: Mutex::default(),
@@ -271,7 +271,7 @@ pub(crate) mod tests {
         assert_eq!(engine.unsent(), 0);
         let memory = received.bytes.as_ptr();
         task.reuse(received.bytes.into());
-        // The buffer comes back with the second `receive` from now.
+        // The engine reuses the returned buffer, so the task gets it again within two `receive` calls.
         let mut buffers = Vec::new();
         for _ in 0..2 {
             engine.send(&output(b"three"), None);

@@ -51,7 +51,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// last snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
 
-/// Publishes whenever this server is a primary.
+/// Writes changes to the log whenever this server is a primary, and retries after errors, until shutdown.
 pub(crate) async fn run(control: &Arc<Control>, client: &Client, name: &str) {
     loop {
         control.until_primary(true).await;
@@ -91,7 +91,7 @@ struct Stored {
 struct Beginning {
     /// The replication ID of the next changes.
     id: ReplicationId,
-    /// Where the log ends.
+    /// The stream position at which the changes in the log end.
     confirmed: Position,
     /// The database that is selected at the end of the log.
     db: u32,
@@ -113,12 +113,12 @@ struct Publisher<'a> {
     /// The sequence of the next message.
     next_sequence: u64,
     unconfirmed: VecDeque<Sent>,
-    /// A message was refused or lost, and none was confirmed since then.
+    /// Set when the log has refused or lost a message, until it confirms one again.
     is_waiting: bool,
     confirmations: FuturesOrdered<Confirmation>,
-    /// See [`Announcement::begin`].
+    /// The sequence at which the gapless part of the log begins; see [`Announcement::begin`].
     begin: u64,
-    /// The last snapshot.
+    /// The announcement of the latest snapshot in the log.
     last_snapshot: Option<Announcement>,
     /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
@@ -383,7 +383,7 @@ impl<'a> Publisher<'a> {
             self.confirmations.clear();
             let text = format!("Changes wait for the log: {problem}");
             self.control.report_problem("waiting", text);
-            // The engine keeps the changes as long as this connection is alive.
+            // Acknowledge even without progress: the engine keeps the changes only while this connection lives.
             self.source.acknowledge(self.confirmed.offset).await?;
             if std::mem::replace(&mut must_pause, true) {
                 sleep(RETRY).await;

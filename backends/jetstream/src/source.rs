@@ -32,7 +32,7 @@ pub(crate) struct Source {
     pub(crate) pipe: TaskEnd,
     /// The bytes that the engine has sent after the answer.
     pub(crate) unread: Received,
-    /// Whether the engine sends changes next, or a snapshot.
+    /// The engine's answer to PSYNC: a partial resync or a full one.
     pub(crate) answer: Answer,
 }
 
@@ -152,7 +152,7 @@ pub(crate) async fn objection(
     Ok(Some(OLDER.to_owned()))
 }
 
-/// Sends a request of the handshake, and reads all replies.
+/// Sends `request` to the engine, and continues the replication handshake until it is complete.
 async fn read_reply(
     pipe: &TaskEnd,
     handshake: &mut Handshake,
@@ -200,7 +200,7 @@ impl Source {
         stored.context("cannot store a snapshot in the log")
     }
 
-    /// Passes the snapshot on to `writer`.
+    /// Copies the snapshot that the engine sends to `writer`. Fails if its checksum is wrong.
     async fn feed(&mut self, mut writer: tokio::io::DuplexStream, end: SnapshotEnd) -> Result<()> {
         let mut receiver = SnapshotReceiver::new(end);
         loop {

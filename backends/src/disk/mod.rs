@@ -55,7 +55,7 @@ impl Default for SystemDisk {
 }
 
 impl SystemDisk {
-    /// A disk without an open file.
+    /// Creates a handle to the file system, with no files open yet.
     #[must_use]
     pub fn new() -> Self {
         Self::with_waker(Arc::default())

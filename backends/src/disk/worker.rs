@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How often a caller that waits for the worker thread checks whether that thread has panicked.
 const PANIC_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// A requested sync.
+/// A request to sync one open file on the worker thread.
 #[derive(Debug)]
 pub(super) struct SyncRequest {
     pub(super) file: FileId,
@@ -62,7 +62,7 @@ pub(super) struct LoopWaker(Mutex<LoopWakerState>);
 #[derive(Default)]
 struct LoopWakerState {
     wake: Option<Arc<dyn Wake>>,
-    /// A sync or a job has ended before the waker was set.
+    /// Set if a sync or a job has ended before there was a waker. Setting the waker then calls it at once.
     is_late: bool,
 }
 
@@ -166,7 +166,7 @@ pub(super) struct Worker {
     queue: Arc<JobQueue>,
     finished_syncs: Arc<FinishedSyncs>,
     thread: Option<JoinHandle<()>>,
-    /// The process that started the thread: in a forked child the thread does not exist.
+    /// The id of the process that started the thread. A forked child has another id, and lacks the thread.
     process: u32,
 }
 
@@ -191,7 +191,7 @@ impl Worker {
         }
     }
 
-    /// Whether the thread runs in this process.
+    /// Whether the worker thread has started. Always false in a child that was forked after the start.
     pub(super) fn is_running(&self) -> bool {
         self.thread.is_some() && self.process == std::process::id()
     }

@@ -12,7 +12,7 @@ use dovetail_seam::eviction::{
 use std::collections::HashSet;
 use std::mem;
 
-/// Keys per table in [`ExactLru::seen`].
+/// The intended number of keys in each of the hash tables in [`ExactLru::seen`].
 const TABLE_KEYS: usize = 1024;
 /// The maximum number of tables in `seen`.
 const TABLES_MAX: usize = 1 << 14;
@@ -34,7 +34,7 @@ pub(super) struct ExactLru {
 }
 
 impl ExactLru {
-    /// Starts a compaction of all entries.
+    /// Starts a compaction: moves all queue entries to `to_compact`, where they wait to be checked.
     fn start_compaction(&mut self, keys: usize) {
         let tables = (keys / TABLE_KEYS).clamp(1, TABLES_MAX);
         self.seen.resize_with(tables, HashSet::new);

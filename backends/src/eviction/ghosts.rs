@@ -10,7 +10,7 @@ use dovetail_seam::eviction::Locator;
 const WAYS: usize = 8;
 /// The number of time steps for which an evicted key is remembered.
 const TICKS: u64 = 16;
-/// Smallest number of sets.
+/// The minimum size of the table of evicted keys, in sets of eight entries.
 const SETS_MIN: usize = 64;
 
 /// Fingerprints of recently evicted keys.

@@ -32,7 +32,7 @@ impl QueueEntry {
     }
 }
 
-/// Whether a queue has so many more entries than there are keys that it should be compacted.
+/// Whether a queue should be compacted: its entries outnumber the keys by far, so most of them are stale.
 pub(super) fn needs_compaction(entries: usize, keys: usize) -> bool {
     entries > 2 * keys + COMPACTION_MIN
 }

@@ -13,7 +13,7 @@ const HIT_BITS: u32 = 2;
 pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
 /// The number of hits that a key needs to move from the small queue to the main queue.
 const HITS_TO_PROMOTE: u16 = 2;
-/// The small queue's share of the bytes is the total divided by this.
+/// The small queue is full when it holds more than `1 / SMALL_SHARE` of the bytes of all keys.
 const SMALL_SHARE: u64 = 10;
 
 type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;
@@ -25,7 +25,7 @@ pub(super) struct S3Fifo {
     main: SizedQueue,
     ghosts: Ghosts,
     serial: Serial<HIT_BITS>,
-    /// Index of the queue that is being compacted.
+    /// The index of the queue from which stale entries are being removed. The queues take turns.
     turn: usize,
 }
 
@@ -34,7 +34,7 @@ impl S3Fifo {
         self.small.len() + self.main.len()
     }
 
-    /// How many evicted keys are remembered.
+    /// How many evicted keys ("ghosts") the policy remembers: nine tenths of the number of queued keys.
     fn span(&self) -> usize {
         self.len() - self.len() / 10
     }

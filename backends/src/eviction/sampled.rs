@@ -9,7 +9,7 @@ use dovetail_seam::eviction::{
 
 const POOL: usize = 16;
 
-/// The policy `random`.
+/// The eviction policy `random`: evicts a randomly chosen key.
 #[derive(Debug)]
 pub(super) struct Random;
 
@@ -42,9 +42,9 @@ pub(super) fn least_frequent(resident: &Resident, since: u64, settings: &PolicyS
     (255 - counter) << 48 | since.min((1 << 48) - 1)
 }
 
-/// Hyperbolic: the key with the fewest hits for its age and size has the highest score.
+/// The score of the policy `hyperbolic`: highest for the key with the fewest hits for its age and size.
 pub(super) fn least_per_age(resident: &Resident, since: u64, _settings: &PolicySettings) -> u64 {
-    // The counter is four times the binary logarithm of the hits.
+    // The low six bits of the key's mark store `4 * log2(hits)`: convert them back to a number of hits.
     let hits = (f64::from(resident.mark & 0x3f) / 4.0).exp2();
     #[expect(clippy::cast_precision_loss, reason = "a score")]
     let cost = (since + 1) as f64 * f64::from(resident.bytes.max(1));

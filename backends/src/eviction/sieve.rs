@@ -21,7 +21,7 @@ pub(super) struct Sieve {
     before: SizedQueue,
     passed: SizedQueue,
     serial: Serial<HIT_BITS>,
-    /// Index of the queue that is being compacted.
+    /// The index of the queue from which stale entries are being removed. The queues take turns.
     turn: usize,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn without_hits<const HIT_BITS: u32>(mark: u16) -> u16 {
     mark & (u16::MAX << HIT_BITS)
 }
 
-/// The key of a queue entry, if the entry is still valid.
+/// Looks up the key of a queue entry. `None` if the entry is stale: the key is gone, or has another serial number.
 pub(super) fn find<const HIT_BITS: u32>(
     keys: &dyn Residents,
     entry: QueueEntry,
@@ -92,7 +92,8 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
         found.map(|resident| (entry, resident))
     }
 
-    /// The first entry, if it is valid.
+    /// Returns the first entry with its key, without removing it. `None` if the queue is empty or the entry is
+    /// stale.
     pub(super) fn front(&self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
         let entry = self.queue.front()?;
         Some((entry, find::<HIT_BITS>(keys, entry)?))

@@ -7,14 +7,14 @@
 use dovetail_seam::eviction::Locator;
 
 const ROWS: usize = 4;
-/// Highest value of a counter.
+/// The highest value of a 4-bit use counter.
 const MOST: u32 = 15;
 /// The mask for halving all 4-bit counters of a word by one shift: it clears the bits that come from a neighbour.
 const HALVED: u64 = 0x7777_7777_7777_7777;
-/// Counters per stored key.
+/// The sketch has at least this many counters for each key in the database.
 const COUNTERS_PER_KEY: usize = 8;
 const COUNTERS_PER_WORD: usize = 16;
-/// Smallest number of words.
+/// The minimum size of the sketch, in 64-bit words of sixteen counters.
 const WORDS_MIN: usize = 64;
 /// All counters are halved once every `ROUND * keys` accesses, where `keys` is the number of stored keys.
 const ROUND: u64 = 15;
@@ -32,7 +32,7 @@ pub(super) struct Sketch {
 }
 
 impl Sketch {
-    /// Makes the sketch large enough for `keys`.
+    /// Resizes the sketch if it is too small or far too large for `keys` keys. A resize resets all counters.
     pub(super) fn fit(&mut self, keys: usize) {
         let needed = (keys * COUNTERS_PER_KEY / COUNTERS_PER_WORD).max(WORDS_MIN);
         if self.words.len() < needed || self.words.len() > 3 * needed {
@@ -41,14 +41,14 @@ impl Sketch {
         }
     }
 
-    /// Like [`Self::fit`], but only if the sketch is in use.
+    /// Resizes the sketch like [`Self::fit`], but does nothing if it has not been allocated yet.
     pub(super) fn refit(&mut self, keys: usize) {
         if !self.words.is_empty() {
             self.fit(keys);
         }
     }
 
-    /// How many times all counters were halved.
+    /// The number of completed aging rounds. Each round halves every counter once.
     pub(super) fn rounds(&self) -> u32 {
         self.rounds
     }

@@ -56,7 +56,7 @@ pub(super) struct WTinyLfu {
     serial: Serial<HIT_BITS>,
     /// The window's share of all bytes; [`SHARE_WHOLE`] means 100 %.
     share: u64,
-    /// Index of the queue that is being compacted.
+    /// The index of the queue from which stale entries are being removed. The queues take turns.
     turn: usize,
 }
 
@@ -102,7 +102,7 @@ impl WTinyLfu {
         QueueEntry::new(key, tag << SERIAL_BITS | low_bits(serial, SERIAL_BITS))
     }
 
-    /// The use count in an entry, halved once for each halving of the sketch since the entry was made.
+    /// Returns the use count stored in a queue entry, aged: halved as often as the sketch was halved since then.
     fn counted(&self, entry: QueueEntry) -> u32 {
         let tag = entry.tag() >> SERIAL_BITS;
         let rounds = self.sketch.rounds().wrapping_sub(tag >> COUNT_BITS);
@@ -141,7 +141,7 @@ impl WTinyLfu {
         }
     }
 
-    /// Bytes that the window may have.
+    /// The size limit of the window (the queue of new keys), in bytes.
     fn window_limit(&self) -> u64 {
         let wide = u128::from(self.bytes()) * u128::from(self.share) / u128::from(SHARE_WHOLE);
         u64::try_from(wide).unwrap_or(u64::MAX)

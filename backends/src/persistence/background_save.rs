@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 struct FileWriter {
     disk: Box<dyn Disk + Send>,
     save: Save,
-    /// `None` before the first piece and after the last one.
+    /// The open temporary file. `None` before the first write and after the last one.
     file: Option<SaveFile>,
     packer: Box<dyn Packer>,
     is_cancelled: Arc<AtomicBool>,

@@ -4,7 +4,7 @@ use dovetail_seam::disk::{Disk, DiskError, DiskResult, FileId, FinishedSync, Ope
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Bytes copied at a time.
+/// The size of the buffer for copying a file.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A handle to the disk. Its clones share the open files.
@@ -216,7 +216,7 @@ impl Files {
         self.disk().is_being_written(path)
     }
 
-    /// Whether a process with this id runs here. Without /proc the answer is no.
+    /// Whether the process `pid` is running, according to /proc. Always false if /proc is not mounted.
     fn is_alive(&self, pid: u32) -> bool {
         let folder = PathBuf::from(format!("/proc/{pid}"));
         !self.names(&folder).unwrap_or_default().is_empty()

@@ -125,12 +125,12 @@ impl Folder {
         Ok(manifest)
     }
 
-    /// Whether the manifest lists files to load.
+    /// Whether an AOF exists, that is, whether the manifest lists any file to load.
     pub(super) fn has_log(&self) -> bool {
         self.manifest.loaded().next().is_some()
     }
 
-    /// The files to load, in order.
+    /// Returns the AOF files in loading order, the base file first. Fails if one is missing or too short.
     pub(super) fn stored_files(&self) -> PersistResult<Vec<StoredFile>> {
         let base = self.manifest.base.iter().map(|file| (file, FileRole::Base));
         let incrs = self.manifest.incrs.iter();
@@ -391,7 +391,8 @@ impl Folder {
                     continue;
                 }
                 _ if listed.contains(&name.as_str()) => false,
-                // Without a log, all data files are leftovers of a log that never started.
+                // The manifest lists no files, so base and incremental files are left from an AOF that never
+                // started.
                 _ if !self.has_log() => is_data(part),
                 Some(Kind::Base(seq)) => seq == base + 1 || (seq < base && !keeps_history),
                 Some(Kind::Incr(seq)) if seq < incr => !keeps_history,

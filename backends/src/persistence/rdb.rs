@@ -17,7 +17,7 @@ use std::task::Poll;
 /// The name of this mode.
 pub(super) const NAME: &str = "rdb";
 
-/// The stored snapshot, if there is one.
+/// Looks for the snapshot file (`dbfilename` in `dir`). `None` if it does not exist.
 pub(super) fn find(files: &Files, settings: &Settings) -> PersistResult<Option<StoredFile>> {
     let path = settings.dir.join(&settings.snapshot);
     let len = files.len_of(&path)?;

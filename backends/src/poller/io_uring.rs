@@ -38,7 +38,7 @@ use std::sync::Arc;
 const DIRECT_BYTES: usize = 8 * 1024;
 /// The token that identifies completions of the waker's eventfd.
 const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
-/// Flag in the token of a request that waits for an outbound connection.
+/// Marks the token of an `io_uring` request that waits until an outgoing connection is established.
 const CONNECT_FLAG: u64 = 1 << 60;
 
 /// Limits which features of the kernel the poller uses.
@@ -47,7 +47,7 @@ pub trait Choice {
     const FEATURES: Features;
 }
 
-/// All features that the kernel has.
+/// Lets the poller use every `io_uring` feature that the kernel has.
 #[derive(Debug)]
 pub struct AllFeatures;
 
@@ -63,10 +63,10 @@ impl Choice for MinimalFeatures {
     const FEATURES: Features = Features::MINIMUM;
 }
 
-/// The poller over a ring, with all features that the kernel has.
+/// The `io_uring` poller, using all features that the kernel has.
 pub type IoUring = Uring<AllFeatures>;
 
-/// The poller over a ring.
+/// The `io_uring` poller. `C` limits the kernel features that it uses.
 #[derive(Debug)]
 pub struct Uring<C> {
     ring: Ring,
@@ -85,7 +85,7 @@ pub struct Uring<C> {
     to_receive: Vec<ConnId>,
     /// Connections whose last receive found no free buffer in the pool. Their receives are restarted first.
     starved: Vec<ConnId>,
-    /// Connections to check after this batch: they have ended, or have more to send.
+    /// Connections to check once the queued requests are submitted: they have ended, or have more to send.
     after_batch: Vec<ConnId>,
     is_waker_armed: bool,
     /// Set while the sockets move to another poller: no new requests start.

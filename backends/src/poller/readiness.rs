@@ -71,7 +71,7 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// `EINTR` when a signal interrupts the wait.
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError>;
-    /// Whether the source can watch a descriptor with this number.
+    /// Whether this descriptor can be watched. Only `select` refuses some: those with a number above 1023.
     fn has_room_for(_fd: BorrowedFd<'_>) -> bool {
         true
     }
@@ -95,7 +95,7 @@ pub struct Readiness<S> {
     accepts_left: Option<u32>,
     /// Connections to close gracefully, after the replies of this turn were sent.
     closing: Vec<ConnId>,
-    /// When the paused listeners accept clients again.
+    /// The time at which listeners that were paused after a failed accept resume.
     accept_paused_until: Option<Micros>,
     receive_buffer: Box<[u8]>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
@@ -332,7 +332,7 @@ impl<S: ReadySource> Readiness<S> {
         Ok(())
     }
 
-    /// How long the next wait may take.
+    /// Computes the timeout of the next wait. It is 0 if events are pending, and ends when paused listeners are due.
     fn timeout(&self, options: WaitOptions) -> Option<Micros> {
         let is_woken = self.is_waker_unread && self.sockets.waker.is_woken();
         if !self.sockets.pending.is_empty() || is_woken {

@@ -42,7 +42,7 @@ pub struct Sockets {
     pub(super) waker: Arc<Waker>,
     /// The state of the encrypted connections. It is stored here while no TLS layer owns it.
     pub(super) tls: Option<Box<TlsState>>,
-    /// Whether accepted clients are handed to I/O threads. If so, this poller does not read from them.
+    /// Set if newly accepted clients are handed to I/O threads. This poller then does not read from them.
     pub(super) gives_clients_away: bool,
     /// Set if connections were lost during a switch of the poller. The process must end then.
     pub(super) failure: Option<SystemError>,
@@ -287,7 +287,7 @@ pub(super) enum PendingEvent {
 }
 
 impl PendingEvent {
-    /// The connection of the event.
+    /// The connection that the event concerns. `None` for a failed accept.
     pub(super) const fn conn(&self) -> Option<ConnId> {
         match self {
             Self::Accepted { conn, .. }
@@ -360,7 +360,7 @@ pub(super) struct Conn {
     pub(super) fd: Fd,
     pub(super) phase: Phase,
     pub(super) reading: Reading,
-    /// The interests that are registered with the kernel (epoll, poll and select only).
+    /// The events (read, write) that the socket is watched for. Only epoll, poll and select use this.
     pub(super) registered: Interest,
     pub(super) output: Output,
     /// Input that was received but not yet delivered to the engine, for example just before a switch of pollers.
@@ -389,7 +389,7 @@ pub(super) struct RingRequests {
     pub(super) sending: usize,
     /// The number of the last submission batch that had a non-blocking send (try-send) for this connection.
     pub(super) batch: u64,
-    /// The connection ended before it was established.
+    /// Set if the connection ended while connecting. Its last event is then `Connected`, not `Closed`.
     pub(super) was_connecting: bool,
     /// The final event of the connection has been queued.
     pub(super) is_end_reported: bool,
@@ -472,7 +472,7 @@ impl Conn {
         was_connecting
     }
 
-    /// The last event of a connection that has ended.
+    /// Builds the last event of an ended connection: `Connected` if it was never established, else `Closed`.
     pub(super) fn last_event(&self, was_connecting: bool) -> PendingEvent {
         let (conn, result) = (self.id, self.fault.map_or(Ok(()), Err));
         match was_connecting {
@@ -576,7 +576,7 @@ impl Output {
     }
 }
 
-/// Connections by slot.
+/// The table of all connections, indexed by the slot number in their ids.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     slots: Vec<Slot>,

@@ -56,7 +56,7 @@ const OWN_PAUSE: Micros = Micros(100);
 pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
     /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
-    /// Begins to serve a connection that was added to its table.
+    /// Starts serving a connection that the caller has just added to this poller's table.
     fn resume(&mut self, conn: ConnId);
     /// The TLS state of all connections. `None` unless this poller is the TLS layer.
     fn encryption(&mut self) -> Option<&mut TlsState> {
@@ -77,7 +77,7 @@ pub struct Threads<P> {
     io_threads: Vec<IoThread>,
     /// For each connection slot: the thread that serves the connection, and the state of the connection.
     places: Vec<Place>,
-    /// How the threads wake the event loop.
+    /// The event loop's sleep flag and waker, with which the I/O threads wake it.
     event_loop: Arc<(Sleeper, Arc<Waker>)>,
     /// Events that are delivered before all others.
     pending: VecDeque<PendingEvent>,

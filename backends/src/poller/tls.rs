@@ -40,7 +40,7 @@ pub struct Tls<P> {
     plain: Vec<u8>,
     /// A buffer in which the pieces of a reply are joined before they are encrypted.
     gathered: Vec<u8>,
-    /// Encrypted bytes for the poller below.
+    /// A buffer for the encrypted bytes that go to the wrapped poller.
     records: ReplyBuf,
 }
 
@@ -53,7 +53,7 @@ impl<P> fmt::Debug for Tls<P> {
 }
 
 impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
-    /// Encrypts and sends what a connection has to send, until the kernel takes no more.
+    /// Encrypts and sends the queued replies of a connection, until the kernel takes no more.
     fn transmit(&mut self, id: ConnId) {
         let Some(session) = self.state.sessions.get_mut(id) else {
             return;

@@ -13,7 +13,7 @@ pub(super) struct AckCount {
 }
 
 impl AckCount {
-    /// With `needed` = 0, replies do not wait.
+    /// Creates a policy that waits for `needed` replicas. With 0, replies do not wait.
     pub(super) fn new(name: &'static str, needed: u32) -> Self {
         Self {
             name,

@@ -10,7 +10,7 @@ pub static ACK_POLICIES: &[AckPolicyEntry] = &[
     ASYNCHRONOUS,
     AckPolicyEntry {
         name: "quorum",
-        // The primary's own copy counts towards the majority.
+        // The primary is one of the `copies`, so it needs only `copies / 2` replicas for a majority.
         open: |copies| Box::new(AckCount::new("quorum", copies / 2)),
     },
     AckPolicyEntry {

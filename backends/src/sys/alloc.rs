@@ -16,9 +16,9 @@ use tikv_jemallocator::Jemalloc;
 /// Number of counter slots; each belongs to one thread at a time.
 const SLOTS: usize = 256;
 
-/// Largest size with a small size class.
+/// The largest allocation that is rounded up to a small size class of jemalloc, and not to whole pages.
 const SMALL_MAX: usize = 14 * 1024;
-/// Larger sizes are rounded up to a multiple of this.
+/// The page size: allocations above `SMALL_MAX` are rounded up to a multiple of it.
 const PAGE: usize = 4096;
 
 /// The counter of one thread, on its own cache line.
@@ -26,7 +26,7 @@ const PAGE: usize = 4096;
 struct Slot {
     net: AtomicIsize,
     account: AtomicU32,
-    /// Whether a thread uses this slot.
+    /// Set while a thread counts its allocations in this slot.
     taken: AtomicBool,
 }
 
@@ -47,7 +47,7 @@ impl Slot {
 }
 
 static TABLE: [Slot; SLOTS] = [const { Slot::new() }; SLOTS];
-/// Index of the first slot that was never used.
+/// How many counter slots have been handed out to threads. It is also the index of the next unused slot.
 static SLOTS_USED: AtomicUsize = AtomicUsize::new(0);
 /// The shared counter of all threads that found no free slot.
 static SHARED_NET: AtomicIsize = AtomicIsize::new(0);

@@ -97,7 +97,7 @@ pub struct LocalTime {
     pub hour: u8,
     /// 0 to 59.
     pub minute: u8,
-    /// 0 to 60: there are leap seconds.
+    /// The second, from 0 to 60; 60 is a leap second.
     pub second: u8,
     /// How far the zone is ahead of UTC, in seconds.
     pub offset_secs: i32,

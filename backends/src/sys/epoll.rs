@@ -5,7 +5,7 @@ use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
 
-/// What a descriptor is watched for, or what it is ready for.
+/// A set of socket events (readable, writable): those to watch for, or those that have occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interest {
     /// Reading: bytes, a client to accept, or the end of the stream.
@@ -15,7 +15,7 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// No interest.
+    /// Neither reading nor writing.
     pub const NONE: Self = Self {
         read: false,
         write: false,
@@ -43,7 +43,7 @@ impl Interest {
 pub struct Ready {
     /// The token that was registered with it.
     pub token: u64,
-    /// What the descriptor is ready for; an error counts as both.
+    /// Tells whether the descriptor is readable, writable or both. An error counts as both.
     pub can: Interest,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn timespec(micros: Micros) -> libc::timespec {
 }
 
 impl Epoll {
-    /// An empty instance. A wait returns at most `batch` descriptors.
+    /// Creates an epoll instance. Each wait returns at most `batch` descriptors.
     ///
     /// # Errors
     /// When descriptors have run out.

@@ -17,7 +17,7 @@ pub struct Waker {
 }
 
 impl Waker {
-    /// A waker that is not woken.
+    /// Creates a waker with a new eventfd.
     ///
     /// # Errors
     /// When descriptors have run out.

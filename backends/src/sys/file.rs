@@ -12,7 +12,7 @@ const FILE_MODE: libc::c_uint = 0o644;
 /// Permissions of new folders, before the umask.
 const FOLDER_MODE: libc::mode_t = 0o755;
 
-/// What a file is opened for. Writes always append to the end of the file.
+/// The mode in which a file is opened. Writes always append to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Reading.
@@ -23,7 +23,7 @@ pub enum Purpose {
     Create,
     /// Reading and writing. Creates the file, and fails if it exists.
     CreateNew,
-    /// Syncing a folder.
+    /// Opens a folder, in order to sync it.
     Folder,
     /// No reading or writing: only keeps the file's blocks allocated after its name was removed.
     Keep,

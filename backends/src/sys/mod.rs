@@ -73,19 +73,19 @@ pub fn is_interrupted(fault: SystemError) -> bool {
     fault.errno == libc::EINTR
 }
 
-/// Whether no network interface of this machine has the address.
+/// Whether the error says that no network interface of this machine has the address (`EADDRNOTAVAIL`).
 #[must_use]
 pub fn is_missing_address(fault: SystemError) -> bool {
     fault.errno == libc::EADDRNOTAVAIL
 }
 
-/// Whether the address is in use.
+/// Whether the error says that another socket uses the address (`EADDRINUSE`).
 #[must_use]
 pub fn is_address_in_use(fault: SystemError) -> bool {
     fault.errno == libc::EADDRINUSE
 }
 
-/// Whether this kernel does not support the address family, such as IPv6.
+/// Whether the error says that the kernel does not support the address family, such as IPv6.
 #[must_use]
 pub fn is_unsupported_family(fault: SystemError) -> bool {
     matches!(
@@ -98,7 +98,7 @@ pub fn is_unsupported_family(fault: SystemError) -> bool {
     )
 }
 
-/// Whether descriptors or kernel memory have run out.
+/// Whether the error says that descriptors or kernel memory have run out.
 #[must_use]
 pub fn is_out_of_resources(fault: SystemError) -> bool {
     matches!(

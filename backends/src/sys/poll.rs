@@ -42,7 +42,7 @@ impl Entry {
         self.0.revents != 0
     }
 
-    /// What the descriptor was ready for at the last wait; an error counts as both.
+    /// Tells whether the last wait found the descriptor readable, writable or both. An error counts as both.
     #[must_use]
     pub fn readiness(&self) -> Interest {
         let failed = libc::POLLERR | libc::POLLHUP | libc::POLLNVAL;
@@ -53,7 +53,7 @@ impl Entry {
     }
 }
 
-/// Whether a connection has ended in both directions, because of a reset for example.
+/// Checks without waiting whether a connection has ended in both directions, for example by a reset.
 #[must_use]
 pub fn is_over(socket: BorrowedFd<'_>) -> bool {
     let mut entry = [Entry::new(socket.as_raw_fd(), Interest::NONE)];

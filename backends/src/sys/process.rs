@@ -156,7 +156,7 @@ pub fn set_patient(is_patient: bool) {
 }
 
 fn change_patience(is_patient: bool) {
-    /// Whether this function has ever changed a thread's policy. If not, `SCHED_BATCH` is the operator's choice.
+    /// Set once this function has changed a thread's policy. Until then, `SCHED_BATCH` is the operator's choice.
     static HAS_CHANGED: AtomicBool = AtomicBool::new(false);
     let (now, wanted) = match is_patient {
         true => (libc::SCHED_OTHER, libc::SCHED_BATCH),
@@ -181,7 +181,7 @@ pub fn set_transparent_huge_pages(wanted: HugePages) {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, none, none, none) };
 }
 
-/// Where the kernel may use huge pages.
+/// The setting for transparent huge pages in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HugePages {
     /// As the system is configured.
@@ -292,7 +292,7 @@ pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     }
 }
 
-/// Whether reads from an empty pipe and writes to a full one block.
+/// Selects whether reads from an empty pipe, and writes to a full one, block or fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PipeMode {
     /// Reads and writes wait.
@@ -365,7 +365,7 @@ pub fn wait_for(pid: u32) -> Result<Exit, SystemError> {
     }
 }
 
-/// How a child has ended.
+/// The exit status of a child process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The child exited with this code.

@@ -8,7 +8,7 @@ use std::os::fd::RawFd;
 
 /// Sets hold descriptors below this number.
 pub const LIMIT: usize = libc::FD_SETSIZE;
-/// The number of descriptors in a set, as the type that the call uses.
+/// The same number as `LIMIT`, as the C integer that select(2) takes.
 const FD_COUNT: libc::c_int = 1024;
 /// Bits of one word of a set.
 const WORD: usize = u64::BITS as usize;
@@ -49,7 +49,7 @@ impl Set {
     }
 }
 
-/// Whether a descriptor is a member of a set.
+/// Selects whether a descriptor is added to a set or removed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Member {
     /// The descriptor is in the set.

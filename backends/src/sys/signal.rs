@@ -111,7 +111,7 @@ pub fn arrived() -> Arrived {
     }
 }
 
-/// Whether the next call of [`arrived`] would report a SIGINT.
+/// Whether a SIGINT is pending. Unlike [`arrived`], this does not consume the signal.
 #[must_use]
 pub fn has_interrupt() -> bool {
     INTERRUPTS.load(Ordering::SeqCst) > 0

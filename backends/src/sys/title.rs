@@ -15,7 +15,7 @@ const FIRST_FIELD: usize = 3;
 const ARGUMENTS_BEGIN: usize = 48;
 /// The name of the allocator's thread.
 const ALLOCATOR: &str = "jemalloc_bg_thd";
-/// How many milliseconds the allocator's thread may take to set its name.
+/// How many milliseconds to wait for a new thread to set its name, which shows whether it is the allocator's.
 const UNNAMED_MAX_MS: u32 = 2000;
 
 /// The memory that holds the title. Each process has only one.

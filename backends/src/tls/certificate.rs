@@ -1,7 +1,7 @@
-//! What the server needs to know about a certificate: its serial number, its dates, its public key, and the users that
-//! it names.
+//! Parses the fields of a certificate that the server needs: its serial number, its dates, its public key, and the
+//! users that it names.
 //!
-//! rustls verifies certificates, but tells none of this. Source: RFC 5280, section 4.1.
+//! rustls verifies certificates, but does not expose these fields. Source: RFC 5280, section 4.1.
 
 use dovetail_config::TlsClientUser;
 use dovetail_seam::host::Certificate;
@@ -9,14 +9,14 @@ use pkcs8::der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use pkcs8::der::{Decode as _, Reader, Result, SliceReader, Tag, TagNumber, Tagged as _};
 use std::fmt::Write as _;
 
-/// The facts of one certificate.
+/// The parsed fields of one certificate: its serial number, validity period and public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CertificateFacts {
     /// The serial number in hexadecimal digits.
     serial: String,
     /// The start of the certificate's validity, in seconds since 1970.
     pub(super) valid_from: u64,
-    /// Until when the certificate is valid.
+    /// The end of the certificate's validity, in seconds since 1970.
     pub(super) valid_until: u64,
     /// The public key, with its algorithm, in DER.
     pub(super) public_key: Vec<u8>,

@@ -17,7 +17,7 @@ const RECORD_OVERHEAD: usize = 32;
 /// The maximum number of plain bytes in one record.
 const RECORD_BYTES: usize = 16 * 1024;
 
-/// One end of an encrypted connection.
+/// The rustls state of a connection, in which this process is either the TLS server or the TLS client.
 enum Side {
     Server(UnbufferedServerConnection),
     Client(UnbufferedClientConnection),

@@ -147,7 +147,7 @@ impl Credentials {
         &self.certificates
     }
 
-    /// Whether a file has changed since it was read.
+    /// Whether a certificate or key file has changed on disk since it was read, so that a reload is needed.
     #[must_use]
     pub fn has_changed_files(&self) -> bool {
         self.files.have_changed()

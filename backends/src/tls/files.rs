@@ -56,7 +56,7 @@ impl Files {
         self.0.push((path, version));
     }
 
-    /// Whether a file has changed since it was read.
+    /// Whether any of the certificate and key files has changed on disk since it was read.
     pub(super) fn have_changed(&self) -> bool {
         self.0.iter().any(|(path, read)| version(path) != *read)
     }

@@ -42,7 +42,7 @@ impl Trust {
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) trust: Trust,
-    /// Whether the certificate must contain the host name or address of the server.
+    /// Set if the server's certificate must contain its host name or address (`tls-check-hostnames`).
     pub(super) checks_host: bool,
 }
 

@@ -15,7 +15,7 @@ impl AckPolicy for FirstReplica {
         NAME
     }
 
-    /// Whether replies wait for replicas at all.
+    /// Returns true: replies wait for replicas, so the engine asks replicas to acknowledge each write at once.
     fn needs_acks(&self) -> bool {
         true
     }
@@ -31,7 +31,7 @@ impl AckPolicy for FirstReplica {
         self.0.retain(|(known, _)| *known != replica);
     }
 
-    /// The engine sends the replies to all writes before this offset.
+    /// The highest offset that any replica has acknowledged. The engine replies to all writes before it.
     fn released_offset(&self) -> u64 {
         self.0.iter().map(|(_, offset)| *offset).max().unwrap_or(0)
     }

@@ -34,7 +34,7 @@ impl ReplicationLink for ToFile {
         NAME
     }
 
-    /// Whether the engine must record changes and pass them to `send`.
+    /// Returns true, so that the engine records all writes and passes them to `send`.
     fn is_active(&self) -> bool {
         true
     }

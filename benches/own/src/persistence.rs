@@ -9,7 +9,8 @@ use dovetail_bench::seam::persistence::{
 use std::path::PathBuf;
 use std::task::Poll;
 
-/// The name of this persistence in `compare`, where `-no`, `-everysec` or `-always` follows it.
+/// The name that selects this persistence in `compare`, with a value of `appendfsync` as a suffix:
+/// `one-file-always`.
 pub(crate) const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
@@ -79,7 +80,7 @@ impl Persistence for OneFile {
         NAME
     }
 
-    /// Whether the engine must pass the changes of each turn to `append`.
+    /// Returns true: this example has an append-only file, so the engine passes all writes to `append`.
     fn keeps_log(&self) -> bool {
         true
     }
@@ -128,8 +129,7 @@ impl Persistence for OneFile {
         }
     }
 
-    /// Continues writes and syncs, and returns how much is stored. Replies to writes after the offset `released`
-    /// wait.
+    /// Syncs the file if a sync is due. Returns the offsets up to which writes are on disk and may be answered.
     fn advance(&mut self, now: Now) -> Progress {
         let is_behind = self.progress.durable_offset < self.written;
         let wants_sync = is_behind && self.fsync != Fsync::No && self.progress.failure.is_none();

@@ -17,7 +17,7 @@ impl EvictionPolicy for TwoChoices {
         })
     }
 
-    /// The memory of the policy itself, which counts as memory of the dataset.
+    /// Reports the policy's own memory, which counts as memory of the dataset. This policy uses none.
     fn memory(&self) -> PolicyMemory {
         PolicyMemory::default()
     }

@@ -33,7 +33,7 @@ struct Job {
     pinning: Pinning,
     /// The pairs of a load and a system name whose measurement has failed.
     failed: Vec<(Load, String)>,
-    /// Whether a round has failed as a whole or had no results. The job then runs no more rounds.
+    /// Set once a round has failed as a whole or had no results. The benchmark then runs no more rounds.
     has_ended: bool,
 }
 
@@ -93,7 +93,7 @@ fn save(args: &CompareArgs, record: &Record) -> Result<()> {
     write_text(&args.html, &overview::page(record))
 }
 
-/// The benchmarks that a command line asks for. Arguments without `=` name plans and subjects.
+/// Returns the benchmarks that a command line asks for. Arguments without `=` name plans or benchmarks.
 fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
     let (words, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
     let words = parse_words(words)?;

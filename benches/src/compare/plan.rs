@@ -26,8 +26,8 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
 ];
 
-/// Maps parameters to the benchmark that runs if the user names none. The first row applies whose parameters the
-/// user has all given.
+/// Chooses the benchmark if the user names none. Each row has parameter names and a benchmark; the first row wins
+/// whose parameters are all on the command line.
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
@@ -48,7 +48,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Entry {
-    /// A short name.
+    /// A short name that identifies the section.
     pub(crate) name: Option<String>,
     /// The title on the page.
     pub(crate) title: Option<String>,
@@ -65,7 +65,7 @@ pub(crate) struct Entry {
 pub(crate) struct Question {
     /// The section of the plan that asks for this benchmark.
     pub(crate) entry: Entry,
-    /// The benchmark that this step runs.
+    /// The kind of benchmark to run.
     pub(crate) subject: &'static Subject,
     /// The parameters that the plan or the user has given.
     pub(crate) given: Words,
@@ -73,7 +73,7 @@ pub(crate) struct Question {
     pub(crate) words: Words,
 }
 
-/// The sections of a plan or a subject with this name.
+/// Returns the sections of the built-in plan `name`. Any other name gives one section, for that benchmark.
 pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
         return Ok(serde_json::from_str(include_str!(
@@ -89,7 +89,7 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
         .collect())
 }
 
-/// The sections in a JSON file.
+/// Reads the sections of a plan from a JSON file.
 pub(crate) fn in_file(path: &Path) -> Result<Vec<Entry>> {
     let text =
         std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
@@ -101,7 +101,7 @@ pub(crate) fn selected_by(words: &Words) -> Entry {
     let has = |word: &&str| !values_of(words, word).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
     let command = row.map_or("requests", |(_, command)| command);
-    // A comparison of Dovetail's parts measures other servers only on request: they take most of the time.
+    // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
     let compares_parts = words
         .iter()
         .any(|(word, _)| word == "ack" || variants::is_known(word));
@@ -182,7 +182,8 @@ impl Question {
             .to_owned()
     }
 
-    /// The given parameters that choose servers.
+    /// Returns the given parameters that choose or configure servers: those that the benchmark itself does not
+    /// define.
     pub(crate) fn server_words(&self) -> Words {
         let given = self.given.iter().cloned();
         given
@@ -190,7 +191,7 @@ impl Question {
             .collect()
     }
 
-    /// The given parameters whose values name the systems to compare.
+    /// Returns the given parameters that list what is compared, such as `poller=epoll,io_uring`.
     pub(crate) fn rival_words(&self) -> Words {
         let is_rival =
             |word: &str| own_word(self.subject, word).is_none_or(|own| own.role == Role::List);

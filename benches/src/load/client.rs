@@ -12,8 +12,8 @@ use super::request::Request;
 /// How long the client waits for a connection or a reply.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Bytes of requests that are sent before the replies are read. The replies must fit into the
-/// socket buffers meanwhile.
+/// When it fills a server, the client sends this many bytes of requests before it reads the replies. The replies
+/// must fit into the socket buffers meanwhile.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 /// The command that writes one key of a dataset of strings.
@@ -133,7 +133,7 @@ impl Client {
         Ok(Fields(self.call(&["INFO", section])?.into_text()?))
     }
 
-    /// `used_memory`, if the server reports it.
+    /// Reads `used_memory` from INFO; `None` if the server does not report it.
     pub(crate) fn used_memory(&mut self) -> Result<Option<u64>> {
         Ok(self.info("memory")?.integer("used_memory").ok())
     }

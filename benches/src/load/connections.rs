@@ -99,7 +99,7 @@ impl Connections {
         })?)
     }
 
-    /// The next event that the last wait has reported. Adds its replies to `counts`.
+    /// Takes the next event of the last wait, and adds the replies in it to `counts`. `None` if no event is left.
     #[inline]
     pub(super) fn arrival(&mut self, counts: &mut ReplyCounts) -> Result<Option<Arrival>> {
         while let Some(event) = self.poller.next() {

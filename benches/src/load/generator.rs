@@ -21,7 +21,7 @@ use crate::measure::process::thread_cpu_ns;
 /// How long a load runs before the measurement starts.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
 
-/// When a run ends. The replies to requests that were already sent are still read.
+/// The condition on which a run stops sending. The replies to requests that were already sent are still read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit {
     /// After this time.
@@ -69,9 +69,9 @@ pub(crate) struct Generator {
     requests: Requests,
     /// For each connection: the number of outstanding replies, and when its batch was sent.
     pending: Vec<(u64, Instant)>,
-    /// Whether the first connection publishes and all others receive its messages.
+    /// True in a pub/sub load: the first connection publishes, and all others receive its messages.
     has_subscribers: bool,
-    /// The connections whose batch is completely answered.
+    /// The connections that have received all replies to their batch, and can send the next one.
     ready: Vec<usize>,
     last_reply: Instant,
 }

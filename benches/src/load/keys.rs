@@ -62,7 +62,7 @@ impl FromStr for Distribution {
     }
 }
 
-/// An endless stream of key numbers below `keys`.
+/// An endless source of random key numbers, from 0 to `keys - 1`.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyStream {
     keys: u32,
@@ -194,7 +194,7 @@ fn scatter(rank: u32, stride: u32, keys: u32) -> u32 {
     u32::try_from(product).expect("a remainder of a 32-bit number")
 }
 
-/// A stride near 0.618 * `keys` that has no common factor with it.
+/// Returns a number near 0.618 * `keys` that has no common factor with `keys`.
 fn coprime_stride(keys: u32) -> u32 {
     let mut stride = float_to_index(f64::from(keys) * 0.618).max(1);
     while gcd(stride, keys) != 1 {

@@ -16,7 +16,7 @@ use super::replies::ReplyCounts;
 use super::request::Requests;
 use super::worker::Worker;
 
-/// The longest wait for replies before the thread sends the requests that are due by then.
+/// The timeout of each wait for replies. After it, the thread sends the requests that have become due.
 const LONGEST_WAIT: Micros = Micros(1_000);
 
 /// How the requests are spread over time and connections.

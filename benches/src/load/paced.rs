@@ -58,11 +58,11 @@ pub(crate) struct Pace {
     pub(crate) interval: Duration,
     /// When the first request is due, counted from the start.
     pub(crate) first: Duration,
-    /// What happens to requests that become due while another one waits for its reply.
+    /// Selects whether the client sends or drops requests that become due while it still waits for a reply.
     pub(crate) overdue: Overdue,
 }
 
-/// What happens to requests that become due while another one waits for its reply.
+/// The ways to treat a request that becomes due while the client still waits for the previous reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
     /// Overdue requests are sent late, one after the other. Many independent users would see these latencies.
@@ -117,13 +117,13 @@ impl Pace {
     }
 }
 
-/// The timeline of an ideal client, which adds no delay of its own. All times are counted from the start.
+/// The send and reply times that a client would have if it added no delay itself. All are counted from the start.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     interval: Duration,
     /// When the next request is due.
     due: Duration,
-    /// When the previous request was answered.
+    /// The time of the previous reply. The client cannot send its next request earlier.
     free: Duration,
 }
 

@@ -17,7 +17,7 @@ use crate::trace::{Format, TraceSelection};
 /// The most requests that are used from a recording. They must all fit into the memory of the generator.
 const MAX_REQUESTS: usize = 100_000;
 
-/// The number of requests is a multiple of this, so that pipelines of usual depths repeat them exactly.
+/// A recording is cut to a multiple of this many requests, so that it divides evenly into pipelines of usual depths.
 const MULTIPLE: usize = 64;
 
 /// The groups of commands that can be replayed, because their results depend only on the dataset.
@@ -43,7 +43,7 @@ pub(crate) struct Recording {
     pub(crate) keys: u32,
 }
 
-/// Whether a workload is the path of a recording.
+/// Whether the value of the parameter `workload` is a file path, and so names a recording to replay.
 pub(crate) fn is_path(text: &str) -> bool {
     text.contains('/') || Path::new(text).is_file()
 }

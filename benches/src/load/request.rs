@@ -8,10 +8,10 @@ use rand::{Rng, SeedableRng as _};
 
 use super::keys::{DIGITS, Distribution, KeyStream, write_digits};
 
-/// The meaning of a number that is filled in when a request is sent.
+/// A number in a request that is filled in anew each time the request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placeholder {
-    /// The number of a key, chosen by the distribution of the run; in a preload 0, 1, 2, ...
+    /// A key's number: random during a load, and 0, 1, 2, ... while the server is filled before the load.
     Key,
     /// Repeats the number of the previous placeholder.
     Last,
@@ -190,8 +190,7 @@ impl Batch {
     }
 }
 
-/// The most bytes of encoded requests in a ring. A larger ring would evict other data from the CPU
-/// caches.
+/// Limits the bytes of requests that are encoded in advance. More would evict other data from the CPU caches.
 const RING_BYTES: usize = 256 * 1024;
 
 /// The fewest requests that are encoded for a mixed workload, so that each command gets its exact share.

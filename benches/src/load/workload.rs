@@ -15,11 +15,11 @@ pub(crate) const SUBSCRIBERS: usize = 100;
 /// How many times a command is sent to fill the server before a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Times {
-    /// Once for each key of the load.
+    /// The command is sent once for each key of the load.
     Keys,
-    /// This many times.
+    /// The command is sent this many times.
     Fixed(u32),
-    /// This many times before every measurement, because the load consumes the data.
+    /// The command is sent this many times before every measurement, because the load changes the data.
     Always(u32),
 }
 
@@ -57,7 +57,7 @@ macro_rules! compare_and_delete {
 }
 
 const STRINGS: Preloads = &[(SET, Times::Keys)];
-/// A thousand lists of about 4,000 elements: more than a measurement pops.
+/// Writes a thousand lists of about 4,000 elements each: more than one measurement can pop.
 const POPPED: Preloads = &[
     ("DEL list:__key__", Times::Always(1_000)),
     (
@@ -65,7 +65,7 @@ const POPPED: Preloads = &[
         Times::Always(40_000),
     ),
 ];
-/// A thousand lists of a hundred elements.
+/// Writes a thousand lists of a hundred elements each.
 const LISTS: Preloads = &[
     ("DEL hundred:__key__", Times::Fixed(1_000)),
     (
@@ -83,7 +83,7 @@ const MILLION: Preloads = &[(
     "ZADD million __rand:1000000__ member:__key__",
     Times::Fixed(1_000_000),
 )];
-/// A stream with a consumer group.
+/// Writes a stream with 100,000 entries, and creates a consumer group for it.
 const ENTRIES: Preloads = &[
     ("DEL entries", Times::Fixed(1)),
     (
@@ -92,17 +92,17 @@ const ENTRIES: Preloads = &[
     ),
     ("XGROUP CREATE entries group 0", Times::Fixed(1)),
 ];
-/// Eight HyperLogLogs of a hundred thousand elements each.
+/// Writes eight HyperLogLogs of about a hundred thousand elements each.
 const ESTIMATES: Preloads = &[(
     "PFADD estimate:__rand:8__ element:__key__",
     Times::Fixed(800_000),
 )];
-/// A million geo members with longitudes from 0 to 180 and latitudes from 0 to 85.
+/// Adds a million geo members, with longitudes from 0 to 180 and latitudes from 0 to 85.
 const PLACES: Preloads = &[(
     "GEOADD places __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
     Times::Fixed(1_000_000),
 )];
-/// More values of 100 bytes than fit into `maxmemory`. The server keeps this limit for the rest of the round.
+/// Sets `maxmemory`, and writes more keys than fit. The server keeps this limit for the rest of the round.
 const FULL: Preloads = &[
     (
         "CONFIG SET maxmemory 200mb maxmemory-policy allkeys-lru",
@@ -129,7 +129,7 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("sadd", "SADD set member:__rand:1000000__", &[("SADD set member:__key__", Times::Fixed(1_000_000))]),
     ("hset", "HSET hash:__rand:100000__ f7 __data__", HASHES),
     ("hget", "HGET hash:__rand:100000__ f7", HASHES),
-    // Existing members get a new score and move.
+    // ZADD gives existing members a new score, which moves them within the sorted set.
     ("zadd", "ZADD zset __rand:1000000__ member:__rand:10000__", ZSET),
     ("zrange10", "ZRANGE zset 0 9", ZSET),
     ("zadd-1Mset", "ZADD million __rand:1000000__ member:__rand:1000000__", MILLION),

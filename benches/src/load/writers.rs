@@ -19,7 +19,7 @@ use crate::measure::latency::Latencies;
 /// The timeout of WAIT, in milliseconds.
 const WAIT_MS: &str = "1000";
 
-/// When a write counts as acknowledged.
+/// Selects which reply makes a write count as acknowledged: its own, or that of a WAIT after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Acknowledged {
     /// A write counts as acknowledged when the server replies to it.

@@ -26,7 +26,7 @@ impl Latencies {
         }
     }
 
-    /// How many requests took this long or longer.
+    /// Counts the requests that took `latency` or longer.
     pub(crate) fn at_least(&self, latency: Duration) -> u64 {
         self.histogram.count_between(nanos(latency), u64::MAX)
     }

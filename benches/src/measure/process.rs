@@ -39,7 +39,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// The difference to an earlier reading.
+    /// Returns the resources used between the `earlier` reading and this one.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             cpu: (self.cpu - earlier.cpu).max(0.0),
@@ -100,7 +100,7 @@ impl Process {
         Ok(threads)
     }
 
-    /// The clock of the thread that has used the most CPU time so far.
+    /// Opens the `schedstat` file of the thread that has used the most CPU time so far.
     pub(crate) fn busiest_thread(self) -> Result<ThreadClock> {
         let busiest = self
             .threads()?
@@ -177,7 +177,7 @@ pub(crate) struct ThreadTimes {
 }
 
 impl ThreadTimes {
-    /// The difference to an earlier reading.
+    /// Returns the run and wait time between the `earlier` reading and this one.
     pub(crate) const fn since(self, earlier: Self) -> Self {
         Self {
             run_ns: self.run_ns.saturating_sub(earlier.run_ns),
@@ -191,12 +191,12 @@ impl ThreadTimes {
 pub(crate) struct ThreadClock(File);
 
 impl ThreadClock {
-    /// The clock of the calling thread.
+    /// Opens the `schedstat` file of the calling thread.
     pub(crate) fn of_this_thread() -> Result<Self> {
         Ok(Self(File::open("/proc/thread-self/schedstat")?))
     }
 
-    /// The times since the start of the thread.
+    /// Reads how long the thread has run, and has waited for a core, since its start.
     pub(crate) fn times(&self) -> Result<ThreadTimes> {
         let mut text = [0; 96];
         let length = self.0.read_at(&mut text, 0)?;

@@ -44,7 +44,7 @@ pub(crate) const MIN_ROUNDS: usize = 4;
 /// A difference counts as real, and not as noise, if its p-value is below this.
 const SIGNIFICANT: f64 = 0.05;
 
-/// The most rounds that are compared.
+/// The significance test uses at most this many measurements of each system.
 const MAX_ROUNDS: usize = 30;
 
 /// Whether the difference between two sets of measurements may be mere noise. Uses the exact two-sided Mann-Whitney

@@ -29,7 +29,7 @@ pub(crate) struct Record {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Section {
-    /// A short name: that of the subject, or of the entry in a plan.
+    /// The short name of the section: that of the benchmark, or the one that a plan gives it.
     pub(crate) name: String,
     /// The title on the page.
     pub(crate) title: String,
@@ -37,21 +37,21 @@ pub(crate) struct Section {
     pub(crate) text: String,
     /// The command that repeats the measurement.
     pub(crate) command: String,
-    /// The name of the subject.
+    /// The kind of benchmark, such as `requests` or `memory`.
     pub(crate) subject: String,
-    /// The words (parameters) whose values name the systems to compare.
+    /// The parameters that list what is compared, such as `poller=epoll,io_uring`.
     pub(crate) rivals: Words,
-    /// The options that choose programs, cores and the disk.
+    /// The command-line options of the run that choose the server programs, the CPU cores and the data directory.
     pub(crate) options: Vec<String>,
     /// The time of the last round, in seconds; 0 if there was none.
     pub(crate) seconds: f64,
-    /// The number of rounds.
+    /// The number of rounds: how often the measurement was made.
     pub(crate) runs: u32,
     /// The results.
     pub(crate) rows: Vec<Row>,
     /// The traces that were replayed.
     pub(crate) traces: Vec<Facts>,
-    /// Why values are missing or cannot be compared.
+    /// Notes for the reader that explain why values are missing or cannot be compared.
     pub(crate) remarks: Vec<String>,
 }
 

@@ -10,11 +10,11 @@ use crate::words::Load;
 /// The results of one system under one load, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {
-    /// The load.
+    /// The parameters of the measurement, such as `clients=16`.
     pub(crate) load: Load,
     /// The name of the system.
     pub(crate) system: String,
-    /// The type of the system.
+    /// Tells Dovetail, other servers and unranked references apart.
     pub(crate) kind: Kind,
     /// The numbers that the benchmark has measured for this row.
     pub(crate) figures: Vec<Figure>,
@@ -29,9 +29,9 @@ pub(crate) struct Row {
 /// One quantity, with its value in each round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Figure {
-    /// What was measured, with the unit.
+    /// The name of the measured quantity, with its unit.
     pub(crate) what: String,
-    /// How the values are shown.
+    /// Decides whether the report ranks the systems by this quantity or lists it as a detail.
     pub(crate) shown: Shown,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
@@ -46,9 +46,9 @@ pub(crate) enum Shown {
     LessIsBetter,
     /// Large values are better, as with a rate.
     MoreIsBetter,
-    /// A detail, shown as the median of all rounds.
+    /// The table of details shows the median of all rounds.
     Median,
-    /// A detail, shown as the highest value of all rounds.
+    /// The table of details shows the highest value of all rounds.
     Highest,
     /// The sum.
     Sum,
@@ -59,7 +59,7 @@ pub(crate) enum Shown {
 pub(crate) struct Curve {
     /// The chart that the line belongs to.
     pub(crate) plot: Plot,
-    /// Whether the points are computed instead of measured. The line then has dashes.
+    /// True if the points are computed instead of measured. The line is then dashed.
     pub(crate) is_computed: bool,
     /// The points of each round.
     pub(crate) rounds: Vec<Vec<(f64, f64)>>,
@@ -73,13 +73,13 @@ pub(crate) struct Plot {
     /// The title of the horizontal axis. If it names a parameter, rows that differ only in that parameter share a
     /// line.
     pub(crate) x: String,
-    /// The vertical axis.
+    /// The title of the vertical axis.
     pub(crate) y: String,
     /// Whether the vertical axis is logarithmic.
     pub(crate) is_log: bool,
-    /// Whether each system has its own chart, because the lines would hide each other.
+    /// If true, each system gets its own chart, because the lines would hide each other.
     pub(crate) is_apart: bool,
-    /// A value that is marked as the goal.
+    /// A target value, which the chart shows as a horizontal line.
     pub(crate) goal: Option<f64>,
 }
 

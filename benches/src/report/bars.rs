@@ -10,7 +10,7 @@ use super::page::escape;
 use super::{number, thousands};
 use crate::server::systems::Kind;
 
-/// Heights of a group's title and of a bar with the space below it, in pixels.
+/// The heights in pixels of a group's title, and of one bar with the space below it.
 const TITLE: usize = 24;
 const BAR: usize = 19;
 /// The space below each group of bars in an SVG file, in pixels.
@@ -26,13 +26,13 @@ const LONGEST: f64 = 50.0;
 pub(crate) struct Group {
     /// The name of the load.
     pub(crate) title: String,
-    /// A remark at the right end.
+    /// A remark that is shown at the right end of the title line.
     pub(crate) note: String,
     /// The bars, from top to bottom.
     pub(crate) bars: Vec<Bar>,
 }
 
-/// One server.
+/// One bar of a chart: the result of one server.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Bar {
     /// Its name.
@@ -41,7 +41,7 @@ pub(crate) struct Bar {
     pub(crate) value: f64,
     /// The lowest and the highest measurement, if the value is a median.
     pub(crate) range: Option<(f64, f64)>,
-    /// Whether the bar has the colour of Dovetail.
+    /// True for Dovetail, whose bars have their own colour.
     pub(crate) is_own: bool,
 }
 

@@ -11,7 +11,7 @@ use crate::record::{Section, distinct};
 use crate::server::systems::Kind;
 use crate::words::Load;
 
-/// A part of a section.
+/// One titled piece of a report section: its charts and its table.
 #[derive(Debug, Default)]
 pub(super) struct Block {
     /// The title of the block.
@@ -22,9 +22,9 @@ pub(super) struct Block {
     pub(super) bars: Vec<Group>,
     /// Line charts.
     pub(super) charts: Vec<Chart>,
-    /// The table for readers.
+    /// The table that people see in the report.
     pub(super) table: Option<Table>,
-    /// The table for programs to read, if it differs from `table`.
+    /// The table for the CSV export, with unrounded numbers; `None` if `table` is exported as it is.
     pub(super) exact: Option<Table>,
 }
 

@@ -22,7 +22,7 @@ const TICKS: f64 = 6.0;
 /// The number of colours that a page defines, as `--c0` and so on.
 pub(crate) const COLOURS: usize = 8;
 
-/// The scale.
+/// The scale of an axis: linear or logarithmic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scale {
     /// Linear.
@@ -36,7 +36,7 @@ pub(crate) enum Scale {
 pub(crate) struct Axis {
     /// The title, with the unit.
     pub(crate) title: String,
-    /// The scale.
+    /// Makes the axis linear or logarithmic.
     pub(crate) scale: Scale,
     /// The first and last value. Charts that are compared must have the same range.
     pub(crate) range: (f64, f64),

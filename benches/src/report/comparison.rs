@@ -10,7 +10,7 @@ use crate::words::Load;
 /// The values of one measured quantity for all systems under all loads.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Comparison {
-    /// What was measured, with the unit.
+    /// The name of the measured quantity, with its unit.
     pub(super) what: String,
     /// Whether large values are better than small ones.
     pub(super) is_more_better: bool,
@@ -104,7 +104,7 @@ impl Comparison {
         }
     }
 
-    /// The systems that compete, the best first. Null responders and reference policies do not take part.
+    /// Sorts the results for one load, the best first. Leaves out null responders and reference policies.
     fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
         let rivals = line
             .scores

@@ -10,7 +10,7 @@ use crate::record::distinct;
 use crate::record::row::{Curve, Plot, Row};
 use crate::words::{Load, number};
 
-/// The fewest points of a curve.
+/// A parameter needs at least this many values to become the horizontal axis of a line chart.
 const POINTS: usize = 3;
 
 /// The horizontal axis is logarithmic if its last value is at least this many times the first.
@@ -86,7 +86,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     )
 }
 
-/// A line through medians, with their ranges.
+/// Makes a chart line through the medians of `points`, with the minimum and maximum at each point.
 fn with_ranges(name: &str, colour: usize, mut points: Vec<(f64, Stats)>) -> Series {
     points.sort_by(|one, other| one.0.total_cmp(&other.0));
     let (points, ranges) = points

@@ -61,13 +61,13 @@ struct Selection {
     is_chart: bool,
     /// The names of the servers. The first is Dovetail, and the others are compared with it.
     systems: Vec<String>,
-    /// Whether all systems are Dovetail, for example clusters of different sizes. They are then not compared.
+    /// True if all systems are Dovetail, such as clusters of different sizes. No speedup is computed then.
     #[serde(default)]
     is_own: bool,
     rows: Vec<Pick>,
 }
 
-/// One row of a selection.
+/// A reference to one row of a recorded table, for use in a chart or summary.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Pick {
@@ -229,7 +229,7 @@ impl Recorded {
         ))
     }
 
-    /// When the rows of a selection were measured.
+    /// Returns the dates on which the selected rows were measured, sorted and without duplicates.
     fn dates(&self, selection: &Selection) -> Result<Vec<&str>> {
         let figures = selection.rows.iter().map(|pick| self.figure(&pick.figure));
         let mut dates = Vec::new();
@@ -264,7 +264,7 @@ impl Recorded {
     }
 }
 
-/// The numbers in cells of a table.
+/// Parses table cells as numbers, ignoring the commas between thousands.
 fn values(cells: &[&str]) -> Result<Vec<f64>> {
     let value = |cell: &&str| {
         let number = cell.replace(',', "").parse::<f64>();
@@ -273,7 +273,7 @@ fn values(cells: &[&str]) -> Result<Vec<f64>> {
     cells.iter().map(value).collect()
 }
 
-/// How many times smaller the first value is than the smallest of the others.
+/// Divides the smallest value of the other servers by the first value, which is Dovetail's.
 fn advantage(values: &[f64]) -> Option<f64> {
     let (own, others) = values.split_first()?;
     ratio(others.iter().copied().min_by(f64::total_cmp)?, *own)

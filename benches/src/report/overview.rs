@@ -140,7 +140,8 @@ pub(crate) fn page(record: &Record) -> String {
     page.render()
 }
 
-/// A line for each comparison: how many times better Dovetail is than the best peer.
+/// Makes the summary table: for each measured quantity, how many times better Dovetail is than the best other
+/// server.
 fn overview(sections: &[&Section]) -> Table {
     let mut table = Table::new(&["", "rows", "x peer: median", "worst", "best"]);
     for section in sections {

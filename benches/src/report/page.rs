@@ -54,7 +54,7 @@ white-space:pre-wrap;overflow-wrap:anywhere}
 .c4{stroke:var(--c4)}.c5{stroke:var(--c5)}.c6{stroke:var(--c6)}.c7{stroke:var(--c7)}
 ";
 
-/// How many parts are shown side by side, if the page is wide enough.
+/// The number of columns in a layout of the page, if the page is wide enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Columns {
     /// One.

@@ -38,8 +38,8 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
     table
 }
 
-/// Compares the misses of each policy with those of FIFO, with a line for each cache size. A sample is the median of
-/// one trace, not the value of one round. `None` unless several traces were measured.
+/// Compares the misses of each policy with those of FIFO, for each cache size. Each trace contributes one value: the
+/// median of its rounds. `None` unless several traces were measured.
 pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
     let what = format!("{AGAINST_FIFO}, over all traces");
     let mut merged = crate::record::Section::default();
@@ -64,7 +64,7 @@ pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
     has_several.then_some(all)
 }
 
-/// A table that shows how the values of [`over_traces`] are distributed.
+/// Makes a table with the mean and the percentiles of each policy's results from [`over_traces`].
 pub(super) fn distribution_table(all: &Comparison) -> Table {
     let mut table = Table::new(&[
         "load",

@@ -34,7 +34,7 @@ pub(crate) enum Handshake {
 /// The elliptic curve for the TLS key exchange. It decides most of the cost of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyExchange {
-    /// The default of OpenSSL 3.0.
+    /// The curve that OpenSSL 3.0 uses by default.
     X25519,
     /// The NIST curve that many organisations require.
     P384,

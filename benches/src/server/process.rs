@@ -15,7 +15,7 @@ use crate::load::client::{Client, Reply};
 use crate::load::worker::wait_until;
 use crate::measure::process::Process;
 
-/// How long a server may take to answer its first PING: with an empty directory, and with data.
+/// The time limits for a server's first PONG: if it starts empty, and if it has data to load.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a server may take to exit after SHUTDOWN.
@@ -27,7 +27,7 @@ const LOG: &str = "log";
 /// The most bytes of a server's log in an error message.
 const LOG_SHOWN: usize = 2_000;
 
-/// How often to try another port if the chosen one is in use.
+/// The most attempts to start a server, each on another port, while the chosen port is in use.
 const ATTEMPTS: usize = 3;
 
 /// A temporary directory that is removed on drop.

@@ -33,7 +33,7 @@ pub(crate) fn is_installed(program: &str) -> bool {
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
 
-/// The cores of a measurement; `None` leaves the choice to the kernel.
+/// The CPU cores to which the servers and the load generator are pinned; `None` leaves the choice to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pinning {
     /// The core of every server.
@@ -87,7 +87,7 @@ impl Pinning {
         Ok(result)
     }
 
-    /// Whether the generator and the servers share a core.
+    /// Whether the load generator and the servers are pinned to the same core.
     pub(crate) fn is_shared(&self) -> bool {
         self.server.is_some() && self.server == self.client
     }

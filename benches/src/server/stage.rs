@@ -28,7 +28,7 @@ pub(crate) struct SystemVersion {
 /// Starts servers, and remembers their versions.
 #[derive(Debug, Default)]
 pub(crate) struct Stage {
-    /// The cores of the servers and the generator.
+    /// The CPU cores to which the servers and the load generator are pinned.
     pub(crate) pinning: Pinning,
     /// The directory below which the servers have their data.
     parent: PathBuf,
@@ -93,7 +93,7 @@ impl Stage {
         succeeds(&["sync", "-f", &self.parent.to_string_lossy()]);
     }
 
-    /// The systems that have run, by name.
+    /// Returns the versions of all systems that have run, sorted by name.
     pub(crate) fn into_versions(self) -> Vec<SystemVersion> {
         let mut versions = self.versions.into_inner();
         versions.sort_by(|one, other| one.name.cmp(&other.name));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::peers;
 use crate::own;
 
-/// The type of a system.
+/// The role of a measured system in a comparison: Dovetail, an unranked reference, or another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
 pub(crate) struct System {
     /// The name in tables.
     pub(crate) name: String,
-    /// The type.
+    /// Tells Dovetail, other servers and unranked references apart.
     pub(crate) kind: Kind,
     /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
     pub(crate) words: Vec<String>,
@@ -55,7 +55,7 @@ impl System {
         }
     }
 
-    /// The system with further options. If an option is given twice, the last value counts.
+    /// Returns a copy with `options` added to its command line. If an option is given twice, the last value counts.
     pub(crate) fn with_options(
         &self,
         options: impl IntoIterator<Item = impl Into<String>>,

@@ -8,7 +8,7 @@ use crate::own::{self, NO_LINK};
 
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
-/// The parameters that choose systems. The name of any directive does so, too.
+/// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
 pub(crate) const WORDS: [&str; 6] = [
     SERVER,
     "poller",
@@ -18,7 +18,7 @@ pub(crate) const WORDS: [&str; 6] = [
     "threads",
 ];
 
-/// Whether the parameter `word` chooses the systems to compare.
+/// Whether the parameter `word` chooses or configures servers: it is a directive, or is listed in `WORDS`.
 pub(crate) fn is_known(word: &str) -> bool {
     WORDS.contains(&word) || find(word.as_bytes()).is_some()
 }
@@ -99,7 +99,7 @@ pub(crate) fn combine(
     Ok(systems)
 }
 
-/// One value of a parameter that chooses systems.
+/// One value of a parameter that configures servers, such as `epoll` in `poller=epoll`.
 #[derive(Clone, Debug)]
 struct Value {
     /// The text for this value in the name of the system.

@@ -47,7 +47,7 @@ pub(super) static SUBJECT: Subject = Subject {
 
 const DB: DbIndex = DbIndex(0);
 
-/// The number of databases for a snapshot file that the user gave.
+/// The number of databases in the keyspace into which the user's snapshot file is loaded.
 const DATABASES: u32 = 64;
 
 type Value = fn(u32) -> Vec<u8>;

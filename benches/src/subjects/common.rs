@@ -47,7 +47,7 @@ pub(super) const CORES: Word = Word::text("cores", "apart", "where servers and c
     .one_of(|| vec!["apart", "shared", "free"])
     .with_role(Role::Setting);
 
-/// Thresholds for CPU use, as shares of a core: a process is saturated above the first, and not below the second.
+/// A process counts as saturated above the first share of a core, and as not saturated below the second.
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
 
@@ -58,7 +58,7 @@ pub(super) fn fill_strings(trial: Trial<'_>, server: &Server, keys: u32) -> Resu
     Ok(client)
 }
 
-/// SETs of the keys that [`fill_strings`] has written, `depth` in each batch.
+/// Makes SET requests that overwrite the keys of [`fill_strings`], `depth` in each batch.
 pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests> {
     Requests::of_command(SET, trial.load.size_of("bytes"), depth, keys, trial.seed)
 }
@@ -73,7 +73,7 @@ pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Genera
     Generator::connect(addr, trial.load.size_of("clients"), requests)
 }
 
-/// The workload of a trial.
+/// Parses the parameter `workload` of a measurement.
 pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
     Workload::parse(trial.load.text_of("workload"), trial.load.size_of("bytes"))
 }
@@ -158,7 +158,7 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     cpu_us
 }
 
-/// Marks a row whose load got error replies.
+/// If the server has replied with errors, adds their number to the row and marks the row as invalid.
 pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
     if let Some(first) = &counts.first_error {
         row.put(Shown::Sum, "errors", counts.errors as f64);
@@ -166,7 +166,7 @@ pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
     }
 }
 
-/// The growth in bytes divided by `count`; `None` unless both readings are known.
+/// Returns the bytes per item: `after` minus `before`, divided by `count`. `None` if a reading is missing.
 pub(super) fn growth_of_each(
     before: impl Into<Option<u64>>,
     after: impl Into<Option<u64>>,

@@ -57,7 +57,7 @@ pub(super) static SUBJECT: Subject = Subject {
     },
 };
 
-/// A command, the bytes of its `__data__`, and its share of the mix.
+/// One entry of a mix: a command, the size in bytes of its `__data__` value, and its weight.
 type Share = (&'static str, usize, u32);
 
 /// The load: strings from 16 bytes to 256 KiB, keys that expire soon, counters, collections, and
@@ -91,9 +91,9 @@ const MEASURED: [[&str; 2]; 5] = [
     ["ZRANGE zset:__rand:10000__ 0 99", "ZADD zset:__rand:10000__ __rand:1000000__ member:__rand:1000__"],
 ];
 
-/// The servers' `latency-monitor-threshold`. Waits of this length count as long.
+/// The servers' `latency-monitor-threshold`. The results also count the replies that take at least this long.
 const LONG: Duration = Duration::from_millis(10);
-/// How long it may take until a server evicts keys.
+/// The time limit for filling a server until it begins to evict keys.
 const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How many commands are sent between two checks of `evicted_keys` while a server is filled.
@@ -107,7 +107,7 @@ const SAVES: [&[&str]; 2] = [&["BGSAVE", "SCHEDULE"], &["BGREWRITEAOF"]];
 /// How often the benchmark checks that the server is alive.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A row has a warning if the server answered less than this share of the load in time.
+/// A result gets a warning if the server has answered less than this share of the requested rate.
 const HELD: f64 = 0.98;
 
 /// A row has a warning if the server had to wait for a core in more than this share of the time.
@@ -245,7 +245,7 @@ fn run_load(
     let interval = Duration::from_secs(1) / load.whole_of("client-rate");
     let (commands, mut classes) = (MEASURED.as_flattened(), [Vec::new(), Vec::new()]);
     for (place, &command) in (0..).zip(commands) {
-        // The clients send one after the other, not all at the same time.
+        // Stagger the clients' first requests, so that they do not all send at the same time.
         let first = interval * place / u32::try_from(commands.len())?;
         let requests = requests(trial, &[(command, 64, 1)], 2 + u64::from(place))?;
         let pace = Pace {

@@ -74,7 +74,7 @@ const CPU: &str = "server CPU time per SET, us";
 /// An append-only file above this size is rewritten before the next measurement, in bytes.
 const MAX_LOG_BYTES: u64 = 256 << 20;
 
-/// The number of keys whose values are checked.
+/// The number of keys whose values are read back and checked after a restart.
 const CHECKED_KEYS: u32 = 100;
 
 /// One in this many keys is written again after the rewrite, so that the append-only file has

@@ -65,13 +65,13 @@ const FULL: f64 = 0.9;
 /// The machine is saturated if a thread waits for a core for more than this share of the time.
 const CROWDED: f64 = 0.15;
 
-/// The result with one number of clients.
+/// The throughput and CPU cost that were measured with one particular number of clients.
 #[derive(Clone, Copy, Debug, Default)]
 struct Step {
     clients: u32,
     rate: f64,
     p99_us: f64,
-    /// CPU time per request in the executor, and in all other threads together.
+    /// CPU time per request in the thread that runs the commands, and in all other threads together.
     executor_us: f64,
     others_us: f64,
     limit: &'static str,
@@ -103,7 +103,8 @@ fn round(round: &mut Round) -> Result<()> {
     })
 }
 
-/// Tries the numbers of clients, and returns the best result among those whose replies came in time.
+/// Measures with each number of `clients` until the p99 latency exceeds its limit. Returns the fastest earlier
+/// result.
 fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
     let mut options = vec!["--io-threads", trial.load.text_of("threads")];
     if matches!(trial.system.kind, Kind::Dovetail(_)) && trial.load.whole_of("threads") > 1 {

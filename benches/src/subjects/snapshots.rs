@@ -66,7 +66,7 @@ const WITHOUT: Duration = Duration::from_secs(1);
 /// The time from one measured SET to the next.
 const MEASURED_EVERY: Duration = Duration::from_micros(500);
 
-/// How long a client gets to start its thread.
+/// The pause before the snapshot, in which the thread that sends the PINGs can start.
 const CLIENT_START: Duration = Duration::from_millis(10);
 /// The shortest pause between two readings of the memory.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -43,9 +43,9 @@ pub(super) static SUBJECT: Subject = Subject {
 
 #[derive(Clone, Copy, Debug)]
 enum Test {
-    /// The resident memory of idle connections.
+    /// Measures the resident memory that idle connections take.
     Idle,
-    /// Runs redis-benchmark with these options. It sends the parameter `requests` times this number, divided by 5.
+    /// Runs redis-benchmark with these options. The number scales the count of requests, in fifths of `requests`.
     Requests(&'static str, u32),
     /// Opens connections with this kind of handshake, and sends one PING on each.
     Handshakes(Handshake, KeyExchange),

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Trace;
 
-/// Facts about a trace.
+/// Statistics of a cache trace, which the report shows next to the results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Facts {
-    /// The name.
+    /// The name of the trace.
     pub(crate) trace: String,
     /// The number of requests.
     pub(crate) requests: usize,

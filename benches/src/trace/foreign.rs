@@ -48,7 +48,7 @@ impl FromStr for Columns {
     }
 }
 
-/// A trace whose keys get numbers in the order of their first requests.
+/// Builds a trace, and numbers its keys in the order of their first requests.
 #[derive(Default)]
 struct Numbering {
     trace: Trace,
@@ -133,7 +133,7 @@ pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Tr
     Ok(all.trace)
 }
 
-/// The columns to read, and whether the line is a header.
+/// Examines the first line of a CSV file. Returns the columns to read, and whether the line is a header.
 fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, bool)> {
     let find = |names: &[&str]| {
         let is = |cell: &[u8], name: &str| {

@@ -101,7 +101,7 @@ impl Trace {
 /// The fewest objects that a measured cache must hold.
 const MIN_OBJECTS: u64 = 40;
 
-/// Which traces to load.
+/// The user's choice of the cache traces to load.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TraceSelection {
     /// A directory with further trace files.
@@ -111,7 +111,7 @@ pub(crate) struct TraceSelection {
     pub(crate) names: Vec<String>,
     /// The columns to read from CSV files, for files whose first line does not name them.
     pub(crate) columns: Option<Columns>,
-    /// The size of generated traces.
+    /// The number of keys and requests, and the seed, for generated traces.
     pub(crate) synthetic: Synthetic,
 }
 

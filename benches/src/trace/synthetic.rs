@@ -12,15 +12,15 @@ use crate::load::keys::{Distribution, KeyStream};
 const THETA: f64 = 0.99;
 /// How many keys a Zipf stream yields before it repeats itself. A new stream is started then.
 const STREAM_DRAWS: usize = 1 << 21;
-/// `scan`: one in this many requests belongs to a scan.
+/// In the trace `scan`, one in this many requests belongs to a scan.
 const SCAN_SHARE: usize = 4;
 /// In the trace `scan`, one scan reads 1/20 of the keys that are reserved for scans.
 const SCAN_FRACTION: u32 = 20;
-/// `shift`: how many times the hot range of keys is chosen.
+/// The trace `shift` has this many phases, and chooses its range of hot keys anew for each.
 const HOT_RANGES: usize = 20;
-/// `shift`: the hot range has this fraction (1/50) of all keys.
+/// In the trace `shift`, one in this many keys is hot at a time.
 const HOT_FRACTION: u32 = 50;
-/// `shift`: the share of the requests that go to the hot range.
+/// In the trace `shift`, this share of the requests goes to the hot keys.
 const HOT_SHARE: f64 = 0.9;
 
 /// The patterns of generated traces.
@@ -53,9 +53,9 @@ impl Shape {
 /// The options of generated traces.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Synthetic {
-    /// Keys to choose from.
+    /// The number of keys to choose from.
     pub(crate) keys: u32,
-    /// Requests.
+    /// The number of requests in a trace.
     pub(crate) requests: usize,
     /// The seed of all random choices.
     pub(crate) seed: u64,

@@ -61,7 +61,7 @@ impl CommandSet {
 pub(super) enum Target<'n> {
     /// A command with all its subcommands, or a single subcommand.
     Command(u16),
-    /// A command with one value of its first argument.
+    /// A command that is allowed only with this first argument, as in the rule `+select|0`.
     FirstArgument(u16, &'n [u8]),
     /// A command of Redis or Valkey that this server does not have yet.
     Missing,
@@ -71,7 +71,7 @@ pub(super) enum Target<'n> {
 #[derive(Debug)]
 pub struct Catalog {
     by_name: Map<Box<[u8]>, u16>,
-    /// The subcommands of each command.
+    /// For each command, the indexes of its subcommands in the command table.
     subcommands: Vec<Vec<u16>>,
     categories: Vec<(&'static str, CommandSet)>,
     /// All commands.
@@ -119,7 +119,7 @@ impl Catalog {
         self.by_name.get(name).copied()
     }
 
-    /// The commands of a category; `name` is in lower case.
+    /// The commands in the ACL category `name`, which is in lower case and without the `@`.
     pub(super) fn category(&self, name: &[u8]) -> Option<&CommandSet> {
         let mut categories = self.categories.iter();
         let found = categories.find(|(known, _)| known.as_bytes() == name);

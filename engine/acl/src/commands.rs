@@ -11,13 +11,13 @@ struct Rule {
     name: Box<[u8]>,
 }
 
-/// Which commands a user may run.
+/// The `+` and `-` rules of one ACL selector, and the set of commands that they allow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CommandRules {
     allowed: CommandSet,
     /// Pairs of a command and a first argument with which it is allowed, from rules such as `+select|0`.
     first_arguments: Vec<(u16, Box<[u8]>)>,
-    /// Whether the rules begin with `+@all`, and not with `-@all`.
+    /// True if the list of rules starts with `+@all`, false if it starts with `-@all`.
     begins_with_all: bool,
     /// The rules that apply after the initial `+@all` or `-@all`. A later rule for the same command replaces an
     /// earlier one.

@@ -46,10 +46,11 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// The users that the configuration defines. The default user needs the password in `requirepass`, unless it has
-    /// a line of its own.
+    /// Creates the users that the configuration defines. The default user gets the password in `requirepass`, unless
+    /// a `user` line defines it.
     ///
     /// # Errors
+    ///
     /// When a `user` line is wrong, with the reason.
     pub fn new(catalog: Catalog, security: &Security) -> Result<Self, String> {
         let mut users = Users::new();
@@ -142,8 +143,7 @@ impl Acl {
         user.expect("the default user cannot be removed")
     }
 
-    /// The user that a client becomes with this name and password. `None` if the password is wrong, or the user is missing or
-    /// disabled.
+    /// Checks a login, and returns its user. `None` if the password is wrong, or the user is missing or disabled.
     #[must_use]
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&Rc<User>> {
         // Always compute the digest, so that the timing does not reveal which user names exist.

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 /// A denial that repeats within this time is counted in the existing ACL LOG entry.
 const GROUPED_FOR: Micros = Micros::from_secs(60);
 
-/// The kind of thing that the rules have denied to a user. If several selectors refuse a request for different
-/// reasons, the server reports the variant that comes last here.
+/// The reason for an ACL denial: which permission was missing, or which kind of login failed. If several selectors
+/// refuse a request for different reasons, the server reports the variant that comes last here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeniedFor {
     /// A database.
@@ -39,7 +39,7 @@ impl DeniedFor {
     }
 }
 
-/// Where the request came from.
+/// The context in which a denied command was called: directly, in a transaction, or in a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeniedIn {
     /// The client sent the command directly, outside of a transaction or a script.
@@ -65,11 +65,11 @@ impl DeniedIn {
 /// A denied request or login: the subject of one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
-    /// The kind of thing that the server has denied.
+    /// The reason for the denial: which permission was missing, or which kind of login failed.
     pub reason: DeniedFor,
-    /// Where the request came from.
+    /// The context in which the denied command was called: directly, in a transaction, or in a script.
     pub context: DeniedIn,
-    /// The command, key, channel or database.
+    /// The name of the command, key, channel or database that was denied.
     pub object: Box<[u8]>,
     /// The name of the user; for a login, the name that the client has sent.
     pub user: Box<[u8]>,

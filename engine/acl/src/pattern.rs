@@ -2,7 +2,7 @@
 
 use dovetail_base::glob::{self, CaseFold};
 
-/// How to compare a pattern.
+/// The kind of a glob pattern, which decides whether a plain comparison is enough to match it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     /// The pattern has no special characters.

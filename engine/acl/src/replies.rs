@@ -47,7 +47,7 @@ pub fn password<E>(
 }
 
 impl UserError {
-    /// The error of ACL SETUSER.
+    /// The text of the error reply with which ACL SETUSER reports this error.
     #[must_use]
     pub fn line(&self) -> Vec<u8> {
         let quote = |before: &str, word: &[u8], after: &str| {
@@ -68,7 +68,8 @@ impl UserError {
 }
 
 impl DeniedFor {
-    /// Why `user` may not do something, with the name of the command, key, channel or database.
+    /// Builds the message "User NAME has no permissions to ...". `object` is the denied command, key, channel or
+    /// database.
     #[must_use]
     pub fn explain(self, user: &User, object: &[u8]) -> Vec<u8> {
         let (before, after) = match self {
@@ -88,7 +89,7 @@ impl DeniedFor {
         parts.concat()
     }
 
-    /// The reason in the error for a client. It does not repeat names of keys and channels: these may be secrets.
+    /// Builds the message of a NOPERM error. It leaves out the names of keys and channels, which may be secrets.
     #[must_use]
     pub fn reason(self, user: &User, object: &[u8]) -> Vec<u8> {
         match self {
@@ -108,7 +109,7 @@ pub fn write_categories(reply: &mut Reply<'_>) {
     }
 }
 
-/// The category with this name.
+/// Looks up an ACL category by its name, ignoring case.
 #[must_use]
 pub fn category(name: &[u8]) -> Option<Categories> {
     let mut names = Categories::NAMES.iter();

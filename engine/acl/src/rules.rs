@@ -63,7 +63,7 @@ pub enum UserError {
 }
 
 impl UserError {
-    /// The reason without any password, for the server's log and for errors about files.
+    /// Describes the error with passwords and their hashes hidden, for the server's log and for errors about files.
     #[must_use]
     pub fn without_secrets(&self) -> String {
         let shown = |rule: &[u8]| match rule {

@@ -24,12 +24,12 @@ impl KeyAccess {
         writes: true,
     };
 
-    /// Whether a permission for `self` is enough for `needed`.
+    /// Whether `self` grants every permission (read, write) that `needed` asks for.
     const fn covers(self, needed: Self) -> bool {
         (self.reads || !needed.reads) && (self.writes || !needed.writes)
     }
 
-    /// The permissions between `%` and `~`, such as `RW`.
+    /// Parses the letters of a key rule between `%` and `~`, such as `RW` in `%RW~key*`.
     fn parse(letters: &[u8]) -> Option<Self> {
         let mut access = Self::default();
         for letter in letters {
@@ -250,7 +250,7 @@ impl Selector {
         databases.is_none_or(|databases| databases.binary_search(&db.0).is_ok())
     }
 
-    /// Whether everything is allowed.
+    /// Whether the selector allows all commands, keys, channels and databases.
     pub(super) fn is_unrestricted(&self, catalog: &Catalog) -> bool {
         self.commands.allow_all(catalog)
             && self.allows_all_keys()

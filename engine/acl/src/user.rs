@@ -85,7 +85,7 @@ impl User {
         self.has_no_password
     }
 
-    /// Whether a client must log in to become this user.
+    /// Whether a new connection must send AUTH to act as this user. False only if the user is `on` and has `nopass`.
     #[must_use]
     pub const fn needs_login(&self) -> bool {
         !self.is_on || !self.has_no_password

@@ -29,7 +29,7 @@ const _: () = assert!(
 pub struct Sealer {
     /// The checksum of the last seal.
     previous: u64,
-    /// Whether the file has bytes without a seal, so that an `open` line must come before the next batch.
+    /// Set if the file ends with bytes that no checksum covers. A `#DT:open` line must then precede the next batch.
     must_open: bool,
 }
 
@@ -40,8 +40,8 @@ impl Sealer {
         Self::default()
     }
 
-    /// A sealer for a file that has bytes after its last seal. `previous` is the checksum of that seal, or zero if
-    /// there is none.
+    /// Creates a sealer to append to a file that has bytes after its last seal (checksum line). `previous` is the
+    /// checksum of that seal, or zero if there is none.
     #[must_use]
     pub fn resumed(previous: u64) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl Sealer {
         }
     }
 
-    /// A sealer for a file that ends with a seal. `previous` is the checksum of that seal.
+    /// Creates a sealer to append to a file that ends with a seal (checksum line) whose checksum is `previous`.
     #[must_use]
     pub fn following(previous: u64) -> Self {
         Self {
@@ -66,13 +66,13 @@ impl Sealer {
         (self.previous, !self.must_open)
     }
 
-    /// Notes that bytes are written to the file without a seal.
+    /// Records that the file gets bytes that no checksum covers, so the next batch must start a new chain of
+    /// checksums.
     pub fn skip(&mut self) {
         self.must_open = true;
     }
 
-    /// Appends a seal for the bytes of `out` from position `from` on. They must be all bytes since the last
-    /// seal.
+    /// Appends a seal (checksum line) that covers `out[from..]`. That range must hold all bytes since the last seal.
     pub fn seal(&mut self, out: &mut Vec<u8>, from: usize) {
         let mut from = from;
         if self.must_open {
@@ -93,7 +93,7 @@ impl Sealer {
     }
 }
 
-/// The checksum of a batch. `previous` is the checksum of the seal before it.
+/// Computes the checksum of a batch of commands, chained to `previous`, the checksum of the batch before it.
 pub(super) fn crc(previous: u64, bytes: &[u8]) -> u64 {
     let mut digest = begin(previous);
     digest.write(bytes);
@@ -151,11 +151,11 @@ pub enum SealError {
     Checksum,
     /// The length in the seal does not match the number of bytes since the previous seal.
     Length,
-    /// The previous seal is not the one that was there when this line was written.
+    /// A `#DT:open` line repeats a checksum that differs from that of the last seal before it.
     Chain,
     /// The line of the seal is damaged.
     Line,
-    /// The seal is inside a record, because a length in that record is wrong.
+    /// The checksum line lies inside a record, because a damaged length makes that record extend over it.
     Swallowed,
 }
 
@@ -202,7 +202,8 @@ impl SealChecker {
         }
     }
 
-    /// Adds the next bytes of the file to those that the next seal must cover. Do not pass `#DT:` lines.
+    /// Feeds the next bytes of the file into the checksum that the next `#DT:` line must match. Do not pass those
+    /// lines.
     #[inline]
     pub(super) fn cover(&mut self, bytes: &[u8]) {
         self.digest.write(bytes);

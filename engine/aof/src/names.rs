@@ -12,7 +12,7 @@ pub enum BaseFormat {
 }
 
 impl BaseFormat {
-    /// The format of a base file that begins with `bytes`. The name of the file may suggest another format.
+    /// Detects the format of a base file from its first `bytes`, because the name of the file may be misleading.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
@@ -66,7 +66,7 @@ pub fn incr(prefix: &str, seq: u64) -> String {
     format!("{prefix}.{seq}.incr.aof")
 }
 
-/// The name of the incremental file while the server turns the log on and has no base file yet.
+/// The temporary name of the incremental file after `appendonly` is turned on, until the first base file is written.
 #[must_use]
 pub fn incr_temporary(prefix: &str) -> String {
     format!("temp-{prefix}.incr")
@@ -99,8 +99,8 @@ fn rewrite_stem(folder: &str, prefix: &str) -> String {
     format!("{}.{}.", beginning(folder), beginning(prefix))
 }
 
-/// The process id in `name`, if it is the name of a rewrite file of this log. Also accepts the names that Redis
-/// uses, which do not identify their log.
+/// Extracts the process id from the name of a temporary file of an AOF rewrite; `None` for other files. Also accepts
+/// the names that Redis uses, which lack `folder` and `prefix`.
 #[must_use]
 pub fn rewriting_process(folder: &str, prefix: &str, name: &str) -> Option<u32> {
     let rest = name.strip_prefix(REWRITE)?.strip_suffix(".aof")?;

@@ -23,7 +23,7 @@ const WORDS_MAX: u64 = i32::MAX as u64;
 const DIGITS_MAX: usize = 19;
 /// The maximum number of bytes of an annotation, including its newline.
 const ANNOTATION_BYTES_MAX: usize = 1024;
-/// Least number of bytes that the caller can read into the buffer at a time.
+/// The minimum free space in the buffer that the reader offers for each read from the file.
 const ROOM_BYTES: usize = 256 * 1024;
 /// Initial size of the buffer. It returns to this size after a very large record.
 const BUFFER_BYTES: usize = 4 * ROOM_BYTES;
@@ -215,13 +215,13 @@ pub struct Reader {
     /// The length of the file; 0 if the bytes come from a connection.
     file_len: u64,
     checker: SealChecker,
-    /// Whether there are checksum lines.
+    /// True for a file, which may have checksum lines; false for changes that arrive on a connection.
     has_seals: bool,
     /// Offset of a MULTI whose EXEC has not been read.
     multi: Option<u64>,
-    /// The length to which the file can be truncated.
+    /// The offset after the last complete item outside of a transaction. The file can safely be truncated there.
     cut: u64,
-    /// The checksum of the last seal before `cut`.
+    /// The checksum in the last seal (checksum line) before the offset `cut`.
     last_seal: u64,
 }
 
@@ -276,7 +276,8 @@ impl Reader {
         self
     }
 
-    /// The free space for the next bytes of the file; never empty.
+    /// Returns the free part of the buffer, into which the caller reads the next bytes of the file. It is never
+    /// empty.
     pub fn room(&mut self) -> &mut [u8] {
         if self.buf.len() - self.filled < ROOM_BYTES {
             self.make_room();
@@ -321,7 +322,7 @@ impl Reader {
         self.filled += len;
     }
 
-    /// Adds bytes that were received.
+    /// Copies `bytes` into the reader's buffer, to be parsed by later calls.
     pub fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let room = self.room();
@@ -359,7 +360,7 @@ impl Reader {
         self.checker.seals
     }
 
-    /// A sealer that continues this file's chain of checksums, once the file is truncated as [`Self::end`] says.
+    /// Returns a `Sealer` to append to this file with valid checksums, after it is truncated as [`Self::end`] says.
     #[must_use]
     pub fn sealer(&self) -> Sealer {
         if self.cut == self.checker.since {

@@ -3,14 +3,14 @@
 use super::number::Digits;
 use std::fmt::Write;
 
-/// Doubles without a fraction up to this size are written as integers.
+/// A whole number up to this absolute value (2^62) is formatted as an integer.
 const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 /// The length of the longest double as text.
 const TEXT_MAX: usize = 32;
 /// The largest number of digits that is necessary to identify a double.
 const DIGITS_MAX: usize = 17;
 
-/// `value` as an integer, if replies format it as an integer.
+/// Converts `value` to an integer if it is a whole number small enough that replies print it as one.
 #[must_use]
 #[inline]
 #[expect(
@@ -210,8 +210,8 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
     }
     let value = parse_any(text)?;
     if value.is_infinite() || value == 0.0 {
-        // Infinity or zero may be the result of an overflow or underflow. Accept them only if the text says so
-        // itself.
+        // Reject overflow and underflow: a result of infinity or zero is valid only if the text spells out that
+        // value.
         let digits = unsigned(text);
         let is_exact = if value == 0.0 {
             let mut mantissa = digits

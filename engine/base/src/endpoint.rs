@@ -13,7 +13,7 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Whether the other end is on the same machine.
+    /// Whether this is a loopback address or a unix socket.
     #[must_use]
     pub fn is_local(&self) -> bool {
         match self {

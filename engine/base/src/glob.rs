@@ -7,7 +7,7 @@
 //! Cost: O(pattern x text) in the worst case, because only the last `*` is retried.
 //! Source: the public description of KEYS. Special cases behave as in Redis.
 
-/// Whether the case of ASCII letters matters.
+/// Selects whether a glob pattern distinguishes upper and lower case in ASCII letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaseFold {
     /// Case matters: `a` does not match `A`.
@@ -34,7 +34,7 @@ pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
         return pattern.is_empty();
     }
     let (mut p, mut t) = (0, 0);
-    // Where to continue after a mismatch: in the pattern after the last `*`, and in the text.
+    // After a mismatch, matching resumes at these offsets: in the pattern after the last `*`, and in the text.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
@@ -68,7 +68,7 @@ pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
     }
 }
 
-/// Whether `pattern` has special characters.
+/// Whether `pattern` contains `*`, `?` or `[`, and so is more than a plain name.
 #[must_use]
 pub fn is_pattern(pattern: &[u8]) -> bool {
     pattern

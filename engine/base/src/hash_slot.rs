@@ -23,7 +23,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
 #[inline(never)]
 fn slot_of_part(key: &[u8]) -> u16 {
     let part = hashed_part(key);
-    // A hash tag contains no `}`. Only a whole key can, and then needs the slower fallback.
+    // The fast CRC stops at a `}`. Only a key without a valid hash tag has one here; it takes the slow fallback.
     let crc = crc16_without(part, b'}');
     crc.unwrap_or_else(|| part.iter().copied().fold(0, crc_with)) % SLOTS
 }

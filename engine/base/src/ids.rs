@@ -1,6 +1,6 @@
 //! Ids of connections, listeners and databases.
 
-/// Identifies a connection by an index (`slot`), which is reused, and a `generation`, which tells its users apart.
+/// Identifies a connection. Later connections reuse its table index (`slot`), but with another `generation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId {
     /// The index of the connection in all tables with one entry for each connection.
@@ -29,7 +29,7 @@ impl ConnId {
         self.slot == LINK_SLOT
     }
 
-    /// The slot as an index.
+    /// The connection's `slot` as a `usize`, for indexing tables.
     #[must_use]
     pub const fn index(self) -> usize {
         self.slot as usize
@@ -55,7 +55,7 @@ impl ConnId {
     }
 }
 
-/// The kind of peers that connect to a listening socket. It decides how the server treats a new connection.
+/// The kind of connections that a listening socket accepts. It decides how the server treats a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ListenerPurpose {
     /// Clients, and servers that connect like clients: replicas and sentinels.
@@ -133,7 +133,7 @@ impl ListenerId {
 pub struct DbIndex(pub u32);
 
 impl DbIndex {
-    /// The number as an index.
+    /// The number of the database as a `usize`, for indexing.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize

@@ -13,7 +13,7 @@ use crate::number::parse_i64;
 use big_integer::BigInteger;
 use std::cmp::Ordering;
 
-/// Texts of this length or more are refused.
+/// The parser refuses texts of this many bytes or more.
 const TEXT_BYTES_END: usize = 5120;
 /// The exponent of the smallest positive number.
 const EXPONENT_MIN: i32 = -16_445;
@@ -23,7 +23,7 @@ const EXPONENT_MAX: i32 = 16_383 - 63;
 const FRACTION_DIGITS: usize = 17;
 /// Numbers above 10 to this power overflow, and numbers below 10 to minus this power are zero.
 const MAGNITUDE_END: i64 = 5_000;
-/// Larger exponents in a text are reduced to this.
+/// The parser caps the absolute value of an exponent at this, so that it cannot overflow.
 const EXPONENT_CLAMP: i64 = 1_000_000;
 
 /// An 80-bit floating-point number. It can be infinite, but not NaN.
@@ -39,7 +39,7 @@ pub struct LongDouble {
 struct Exact {
     bits: u128,
     exponent: i32,
-    /// Whether the exact value is larger, by less than one unit of `bits`.
+    /// Set if nonzero low bits were dropped: the true value then lies between `bits` and `bits + 1`.
     has_rest: bool,
 }
 
@@ -164,7 +164,7 @@ impl LongDouble {
         }
     }
 
-    /// Whether the number is smaller or larger than `other`. Both zeros are equal.
+    /// Compares the number with `other`. Positive and negative zero are equal.
     #[must_use]
     pub fn compare(self, other: Self) -> Ordering {
         // Compare absolute values by exponent first. That is valid because the top bit of the mantissa is set,
@@ -200,7 +200,7 @@ impl LongDouble {
         if self.is_negative { -size } else { size }
     }
 
-    /// The absolute value of the number rounded up to an integer; the largest value if it does not fit.
+    /// Rounds the number towards positive infinity, and returns the absolute value; `u128::MAX` if it does not fit.
     fn whole(self) -> u128 {
         let bits = u128::from(self.mantissa);
         if let Ok(places) = u32::try_from(self.exponent) {

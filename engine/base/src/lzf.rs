@@ -9,7 +9,7 @@ const LITERALS_MAX: usize = 32;
 const DISTANCE_MAX: usize = 1 << 13;
 const MATCH_MAX: usize = 264;
 const TABLE_BITS: u32 = 12;
-/// Shorter inputs cannot be compressed.
+/// The shortest input that can be compressed, in bytes.
 const INPUT_MIN: usize = 4;
 
 /// Compresses `input`. Returns `None` if the result would have `room` bytes or more.

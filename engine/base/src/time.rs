@@ -53,9 +53,9 @@ impl Micros {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMs(pub u64);
 
-/// The time at the last wait of the event loop.
+/// The current time, as the event loop read it when it last woke up.
 ///
-/// All commands between two waits see the same time, and compare deadlines only with it.
+/// All commands until the next wakeup see this same time, and use it to decide which keys have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// The monotonic clock: time since some fixed point.

@@ -19,7 +19,7 @@ const REJOIN_PAUSE: [Micros; 2] = [Micros::from_millis(500), Micros::from_secs(5
 /// The largest tolerated clock difference between two nodes. Gossip times further in the future are ignored.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
-/// Decides whether this node serves clients.
+/// The state for deciding between `cluster_state:ok` and `cluster_state:fail` on this node.
 #[derive(Debug)]
 pub(crate) struct Availability {
     /// A primary does not serve clients before this time.
@@ -33,7 +33,8 @@ impl Availability {
         }
     }
 
-    /// Finds out whether all slots are served, and whether this node reaches a majority.
+    /// Updates the cluster state (`ok` or `fail`). It checks slot coverage, that this node reaches a majority of the
+    /// primaries with slots, and that its pause after a start or a partition is over.
     pub(crate) fn judge(&mut self, world: &mut World) {
         let now = world.time();
         let needs_all = world.settings.requires_full_coverage;
@@ -161,7 +162,8 @@ pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
     }
 }
 
-/// Notes whether `sender` can reach the node `key`. Only reports from primaries with slots count as failure reports.
+/// Handles a gossip entry in which `sender` says whether it can reach the node `key`. Only primaries with slots
+/// count as reporters of a failure.
 pub(crate) fn on_report(
     world: &mut World,
     sender: NodeKey,
@@ -187,7 +189,8 @@ pub(crate) fn on_report(
         return;
     }
     node.reports.remove(&sender);
-    // If the sender has got a more recent PONG from the node, adopt its time. That postpones this node's next PING.
+    // If the gossip entry has a more recent PONG time for the node than this node has, adopt it. That postpones this
+    // node's next PING.
     let answered_ms = u64::from(entry.pong_received_secs) * 1_000;
     let is_plausible = answered_ms <= unix_ms + CLOCK_TOLERANCE_MS;
     if is_plausible && node.ping_sent_at.is_none() && node.reports.is_empty() && !node.is_down() {

@@ -9,9 +9,9 @@ use crate::view::{ClusterView, NodeView};
 use crate::world::World;
 use dovetail_base::Micros;
 
-/// The view as it would be if the turn ended now.
+/// Builds the view (the cluster state with which the server answers commands) from the current state of the bus.
 pub(crate) fn make_view(world: &World, ownership: &Ownership) -> ClusterView {
-    // This node has the smallest key, so it comes first.
+    // The view needs this node first. The table yields it first, because it has the smallest `NodeKey`.
     let members = world.table.iter().filter(|(_, node)| node.is_member());
     let mut view = ClusterView::new(members.map(|(_, node)| (view_of(world, node), &node.slots)));
     view.is_ok = world.is_ok;

@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 
 /// The longest base delay before a replica starts an election. Redis always uses this value.
 const DELAY_MAX: Micros = Micros::from_millis(500);
-/// The shortest time between two elections if Redis nodes vote.
+/// The shortest time before a replica retries an election, if some of the voting primaries run Redis.
 const ELECTION_MIN: Micros = Micros::from_secs(4);
-/// The shortest time between two elections if no Redis node votes.
+/// The shortest time before a replica retries an election, if none of the voting primaries runs Redis.
 const ELECTION_MIN_QUICK: Micros = Micros::from_millis(500);
 /// How long a primary waits for an answer from the replica that it has asked to take over. Redis and Valkey replicas
 /// never answer.
@@ -77,7 +77,7 @@ impl Failover {
         self.set_manual(world, None);
     }
 
-    /// Ends the election, because its request for votes was dropped.
+    /// Ends the election, because `nodes.conf` could not be saved and so the request for votes was never sent.
     pub(crate) fn cancel_election(&mut self) {
         self.election = None;
     }
@@ -285,7 +285,8 @@ impl Failover {
         true
     }
 
-    /// Whether this primary has asked a replica to take over, or holds back writes for one.
+    /// Whether this primary is waiting for a replica to take over: it has just asked one to, or has paused writes
+    /// for one.
     pub(crate) fn awaits_takeover(&self, world: &World) -> bool {
         self.offered_until.is_some_and(|until| world.time() < until) || world.must_pause_writes
     }
@@ -356,7 +357,8 @@ fn may_stand(world: &World, is_manual: bool) -> bool {
     let age_max = world.settings.node_timeouts(factor + 1);
     let is_fresh = match world.replication.last_contact {
         Some(at) => factor == 0 || world.time().minus(at) <= age_max,
-        // This replica has not reached its primary since it started. Without keys, a failover would only lose the data.
+        // This replica has not reached its primary since it started. It may take over only if any age of data is
+        // allowed and it has keys.
         None => factor == 0 && world.replication.has_keys,
     };
     primary.has_failed() && !world.settings.never_fails_over && is_fresh

@@ -53,7 +53,7 @@ impl HeldMessages {
         self.bytes.values().sum()
     }
 
-    /// Whether a message has been added since the last turn ended.
+    /// Whether a message was queued in the current turn, so that it has no `nodes.conf` version to wait for yet.
     pub(crate) fn has_new_messages(&self) -> bool {
         let last = self.messages.back();
         last.is_some_and(|message| message.version.is_none())

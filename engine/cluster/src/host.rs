@@ -34,7 +34,7 @@ pub enum BusEvent {
 }
 
 impl BusEvent {
-    /// The event under which the server's log shows lines of this kind.
+    /// The `LogEvent` that tags lines of this topic in the server's log.
     #[must_use]
     pub const fn log_event(self) -> LogEvent {
         match self {
@@ -54,7 +54,7 @@ impl BusEvent {
     }
 }
 
-/// The process that runs a node.
+/// The services that the cluster bus needs from the process: logging, and saving `nodes.conf`.
 pub trait ClusterHost: fmt::Debug {
     /// Writes one line to the server's log.
     fn log(&mut self, event: BusEvent, line: &str);

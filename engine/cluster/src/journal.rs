@@ -20,11 +20,12 @@ pub struct VersionId {
     checksum: u64,
 }
 
-/// A version of `nodes.conf`, as the journal has it.
+/// One record of the journal: a version of `nodes.conf`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     id: VersionId,
-    /// The checksums of the versions that `nodes.conf` may contain while this is the journal's latest record.
+    /// Checksums of older contents of `nodes.conf`. After a restart, this record is used only if the file matches
+    /// one of them.
     former: [u64; 3],
     /// The new contents of `nodes.conf`. Empty if that file is up to date already.
     text: String,
@@ -103,7 +104,8 @@ pub struct Journal {
     replacing: Option<Arc<Version>>,
     /// The latest version that only the journal has.
     waiting: Option<Arc<Version>>,
-    /// Whether the last record has a text, so that a closing record must still follow.
+    /// Whether the last record may hold a text. An empty (closing) record must then follow, once `nodes.conf` is up
+    /// to date.
     is_open: bool,
 }
 

@@ -13,11 +13,11 @@ use dovetail_seam::poller::{Close, SocketInfo};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The limit for accepted connections whose node has not identified itself; one more is allowed for each known node.
+/// The maximum number of inbound connections whose node has not identified itself, plus one for each known node.
 /// Real nodes identify themselves at once, so the limit is rarely reached.
 const STRANGERS_MAX: usize = 100;
 
-/// The first ticket for connections of the bus. The engine uses the lower tickets for its own connections.
+/// The lowest ticket (the id of a connection attempt) that the bus uses. Lower tickets belong to the engine.
 pub(crate) const FIRST_TICKET: ConnectTicket = ConnectTicket(1 << 63);
 
 /// Identifies a connection of the bus.
@@ -274,7 +274,8 @@ impl Links {
         silent.map(|(conn, _)| *conn).collect()
     }
 
-    /// Records the result of starting a connection attempt: the event loop has begun to connect, or has failed to.
+    /// Records the event loop's answer to the connection attempt `ticket`: the id of the new connection, or an
+    /// error.
     pub(crate) fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,

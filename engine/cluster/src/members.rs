@@ -148,8 +148,8 @@ impl Members {
         move_node(world, sender, address);
     }
 
-    /// Uses the address in a gossip entry: begins a handshake with an unknown node (no `key`), or updates the
-    /// address of an unreachable one.
+    /// Handles the address in a gossip entry. For an unknown node (`key` is `None`), begins a handshake. For a known
+    /// node that is unreachable, updates its address.
     pub(crate) fn on_told_address(
         &mut self,
         world: &mut World,

@@ -16,8 +16,7 @@ pub(crate) struct NodeKey(pub(crate) u32);
 /// This node.
 pub(crate) const ME: NodeKey = NodeKey(0);
 
-/// The names and addresses that a node announces for clients, and further facts from the extensions of its
-/// heartbeats.
+/// The optional facts that a node announces in its heartbeats: names, addresses for clients, and availability zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
     /// The host name.
@@ -73,7 +72,7 @@ pub(crate) struct Node {
     /// During a handshake: the ID that the node must answer with. A different node, even of another cluster, may be
     /// at its address.
     pub(crate) expected: Option<NodeId>,
-    /// The node has said that it understands extensions.
+    /// Whether the node has announced that it understands heartbeat extensions.
     pub(crate) takes_extensions: bool,
     /// When the last answered PING was sent.
     pub(crate) answered_ping: Option<Micros>,
@@ -141,7 +140,7 @@ impl Node {
         self.has(NodeFlags::FAILED)
     }
 
-    /// Whether this process cannot reach the node, or the cluster agrees that the node has failed.
+    /// Whether the node is suspected (PFAIL) or has failed (FAIL).
     pub(crate) fn is_down(&self) -> bool {
         self.has(NodeFlags::FAILED.union(NodeFlags::SUSPECTED))
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-/// Where a node can be reached.
+/// The IP address and the ports of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeAddress {
     /// The IP address, if known.
@@ -34,7 +34,7 @@ pub struct OpenSlot {
     pub is_importing: bool,
 }
 
-/// One line of the file.
+/// One node's line in `nodes.conf` or in CLUSTER NODES.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRecord {
     /// The name of the node.
@@ -63,7 +63,7 @@ pub struct NodeRecord {
     pub open_slots: Vec<OpenSlot>,
 }
 
-/// The contents of the file.
+/// The contents of `nodes.conf`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     /// The newest epoch that the node knew.
@@ -77,7 +77,7 @@ pub struct ClusterRecord {
     pub nodes: Vec<NodeRecord>,
 }
 
-/// Why a file cannot be used.
+/// The error for a `nodes.conf` that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedFile {
     /// The number of the line, from 1.
@@ -112,8 +112,8 @@ const FLAG_NAMES: [(NodeFlags, &str); 8] = [
 ];
 
 impl NodeRecord {
-    /// Appends the line of this node to `out`. The file has further facts after the address, which CLUSTER NODES
-    /// does not show.
+    /// Appends this node's line to `out`. With `is_for_file`, adds `tls-port` and `shard-id`, which `nodes.conf` has
+    /// but CLUSTER NODES does not show.
     pub fn write(&self, out: &mut String, is_for_file: bool) {
         let NodeAddress { ip, port, .. } = self.address;
         let ip = ip.map_or_else(String::new, |ip| ip.to_string());
@@ -194,7 +194,8 @@ impl NodeRecord {
         Ok(record)
     }
 
-    /// Reads `5`, `0-100`, `[5->-node]` or `[5-<-node]`.
+    /// Parses a slot (`5`), a range (`0-100`), or a migrating (`[5->-node]`) or importing (`[5-<-node]`) slot into
+    /// this record.
     fn read_slots(&mut self, word: &str) -> Result<(), String> {
         let wrong = || format!("'{word}' names no slots");
         let slot = |text: &str| {
@@ -230,7 +231,7 @@ fn read_number(text: &str) -> Result<u64, String> {
         .map_err(|_| format!("'{text}' should be a number"))
 }
 
-/// Reads `0-100,300-300`.
+/// Parses a list of slot ranges, such as `0-100,300-300`.
 fn read_ranges(text: &str) -> Result<SlotSet, String> {
     let mut slots = SlotSet::default();
     for range in text.split(',') {
@@ -253,13 +254,13 @@ fn read_flags(text: &str) -> Result<NodeFlags, String> {
     Ok(flags)
 }
 
-/// Reads `ip:port@bus_port,hostname,name=value,...`.
+/// Parses a node's address field: `ip:port@bus_port,hostname,name=value,...`.
 fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), String> {
     let wrong = || format!("'{text}' is not an address like 10.0.0.1:6379@16379");
     let mut parts = text.split(',');
     let endpoint = parts.next().unwrap_or_default();
     let (host, ports) = endpoint.rsplit_once(':').ok_or_else(wrong)?;
-    // Redis 3 wrote no port of the bus.
+    // Files from Redis 3 have no `@bus_port`.
     let (port, bus_port) = ports.split_once('@').unwrap_or((ports, ""));
     let port: u16 = port.parse().map_err(|_| wrong())?;
     let bus_port = match bus_port {
@@ -286,7 +287,7 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
 }
 
 impl ClusterRecord {
-    /// The text of the file.
+    /// Formats this record as the text of `nodes.conf`.
     #[must_use]
     pub fn write(&self) -> String {
         let mut text = String::with_capacity(256 * (self.nodes.len() + 1));
@@ -377,7 +378,7 @@ impl ClusterRecord {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
-                // Newer versions may have further variables.
+                // Skip unknown variables: a newer server may have written them.
                 [_, _] => {}
                 _ => return Err(format!("'{}' has no value", pair[0])),
             }

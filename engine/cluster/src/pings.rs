@@ -10,13 +10,14 @@ use crate::world::World;
 use dovetail_base::Micros;
 use std::net::SocketAddr;
 
-/// The time between two ticks.
+/// The period of the timer that maintains connections and sends PINGs.
 const TICK: Micros = Micros::from_millis(100);
-/// How many ticks are between two PINGs to a random node.
+/// A random node gets an extra PING once in this many timer ticks.
 const TICKS_PER_RANDOM_PING: u64 = 10;
 /// How many random nodes are candidates for the random PING. The one with the oldest PONG gets it.
 const RANDOM_CANDIDATES: usize = 5;
-/// In a large cluster the connections are checked over several ticks: one more tick for every this many nodes.
+/// A large cluster spreads the check of its connections over several timer ticks: one extra tick per this many
+/// nodes.
 const NODES_PER_PART: usize = 200;
 /// How long after its last answer a node gets the next PING, in a small cluster.
 const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
@@ -70,8 +71,8 @@ impl Pings {
     }
 }
 
-/// The number of ticks that it takes to check all connections: one in a small cluster, and never more than a
-/// thirtieth of the node timeout.
+/// Over how many timer ticks the check of all connections is spread: one in a small cluster, and at most a thirtieth
+/// of the node timeout.
 fn tick_parts(world: &World) -> u64 {
     let parts = 1 + world.table.len() / NODES_PER_PART;
     let parts_max = world.settings.node_timeout.0 / 30 / TICK.0;
@@ -190,13 +191,14 @@ fn close_silent_links(world: &mut World) {
 }
 
 impl Node {
-    /// Whether there may be something to do for the connection to this node.
+    /// Whether the timer must check this node: it has no connection, is in a handshake, owes a PONG, or is due for a
+    /// PING.
     fn needs_care(&self, now: Micros, pause: Micros) -> bool {
         let is_quiet = self.link.is_some() && self.ping_sent_at.is_none() && self.is_member();
         !is_quiet || self.needs_ping(now, pause)
     }
 
-    /// Whether the last answer of the node is so old that the node should get a PING.
+    /// Whether a PING is due: none is unanswered, and the node's last PONG is older than `pause`.
     fn needs_ping(&self, now: Micros, pause: Micros) -> bool {
         let answered_at = self.pong_received_at.unwrap_or(self.link_since);
         self.ping_sent_at.is_none() && now.minus(answered_at) > pause

@@ -59,7 +59,7 @@ pub(crate) struct Saves {
 }
 
 impl Saves {
-    /// The initial state, for a `nodes.conf` whose last vote was in `saved_vote_epoch`.
+    /// Creates the initial state. `saved_vote_epoch` is the `lastVoteEpoch` in `nodes.conf`.
     pub(crate) fn after_vote(saved_vote_epoch: u64) -> Self {
         Self {
             lasting: String::new(),
@@ -87,7 +87,7 @@ impl Saves {
         }
     }
 
-    /// Whether no message or view needs to wait for `nodes.conf`.
+    /// Whether nothing has to wait for a save: `nodes.conf` is up to date, or saving has failed.
     pub(crate) const fn has_everything(&self, world: &World) -> bool {
         self.error.is_some() || (!world.is_unsaved && self.running.is_none())
     }
@@ -149,7 +149,7 @@ impl Saves {
         self.save(world, failover, ownership)
     }
 
-    /// Writes the last version before the process ends, and sends the messages that have waited for it.
+    /// Saves `nodes.conf` a last time before the process exits, and sends the messages that waited for the save.
     pub(crate) fn save_last(
         &mut self,
         world: &mut World,
@@ -212,7 +212,8 @@ impl Saves {
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(world, ownership)));
         }
-        // Try to show the view before starting a save: otherwise the view would have to wait for that save.
+        // Give the server the new view of the cluster now if possible: once the next save starts, the view must wait
+        // for it.
         self.show_newest_view(world, has_news);
         let may_try =
             self.error.is_none() || world.time() >= self.retry_at || world.held.has_votes();
@@ -288,13 +289,13 @@ impl Saves {
         world.send_saved(file);
     }
 
-    /// The view that the server may see.
+    /// The view of the cluster with which the server currently answers commands.
     #[inline]
     pub(crate) fn shown_view(&self) -> &Rc<ClusterView> {
         &self.view
     }
 
-    /// The newest view that a turn has made, whether the server may see it or not.
+    /// The newest view of the cluster, even if it is still held back from the server until `nodes.conf` is saved.
     pub(crate) fn latest_view(&self) -> &Rc<ClusterView> {
         let running = self.running.as_ref().and_then(|save| save.view.as_ref());
         self.pending_view.as_ref().or(running).unwrap_or(&self.view)

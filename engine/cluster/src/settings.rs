@@ -118,7 +118,7 @@ impl NodeAddress {
             true => (tls, plain),
             false => (plain, tls),
         };
-        // The default is never used: with an invalid bus port, the server does not start, and CONFIG SET fails.
+        // `bus_port` cannot fail here: with an invalid bus port, the server does not start, and CONFIG SET fails.
         let bus_port = config.bus_port().unwrap_or_default();
         Self {
             ip: None,

@@ -167,7 +167,7 @@ impl NodeTable {
         one == other || (shard(one).is_some() && shard(one) == shard(other))
     }
 
-    /// The primary whose slots a node serves: the node itself, or its primary.
+    /// The primary of the shard of the node `key`: the node itself, or the primary that it replicates.
     pub(crate) fn shard_primary(&self, key: NodeKey) -> Option<NodeKey> {
         match self.get(key)?.primary {
             None => Some(key),

@@ -49,7 +49,7 @@ impl Traffic {
         }
     }
 
-    /// Each type with its messages.
+    /// Iterates over the message types, each with its name and its counters.
     pub(crate) fn by_type(&self) -> impl Iterator<Item = (&'static str, Count)> + '_ {
         NAMES.into_iter().zip(self.0)
     }
@@ -60,7 +60,7 @@ impl Traffic {
         wanted.fold(Count::default(), |sum, (_, count)| sum.plus(count))
     }
 
-    /// All messages.
+    /// The count of messages and bytes over all message types.
     pub(crate) fn total(&self) -> Count {
         self.of(&NAMES)
     }

@@ -48,7 +48,7 @@ impl NodeView {
 /// A consistent view of the cluster. The first node is the one that has made it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
-    /// Whether clients can be served.
+    /// Whether `cluster_state` is `ok`, so that this node serves clients.
     pub is_ok: bool,
     /// All members.
     pub nodes: Vec<NodeView>,
@@ -64,8 +64,8 @@ pub struct ClusterView {
     pub importing: BTreeMap<u16, NodeId>,
     /// Whether the server must pause all writes, so that a replica can catch up in a manual failover.
     pub must_pause_writes: bool,
-    /// The slots that this node serves without further checks: it owns them, they do not move, and the cluster
-    /// works.
+    /// The slots whose commands need no redirect check: this node owns them, they are not migrating, and the cluster
+    /// state is `ok`.
     served: SlotSet,
 }
 
@@ -100,7 +100,7 @@ impl ClusterView {
         }
     }
 
-    /// Computes the slots that this node serves without further checks. Call it when the rest of the view is set.
+    /// Computes `served`, the slots whose commands need no redirect check. Call it when the rest of the view is set.
     pub(crate) fn note_served_slots(&mut self) {
         if self.is_ok {
             self.served.clone_from(&self.mine);
@@ -110,7 +110,8 @@ impl ClusterView {
         }
     }
 
-    /// Whether this node serves all keys of a slot without further checks.
+    /// Whether commands on `slot` need no redirect check: this node owns it, it is not migrating, and the cluster
+    /// state is `ok`.
     #[must_use]
     #[inline]
     pub fn serves(&self, slot: u16) -> bool {
@@ -129,7 +130,7 @@ impl ClusterView {
         })
     }
 
-    /// The node that has made this view.
+    /// This node's own entry in the view.
     #[must_use]
     pub fn me(&self) -> &NodeView {
         &self.nodes[0]
@@ -149,8 +150,8 @@ impl ClusterView {
         self.owners.get(usize::from(slot)) == Some(&0)
     }
 
-    /// Whether this view gives this node no rights beyond those in `other`: it has gained neither slots nor the
-    /// primary role.
+    /// Whether this node serves nothing in this view that it did not serve in `other`: it has gained neither slots
+    /// nor the primary role, and has begun no slot move.
     pub(crate) fn allows_no_more_than(&self, other: &Self) -> bool {
         if self.nodes.is_empty() || other.nodes.is_empty() {
             return false;

@@ -8,14 +8,15 @@ use dovetail_context::command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Compression;
 
-/// `word` as a timeout in milliseconds.
+/// Parses `word` as a timeout in milliseconds.
 pub(crate) fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
     let text = "ERR timeout is not an integer or out of range";
     let millis = parse_i64(word).ok_or(CmdError::fixed(text))?;
     u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
 }
 
-/// The deadline for a timeout in milliseconds; `None` for 0: no timeout.
+/// Parses `word` as a timeout in milliseconds, and returns when it ends. Returns `None` for 0, which means no
+/// timeout.
 pub(crate) fn timeout_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
     let millis = timeout_millis(word)?;
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
@@ -29,7 +30,7 @@ pub(crate) fn is_plain(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
 
-/// `word` as the name of a client.
+/// Checks that `word` is a valid client name, and copies it.
 pub(crate) fn client_name(word: &[u8]) -> Result<Bytes, CmdError> {
     if !is_plain(word) {
         let text = "ERR Client names cannot contain spaces, newlines or special characters.";

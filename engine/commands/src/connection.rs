@@ -121,7 +121,7 @@ fn echo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Nothing changes if one of the options is invalid.
+/// Runs HELLO. If one option is invalid, none of them takes effect.
 fn hello(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let protocol = match args.try_get(1) {
         None => None,

@@ -201,7 +201,7 @@ const fn corrupted(_: Corrupted) -> CmdError {
     CORRUPTED
 }
 
-/// The HyperLogLog in `bytes`.
+/// Interprets the string `bytes` as a HyperLogLog; an error if it is not one.
 fn read(bytes: &[u8]) -> Result<HyperLogLog<'_>, CmdError> {
     HyperLogLog::new(bytes).ok_or(NOT_HYPERLOGLOG)
 }
@@ -210,8 +210,8 @@ fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {
     usize::try_from(ctx.config.encodings.hll_sparse_max_bytes).unwrap_or(usize::MAX)
 }
 
-/// Turns `bytes` into the value for a keyspace record. If they are too long to be stored inline, it takes them from
-/// the vector.
+/// Turns `bytes` into a string value for the keyspace. A short string is borrowed; a long one is moved out of the
+/// vector.
 fn body_of(bytes: &mut Vec<u8>) -> NewBody<'_, Value> {
     if bytes.len() <= INLINE_BYTES_MAX {
         NewBody::Bytes(bytes)

@@ -126,14 +126,14 @@ fn discard_transaction(ctx: &mut Ctx<'_>) {
     ctx.clients.update_memory(ctx.conn);
 }
 
-/// A condition of EXEC.
+/// A condition on one key, given as arguments of EXEC. The transaction runs only if it holds.
 #[derive(Clone, Copy, Debug)]
 struct Condition<'a> {
     key: &'a [u8],
     wanted: Wanted<'a>,
 }
 
-/// The state of a key that a condition demands.
+/// The state that a condition of EXEC requires of its key: missing, present, or equal to or different from a string.
 #[derive(Clone, Copy, Debug)]
 enum Wanted<'a> {
     Nothing,

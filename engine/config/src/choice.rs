@@ -3,7 +3,7 @@
 use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 
-/// A type with one fixed word for each of its values.
+/// An enum for the value of a directive, in which each variant is written as a fixed word.
 pub trait Choice: Copy + PartialEq + 'static {
     /// The words, in the order in which Redis lists them in errors.
     const WORDS: &'static [&'static str];
@@ -61,7 +61,7 @@ macro_rules! choices {
 }
 
 impl MaxmemoryPolicy {
-    /// Whether the policy counts how often a key is used (LFU), instead of when it was last used.
+    /// Whether this is an LFU policy, which tracks how often a key is used instead of when it was last used.
     #[must_use]
     pub const fn counts_frequency(self) -> bool {
         matches!(self, Self::AllkeysLfu | Self::VolatileLfu)
@@ -69,7 +69,7 @@ impl MaxmemoryPolicy {
 }
 
 choices! {
-    /// The system interface with which the server waits for socket events.
+    /// The value of `poller`: the system interface with which the server waits for socket events.
     PollerChoice {
         /// The best poller that the system supports.
         Auto = "auto",
@@ -82,7 +82,7 @@ choices! {
         /// io_uring(7).
         IoUring = "io_uring",
     }
-    /// Which clients may use a restricted feature.
+    /// The value of `enable-debug-command` and similar directives: which clients may use the feature.
     Permission {
         /// No client.
         No = "no",
@@ -154,7 +154,7 @@ choices! {
         /// None.
         No = "no",
     }
-    /// When the server syncs the append-only file to disk.
+    /// The value of `appendfsync`: when the server syncs the append-only file to disk.
     AppendFsync {
         /// Once per second.
         EverySec = "everysec",
@@ -163,7 +163,7 @@ choices! {
         /// Never; the operating system writes the data when it chooses to.
         No = "no",
     }
-    /// Which serialized values the server checks in full before it uses them.
+    /// The value of `sanitize-dump-payload`: which serialized values the server validates in full.
     SanitizePayload {
         /// None.
         No = "no",
@@ -172,7 +172,7 @@ choices! {
         /// The server checks only the values that clients send.
         Clients = "clients",
     }
-    /// The format of snapshots, named after the oldest server that loads it.
+    /// The value of `rdb-format`: the format of snapshots, named after the servers that can load it.
     RdbFormat {
         /// The format that Redis 7.0, Valkey 7.2 and newer versions load.
         Redis7 = "redis7",
@@ -181,7 +181,7 @@ choices! {
         /// The format that Valkey 9.0 and newer versions load.
         Valkey9 = "valkey9",
     }
-    /// The process that writes snapshots in the background.
+    /// The value of `snapshot-by`: which process writes background snapshots.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.
         Fork = "fork",
@@ -190,14 +190,14 @@ choices! {
         /// A child process, unless memory or processor cores are scarce or the system refuses to fork.
         Auto = "auto",
     }
-    /// What the server does with a snapshot whose RDB version is newer than it knows.
+    /// The value of `rdb-version-check`: how the server treats a snapshot with a newer RDB version than it knows.
     RdbVersionCheck {
         /// The server refuses such snapshots.
         Strict = "strict",
         /// The server tries to load such snapshots.
         Relaxed = "relaxed",
     }
-    /// When a replica loads a snapshot from its primary directly, without writing a file first.
+    /// The value of `repl-diskless-load`: when a replica loads its primary's snapshot without writing a file first.
     DisklessLoad {
         /// Never.
         Disabled = "disabled",
@@ -209,7 +209,7 @@ choices! {
         /// server keeps it until the whole snapshot has arrived.
         FlushBeforeLoad = "flush-before-load",
     }
-    /// Which copies of the dataset must have a write before the client gets its reply.
+    /// The value of `replication-mode`: which servers must have a write before the client gets its reply.
     ReplicationMode {
         /// Only the primary: the reply does not wait for replicas.
         Async = "async",
@@ -218,7 +218,7 @@ choices! {
         /// The primary and all its replicas.
         All = "all",
     }
-    /// The reaction of a replica when a command from its primary fails.
+    /// The value of `propagation-error-behavior`: how a replica reacts when a command from its primary fails.
     PropagationError {
         /// The replica logs the error and continues.
         Ignore = "ignore",
@@ -228,8 +228,8 @@ choices! {
         /// The replica shuts down.
         PanicOnReplicas = "panic-on-replicas",
     }
-    /// Which keys the server evicts at the memory limit. `Volatile` policies consider only keys with a
-    /// deadline, `Allkeys` policies all keys.
+    /// The value of `maxmemory-policy`: which keys the server evicts at the memory limit. `Volatile` policies
+    /// consider only keys with a TTL, `Allkeys` policies all keys.
     MaxmemoryPolicy {
         /// The least recently used key of a sample.
         VolatileLru = "volatile-lru",
@@ -272,14 +272,14 @@ choices! {
         /// No key; the server refuses writes.
         NoEviction = "noeviction",
     }
-    /// How the server finds expired keys that no client accesses.
+    /// The value of `expiry-cycle`: how the server finds expired keys that no client accesses.
     ExpiryCycle {
         /// The server uses an index of the keys, sorted by expiry time.
         Ordered = "ordered",
         /// By checking random keys.
         Sampled = "sampled",
     }
-    /// How the server adjusts its out-of-memory score in the kernel.
+    /// The value of `oom-score-adj`: how the server sets its score for the kernel's out-of-memory killer.
     OomScoreAdj {
         /// The server does not change its score.
         No = "no",
@@ -290,14 +290,14 @@ choices! {
         /// The server sets the score to `oom-score-adj-values`.
         Absolute = "absolute",
     }
-    /// Which pub/sub channels a new ACL user may use (`acl-pubsub-default`).
+    /// The value of `acl-pubsub-default`: which pub/sub channels a new ACL user may use.
     PubsubDefault {
         /// All channels.
         AllChannels = "allchannels",
         /// No channels.
         ResetChannels = "resetchannels",
     }
-    /// Whether TLS clients must present a certificate.
+    /// The value of `tls-auth-clients`: whether TLS clients must present a certificate.
     TlsAuthClients {
         /// The server does not ask for a certificate.
         No = "no",
@@ -306,7 +306,7 @@ choices! {
         /// The server verifies a certificate if the client presents one.
         Optional = "optional",
     }
-    /// Which field of a TLS client's certificate is its user name.
+    /// The value of `tls-auth-clients-user`: the field of a client's certificate that names its ACL user.
     TlsClientUser {
         /// The common name.
         CommonName = "CN",
@@ -315,7 +315,7 @@ choices! {
         /// No field; the client authenticates as without TLS.
         Off = "off",
     }
-    /// Which address of a cluster node the server reports to clients.
+    /// The value of `cluster-preferred-endpoint-type`: which address of a node the server reports to clients.
     EndpointType {
         /// The IP address of the node.
         Ip = "ip",
@@ -324,7 +324,7 @@ choices! {
         /// No address; the client continues to use the address that it is connected to.
         UnknownEndpoint = "unknown-endpoint",
     }
-    /// How the server writes `nodes.conf`, and what it does if that fails.
+    /// The value of `cluster-config-save-behavior`: how the server writes `nodes.conf`, and reacts if that fails.
     ClusterConfigSave {
         /// The server syncs every change to disk and exits if that fails.
         Sync = "sync",
@@ -334,7 +334,7 @@ choices! {
 }
 
 impl Permission {
-    /// Whether a client that connects from `locality` may use the feature.
+    /// Whether this setting lets a local or remote client, as `locality` says, use the restricted feature.
     #[must_use]
     pub const fn allows(self, locality: Locality) -> bool {
         match self {
@@ -345,7 +345,7 @@ impl Permission {
     }
 }
 
-/// Where a client's connection comes from.
+/// Tells local clients from remote ones, for directives such as `enable-debug-command local`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locality {
     /// The loopback interface or a unix socket.

@@ -14,11 +14,11 @@ pub struct Directive {
     pub aliases: &'static [&'static str],
     /// The syntax of the value.
     pub kind: Kind,
-    /// When the directive can be set.
+    /// Says whether CONFIG SET may change the directive, or it can be set only at start.
     pub mutability: Mutability,
-    /// Where the directive is shown.
+    /// Says whether CONFIG GET and the generated documents show the directive.
     pub visibility: Visibility,
-    /// Whether this version of the server implements the directive.
+    /// Says whether the server implements the directive, ignores it, or refuses all values but the default.
     pub effect: Effect,
     /// The description of the directive, line by line.
     pub doc: &'static [&'static str],
@@ -32,7 +32,7 @@ pub struct Directive {
 /// Parses the words of a value and sets the field of the directive.
 type Write = fn(&mut Config, &Kind, &[&[u8]], Source) -> Result<(), ConfigError>;
 
-/// When a directive can be set.
+/// Says whether CONFIG SET may change a directive, or it can be set only at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutability {
     /// At start and by CONFIG SET.
@@ -43,7 +43,7 @@ pub enum Mutability {
     Protected,
 }
 
-/// Where a directive is shown.
+/// Says whether CONFIG GET and the generated documents show a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
     /// CONFIG GET and the generated documents show the directive.
@@ -54,10 +54,10 @@ pub enum Visibility {
     FileOnly,
 }
 
-/// Whether this version of the server implements a directive.
+/// The support for a directive in this version: it works, is ignored, or accepts only its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The directive works.
+    /// The server implements the directive.
     Live,
     /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Never use this
     /// for a directive that protects data or restricts access.
@@ -68,7 +68,7 @@ pub enum Effect {
     Missing(&'static str),
 }
 
-/// A group of directives for one subject.
+/// A group of related directives, which is one section of the generated documents.
 #[derive(Clone, Copy, Debug)]
 pub struct Group {
     /// The headline of the group in the generated documents.
@@ -135,8 +135,8 @@ impl Directive {
         }
     }
 
-    /// The lines, without the directive's name, that set the value in `config` and override any earlier lines of the
-    /// directive.
+    /// Returns configuration lines (without the directive's name) that set the value in `config`, whatever earlier
+    /// lines of the file have set.
     pub(super) fn replacing_lines(&self, config: &Config) -> Vec<Vec<u8>> {
         let lines = (self.replacing_lines)(config, &self.kind);
         debug_assert!(

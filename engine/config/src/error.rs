@@ -36,9 +36,9 @@ pub enum ConfigError {
     /// The value needs a feature that this version does not have. The text tells the operator what to do
     /// instead.
     Missing(&'static str),
-    /// The value has the wrong form, as this text says.
+    /// The value has the wrong syntax. The text is the error message.
     Syntax(&'static str),
-    /// Another reason, as a fixed text.
+    /// Any other invalid value. The text is the error message.
     Words(&'static str),
     /// An error of the system, or of applying the new value.
     Other(String),
@@ -82,7 +82,7 @@ impl ConfigError {
     /// Too few or too many values.
     pub(crate) const WRONG_ARITY: Self = Self::Syntax("wrong number of arguments");
 
-    /// Whether the value has the wrong form or is out of range. The directive's description then helps the operator.
+    /// Whether the value is malformed or out of range. The error of CONFIG SET then points to CONFIG INFO.
     const fn is_about_syntax(&self) -> bool {
         matches!(
             self,

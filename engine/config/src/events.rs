@@ -13,7 +13,7 @@ const UNKNOWN_CLASS: ConfigError =
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct EventClasses(u32);
 
-/// The lowest bit of `S`, `T`, `I` and `V`: notifications about hash fields, which only Redis 8.8 and newer send.
+/// The first bit for the letters `S`, `T`, `I` and `V`: events of hash fields, which only Redis 8.8 and newer send.
 const FIRST_SUBKEY: u32 = 1 << 18;
 
 /// The event letters in the order in which CONFIG GET prints them; those that `A` includes come first.

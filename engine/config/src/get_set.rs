@@ -15,7 +15,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Whether no value changed.
+    /// Whether the CONFIG SET has left all values as they were.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.rows.is_empty()

@@ -94,7 +94,7 @@ pub struct Config {
     pub tls: Tls,
     /// Redis Cluster, in which several servers share the keys.
     pub cluster: Cluster,
-    /// Lines of configuration files that perform an action instead of setting a value.
+    /// Directives such as `include`, which perform an action at start instead of setting a value.
     pub startup: Startup,
     /// Directives for tests and debugging.
     pub test_aids: TestAids,
@@ -118,7 +118,7 @@ impl Config {
         config
     }
 
-    /// The default configuration, which gives the value of every directive that no line sets.
+    /// Returns the default configuration: that of the container image if the server runs in it, else the usual one.
     fn defaults(&self) -> Self {
         self.container
             .map_or_else(Self::default, Self::in_container)

@@ -74,7 +74,7 @@ impl Setting for SavePoints {
             .collect()
     }
 
-    /// `save` lines add up, so the first line returned here clears the earlier save points.
+    /// Returns `""` and then the save points. `save` lines add up, so `save ""` must clear earlier ones first.
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
         let points = self.lines(kind, self).into_iter().map(|line| line.value);
         let points = points.filter(|line| line != EMPTY);
@@ -104,7 +104,7 @@ pub struct OutputLimit {
     pub soft_secs: u64,
 }
 
-/// The classes of clients with output limits of their own. The numbers are indexes of [`OutputLimits`].
+/// The client classes of `client-output-buffer-limit`. The numbers are indexes of [`OutputLimits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientClass {
     /// Ordinary clients, including those that use MONITOR.
@@ -232,7 +232,7 @@ fn output_limit(four: &[&[u8]]) -> Option<OutputLimit> {
     })
 }
 
-/// Percentiles, each from 0 to 100.
+/// The value of `latency-tracking-info-percentiles`: numbers from 0 to 100.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Percentiles(pub Vec<f64>);
 
@@ -279,7 +279,7 @@ impl Setting for Percentiles {
     }
 }
 
-/// The version of Redis that the server claims to be: three numbers.
+/// The value of `redis-version`: the major, minor and patch version of Redis that the server claims to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimedVersion(pub [u16; 3]);
 
@@ -314,7 +314,7 @@ impl Setting for ClaimedVersion {
     }
 }
 
-/// Out-of-memory scores of a primary, a replica, and a background child process, in this order.
+/// The value of `oom-score-adj-values`: the scores of a primary, a replica, and a child process, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OomScores(pub [i32; 3]);
 
@@ -354,12 +354,12 @@ pub struct Addresses(pub Vec<Text>);
 pub const MAX_BIND_ADDRESSES: usize = 16;
 
 impl Addresses {
-    /// The loopback addresses.
+    /// The loopback addresses of IPv4 and IPv6: `bind 127.0.0.1 -::1`.
     pub(super) fn this_machine() -> Self {
         Self(vec![Text::from("127.0.0.1"), Text::from("-::1")])
     }
 
-    /// All addresses.
+    /// All IPv4 and IPv6 addresses: `bind * -::*`.
     pub(super) fn everywhere() -> Self {
         Self(vec![Text::from("*"), Text::from("-::*")])
     }
@@ -446,7 +446,7 @@ impl Setting for ReplicaOf {
     }
 }
 
-/// How the server shuts down on a signal; without any option, as SHUTDOWN without arguments.
+/// The value of `shutdown-on-sigint` or `shutdown-on-sigterm`. With no option set, it acts as a plain SHUTDOWN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShutdownOptions {
     /// Save a snapshot even without save points.

@@ -217,7 +217,7 @@ struct Loader<'a> {
     source: &'a mut dyn ConfigSource,
     /// Directives that an earlier line has set.
     already_set: Vec<&'static str>,
-    /// Directives that an included file has set.
+    /// The directives that an included file has set. CONFIG REWRITE needs to know them.
     included: BTreeMap<&'static str, &'static Directive>,
     /// Directives whose current value needs a missing feature, each with the error for its line.
     missing: BTreeMap<&'static str, LoadError>,

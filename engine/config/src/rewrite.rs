@@ -21,7 +21,7 @@ enum LineOwner {
     User,
 }
 
-/// Whether the value of a directive that an included file sets has changed since the server started.
+/// Tells CONFIG REWRITE whether a directive that an included file sets still has its value from the start.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IncludedChange {
     None,
@@ -31,7 +31,7 @@ enum IncludedChange {
 /// The new lines for one directive, or for all users. They replace the old lines; extra ones are appended.
 struct NewLines {
     owner: LineOwner,
-    /// Whether the old file has a line for this directive, or for the users.
+    /// True once a line for this directive (or a `user` line) was found in the old file.
     is_present: bool,
     lines: Vec<(Vec<u8>, Need)>,
 }
@@ -110,7 +110,7 @@ impl Config {
         }
     }
 
-    /// Whether the value of a directive has changed since the start; `None` if no included file sets it.
+    /// Compares a directive's current value with its value at start; `None` if no included file sets the directive.
     fn change_of_included(&self, name: &str) -> Option<IncludedChange> {
         let loaded = self.startup.include.loaded.get(name)?;
         let (_, row) = find(name.as_bytes())?;

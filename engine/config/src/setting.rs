@@ -54,9 +54,9 @@ pub enum Kind {
     Text,
     /// Any bytes; when empty, CONFIG REWRITE writes `""`.
     PlainText,
-    /// A string that `check` accepts.
+    /// A string whose syntax the function `check` validates.
     Checked {
-        /// The syntax in words, for the documents.
+        /// A description of the syntax, for the generated documents.
         shape: &'static str,
         /// Returns why the string is refused.
         check: fn(&[u8]) -> Result<(), ConfigError>,
@@ -67,13 +67,13 @@ pub enum Kind {
     Letters,
     /// Several words.
     List {
-        /// The syntax in words, for the documents.
+        /// A description of the syntax, for the generated documents.
         shape: &'static str,
     },
 }
 
 impl Kind {
-    /// Whether a value may have several words.
+    /// Whether a directive of this kind takes several arguments, as `save` and `bind` do.
     #[must_use]
     pub const fn takes_many(&self) -> bool {
         matches!(self, Self::Choices(_) | Self::List { .. })
@@ -112,7 +112,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Where a new value comes from.
+/// The origin of a directive's new value: CONFIG SET, or a line of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// CONFIG SET by a client.
@@ -128,7 +128,7 @@ pub enum Source {
 pub struct Line {
     /// The line without the name of the directive.
     pub value: Vec<u8>,
-    /// When CONFIG REWRITE writes the line.
+    /// The condition under which CONFIG REWRITE writes this line.
     pub needed: Need,
 }
 
@@ -144,7 +144,7 @@ impl Line {
     }
 }
 
-/// When CONFIG REWRITE writes a line.
+/// The condition under which CONFIG REWRITE writes a line to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Always, because the value differs from the default.
@@ -186,7 +186,7 @@ pub trait Setting: Clone + PartialEq {
     }
 }
 
-/// A line that sets an empty value.
+/// The text `""`, which stands for an empty value in a configuration line.
 pub(super) const EMPTY: &[u8] = b"\"\"";
 
 /// The word of a value that must be exactly one word.

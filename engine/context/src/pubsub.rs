@@ -25,7 +25,7 @@ pub enum Topic {
 /// The subscribers of one channel or pattern.
 #[derive(Debug)]
 struct Subscribers {
-    /// A sequence number that sorts the names by their first subscription.
+    /// A sequence number, given when the name got its first subscriber. Patterns are matched in this order.
     place: u64,
     conns: Vec<ConnId>,
 }
@@ -121,7 +121,7 @@ impl Pubsub {
         }
     }
 
-    /// The subscribers of a name.
+    /// The subscribers of the channel or pattern `name`.
     #[must_use]
     pub fn subscribers(&self, topic: Topic, name: &[u8]) -> &[ConnId] {
         self.table(topic)
@@ -151,7 +151,7 @@ impl Pubsub {
         direct + matched
     }
 
-    /// All names with subscribers, sorted.
+    /// All channels or patterns of this kind that have subscribers, sorted.
     #[must_use]
     pub fn names(&self, topic: Topic) -> Vec<&Bytes> {
         let mut names: Vec<&Bytes> = self.table(topic).keys().collect();

@@ -15,7 +15,7 @@ use dovetail_resp::ReplyBuf;
 pub(crate) fn check_world(world: &World) {
     world.clients.check();
     if world.scripts.busy.is_none() {
-        // Skipped while a script is suspended: its transaction still counts as memory of its client.
+        // Skip this while a script is suspended: the MULTI queue around it still counts as memory of its client.
         let spare = world.outputs.spare.iter().map(ReplyBuf::capacity);
         world.clients.check_memory(spare.sum());
     }
@@ -224,7 +224,8 @@ fn check_buffers(world: &World) {
     );
 }
 
-/// Asserts that the internal clients for the primary and for the log exist only while their commands can run.
+/// Asserts that the pseudo-client for the primary's changes exists only on a replica, and the one for the log only
+/// while loading.
 fn check_internal_clients(world: &World) {
     assert_eq!(
         world.clients.get(PRIMARY).is_some(),
@@ -261,8 +262,8 @@ fn check_replica_flags(world: &World) {
     }
 }
 
-/// Asserts the rules for removing keys. On a replica, while clients are paused and during an import, this server
-/// does not remove expired keys itself.
+/// Asserts the invariants of eviction, and that expired keys are kept exactly when they must be: on a replica, while
+/// clients are paused, and during an import.
 fn check_memory_rules(world: &World) {
     world.eviction.check();
     let is_importing = world.config.replication.import_mode || world.migrations.has_arriving_keys();

@@ -34,7 +34,7 @@ impl Cron {
         self.next
     }
 
-    /// Whether a cycle of periodic work runs in this turn.
+    /// If a cycle of periodic work is due, schedules the next one. Returns whether the work must run in this turn.
     pub(crate) fn begin_cycle(&mut self, world: &World) -> bool {
         if world.now.monotonic < self.next {
             return false;

@@ -26,7 +26,7 @@ use crate::{AT_ONCE, Engine, NEVER};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
-/// The duty has no condition.
+/// The value of `Duty::when` for a duty that runs in every turn.
 const ALWAYS: u8 = 0;
 /// The duty waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
 const BETWEEN_SCRIPTS: u8 = 1;
@@ -49,7 +49,7 @@ const DUTIES: &[Duty] = &[
         run: |engine| engine.signals.turn(&mut engine.world),
         due: |engine| engine.signals.due(&engine.world),
     },
-    // Replication links are served before the duties run, because their requests count as events of this turn.
+    // This row only sets a wakeup time. Replication links are served before all duties, like the events of sockets.
     Duty {
         when: ALWAYS,
         run: |_| {},
@@ -150,7 +150,7 @@ const DUTIES: &[Duty] = &[
         run: Engine::replicate,
         due: Engine::next_replication,
     },
-    // The other nodes must learn the offset that this turn has reached.
+    // Run the cluster bus after replication, so that the other nodes learn the newest replication offset.
     Duty {
         when: IN_CLUSTER,
         run: |engine| engine.node.run_bus(&mut engine.world),
@@ -161,7 +161,7 @@ const DUTIES: &[Duty] = &[
         run: |engine| engine.node.follow_cluster(&mut engine.world),
         due: |engine| engine.node.next_view(&engine.world),
     },
-    // Only at this point is it known which changes have reached the disk and the replicas.
+    // WAIT and WAITAOF come this late because only now is it known which changes are on disk and on the replicas.
     Duty {
         when: BETWEEN_SCRIPTS,
         run: |engine| unblock_satisfied_waits(&mut engine.world),

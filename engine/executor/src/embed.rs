@@ -68,7 +68,7 @@ impl Host for NullHost {
 }
 
 impl Parts {
-    /// The minimal parts for an engine: no disk, no process, and the default configuration.
+    /// The minimal arguments for `Engine::new`: no disk, no process, and the default configuration.
     #[must_use]
     pub fn bare(families: &'static [&'static [Spec]], seed: u64) -> Self {
         Self {
@@ -97,7 +97,7 @@ pub struct Embedded {
     engine: Engine,
     out: Outbox,
     caller: ConnId,
-    /// The large word that is being received, and its full length.
+    /// The bytes received so far of a large argument, and its full length.
     filling: Option<(Vec<u8>, usize)>,
 }
 

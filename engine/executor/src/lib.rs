@@ -164,7 +164,7 @@ impl Engine {
         &self.world.config
     }
 
-    /// Turns the recording of changes on or off.
+    /// Turns on or off the recording of writes, in the form that the log and the replicas get.
     pub fn set_recording(&mut self, is_wanted: bool) {
         self.world.set_recording(is_wanted);
     }

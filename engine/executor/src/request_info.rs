@@ -129,7 +129,7 @@ fn declared_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
     flags
 }
 
-/// The slot of the first key of a request, and whether other keys are in other slots.
+/// Returns the hash slot of a request's first key, and whether any other key is in a different slot.
 pub(crate) fn first_slot(
     ctx: &Ctx<'_>,
     command: CommandId,
@@ -162,7 +162,7 @@ pub(crate) fn each_word_with_slot(
     visit: &mut dyn FnMut(&[u8], KeyFlags),
 ) {
     let mut visit_all = |command, args: &Args<'_>| {
-        // A command with an invalid number of keys replies with its own error.
+        // Ignore an invalid number of keys here: the command itself replies with the error.
         let keys = keys_of(ctx.commands.row(command).spec, args).unwrap_or_default();
         for key in keys {
             visit(args.get(key.index), key.flags);

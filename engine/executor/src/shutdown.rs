@@ -154,7 +154,7 @@ fn has_last_save(world: &World) -> bool {
     saved_at == Some(world.replication.backlog.end())
 }
 
-/// Whether the last snapshot is being written.
+/// Whether the final snapshot of a shutdown is being written, and will have all changes.
 fn is_saving_for_shutdown(world: &World) -> bool {
     let running = world.persist.running_save();
     let is_file =

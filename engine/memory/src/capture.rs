@@ -48,8 +48,8 @@ struct LongRecords {
 /// A capture in progress.
 struct Capturing<T> {
     to: Rc<dyn Capture<T>>,
-    /// The sequence number of this capture. It tells the "captured" bits that this capture sets in a segment from
-    /// those of earlier captures.
+    /// The sequence number of this capture. Segments store it with their "captured" bits, so that bits left by an
+    /// earlier capture are ignored.
     number: u64,
     /// The hash prefix at which the capture continues: all segments before it are captured.
     next: u32,
@@ -61,7 +61,7 @@ impl<T> Capturing<T> {
         segment.captured(self.number) >> home & 1 == 1
     }
 
-    /// The locator of the long record whose next part is captured next.
+    /// The long record to continue with: the one that is partly captured, or else the first that waits.
     fn next_long(&self) -> Option<Locator> {
         let long = self.long.borrow();
         long.begun.or_else(|| long.waiting.first().copied())
@@ -161,7 +161,7 @@ impl<T> Captures<T> {
         self.running.is_some()
     }
 
-    /// Whether a long record is partly captured.
+    /// Whether the receiver has got some parts of a long record, but not yet the last one.
     pub(crate) fn has_begun_record(&self) -> bool {
         let capturing = self.running.as_ref();
         capturing.is_some_and(|it| it.long.borrow().begun.is_some())
@@ -238,7 +238,7 @@ fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
     entry.expect("a long record is shown completely before it is removed")
 }
 
-/// Whether exactly one record of the home bucket has this locator.
+/// Whether `locator` (a few bits of a key's hash) identifies a single record in the bucket `home`.
 fn is_only_one(segment: &Segment, home: usize, locator: Locator) -> bool {
     let mut found = 0;
     segment.each_of_home(home, |place| {

@@ -28,7 +28,7 @@ struct Chunk {
     /// The first cell that was never allocated.
     fresh: usize,
     free: Vec<usize>,
-    /// Whether a compaction is emptying this chunk. Its cells are then allocated only if no other chunk has a free
+    /// Set while a compaction empties this chunk. Its cells are then allocated only if no other chunk has a free
     /// one.
     is_leaving: bool,
 }
@@ -39,7 +39,7 @@ pub(crate) struct CellPool {
     kind: ChunkKind,
     cell_bytes: usize,
     chunks: BTreeMap<usize, Chunk>,
-    /// Age and address of the chunks with a free cell.
+    /// The chunks that have a free cell, as (age, address), so that the oldest comes first.
     open: BTreeSet<(u64, usize)>,
     /// Age and address of the chunks that a compaction is emptying and that have a free cell.
     leaving: BTreeSet<(u64, usize)>,
@@ -213,7 +213,7 @@ impl CellPool {
         has_some
     }
 
-    /// Whether `cell` is in a chunk that was chosen to be emptied.
+    /// Whether `cell` is in a chunk that a compaction is emptying, so that its content should be moved.
     pub(crate) fn is_leaving(&self, cell: NonNull<u8>) -> bool {
         let chunk = self.chunks.range(..=cell.addr().get()).next_back();
         chunk.is_some_and(|(_, chunk)| chunk.is_leaving)

@@ -143,7 +143,7 @@ fn room_bytes<T>(items: &Vec<T>) -> usize {
     heap_bytes(items.capacity() * size_of::<T>())
 }
 
-/// The capacity for `needed` items: as many as fit into the size class of the allocator.
+/// Rounds the capacity `needed` up so that the items fill a size class of the allocator; at most one chunk.
 fn room<T>(needed: usize) -> usize {
     (heap_bytes(needed * size_of::<T>()) / size_of::<T>()).min(CHUNK)
 }

@@ -7,7 +7,8 @@
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 const HIGH_BITS: u64 = LOW_BITS << 7;
 
-/// The checksum of `bytes`; `None` if they contain `stop`, which is not 0.
+/// The CRC-16 of `bytes`, or `None` if they contain the byte `stop`, such as the `{` of a hash tag. `stop` must not
+/// be 0.
 #[must_use]
 #[inline]
 pub fn crc16_without(bytes: &[u8], stop: u8) -> Option<u16> {

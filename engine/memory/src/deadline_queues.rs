@@ -41,7 +41,7 @@ impl DeadlineQueues {
         !self.old.is_empty()
     }
 
-    /// Whether the current queue has so many more items than `needed` that a rebuild should start.
+    /// Whether the queue has so many outdated items that it should be rebuilt. `needed`: how many it should have.
     #[inline]
     pub(crate) fn needs_rebuild(&self, needed: usize) -> bool {
         self.present.len() > 2 * needed + FEW

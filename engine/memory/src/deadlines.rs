@@ -25,7 +25,7 @@ use crate::table::{Newcomers, Position, Table};
 
 /// How many expired items are taken from the queue together, so that their cache misses overlap.
 const PREFETCHED_MAX: usize = 16;
-/// How many random items are tried to find an entry with a deadline.
+/// Sampling a key with a deadline tries up to this many random items of the queue, because some are outdated.
 const DRAWS: u64 = 16;
 
 /// The result of choosing a random entry with a deadline.
@@ -41,8 +41,8 @@ pub(crate) struct Deadlines {
     /// Number of records with a deadline.
     count: usize,
     queues: DeadlineQueues,
-    /// The value of the mark bit, stored beside the deadline, in records that are in the current queue and not the
-    /// old one.
+    /// The value of the top bit of the stored deadline for keys in the current queue. Keys that a rebuild has not
+    /// moved yet have the opposite value.
     mark: u64,
     /// Expired items that were taken from the queue, and whose records are being prefetched.
     prefetched: Vec<Locator>,
@@ -58,8 +58,8 @@ impl Deadlines {
         self.queues.memory()
     }
 
-    /// The `u64` that a record stores for this deadline. Its top bit says that the key is in the current queue, not in
-    /// the old one that a rebuild empties.
+    /// Encodes `deadline` for storing in a record. The top bit marks the key as being in the current expiry queue,
+    /// not in the old one that a rebuild empties.
     #[inline]
     pub(crate) fn word(&self, deadline: u64) -> u64 {
         debug_assert_eq!(deadline & DEADLINE_MARK, 0, "a deadline is below 2^63");
@@ -346,7 +346,7 @@ impl Deadlines {
     }
 }
 
-/// An entry at `locator` that has a deadline.
+/// Finds an entry that has a deadline among the entries with this locator.
 fn with_deadline_at<T>(table: &Table<T>, locator: Locator) -> Option<EntryRef<'_, T>> {
     let mut found = None;
     table.each_located(locator, |segment, place| {

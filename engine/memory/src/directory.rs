@@ -18,7 +18,7 @@ const JOIN_SLOTS_MAX: usize = 128;
 
 type SegmentPtr = NonNull<Segment>;
 
-/// An entry of the root: the address of a node, and the bits that index it.
+/// An entry of the directory's root: a pointer to an array of segment pointers, and the hash bits that index it.
 #[derive(Clone, Copy, Debug)]
 struct Node {
     slots: NonNull<SegmentPtr>,
@@ -53,7 +53,7 @@ impl Node {
         self.mask as usize + 1
     }
 
-    /// How many hash bits the root and this node use together.
+    /// The number of hash bits that select a slot of this node, including those that the root uses.
     fn depth(self) -> u32 {
         64 - self.shift
     }
@@ -104,7 +104,7 @@ impl Directory {
         index(bits.wrapping_shr(self.shift)) & self.mask
     }
 
-    /// The pointer to the segment of `probe`; `None` in an empty directory.
+    /// The pointer to the segment that holds keys with the hash `probe`; `None` in an empty directory.
     #[inline]
     pub(crate) fn pointer(&self, probe: Probe) -> Option<SegmentPtr> {
         let node = self.root.get(self.root_index(probe.bits()))?;
@@ -114,7 +114,7 @@ impl Directory {
         Some(unsafe { slot.read() })
     }
 
-    /// The segment of `probe`; `None` in an empty directory.
+    /// The segment that holds keys with the hash `probe`; `None` in an empty directory.
     #[inline]
     pub(crate) fn segment(&self, probe: Probe) -> Option<&Segment> {
         // SAFETY: segments named by the directory are live; all their fields are cells.
@@ -318,7 +318,8 @@ impl Directory {
         );
     }
 
-    /// The segment of `prefix`, and the first prefix after this segment. `None` if there are no segments.
+    /// The segment that holds the hash prefix `prefix`, and the prefix at which the next segment begins. `None` if
+    /// there are no segments.
     #[inline]
     pub(crate) fn at(&self, prefix: u32) -> Option<(&Segment, u32)> {
         let segment = self.segment(Probe::of_prefix(prefix))?;

@@ -18,7 +18,7 @@ use crate::table::Table;
 
 /// The capacity of a leaf, in traces (32 bits of a key's hash). A removal searches up to this many.
 const LEAF_MAX: usize = 128;
-/// A branch with at most this many traces becomes a leaf again.
+/// A branch is replaced by a leaf when it has at most this many traces (32 bits of a key's hash) left.
 const JOIN: usize = LEAF_MAX / 4;
 const FANOUT_BITS: u32 = 3;
 const FANOUT: usize = 1 << FANOUT_BITS;
@@ -28,7 +28,7 @@ const BLOCK: usize = 256;
 
 const TRACE_BITS: u32 = 32;
 const HOME_BITS: u32 = 6;
-/// How many low bits of the prefix are left out of a trace.
+/// A trace has only 32 bits, so it omits this many low bits of a key's hash prefix.
 const LOST_BITS: u32 = PREFIX_BITS + HOME_BITS - TRACE_BITS;
 const _: () = assert!(HOME_BUCKETS <= 1 << HOME_BITS && GROUPS.is_multiple_of(BLOCK));
 
@@ -47,14 +47,14 @@ impl Trace {
         index(u64::from(self.0) % (1 << HOME_BITS))
     }
 
-    /// The range of prefixes that have this trace: its start and its exclusive end.
+    /// The hash prefixes that a key with this trace may have: the first one, and the exclusive end.
     fn prefixes(self) -> (u32, u32) {
         let first = self.0 >> HOME_BITS << LOST_BITS;
         (first, first + (1 << LOST_BITS))
     }
 
-    /// The index of the child to which a branch passes this trace. `below` is the number of low bits in which traces
-    /// within a child may differ.
+    /// Selects the child of a branch that holds this trace. `below` is the number of low bits that deeper levels of
+    /// the tree use.
     #[inline]
     fn child(self, below: u32) -> usize {
         index(u64::from(self.0 >> below)) % FANOUT
@@ -203,7 +203,8 @@ impl Groups {
         }
     }
 
-    /// The leaf that has the trace `from`, and the first trace after this leaf; `None` at the end.
+    /// Finds the leaf of `group` that covers the trace `from`. Returns its traces, and the trace at which the next
+    /// leaf begins, if any.
     fn leaf(&self, group: u16, from: u32) -> (&[Trace], Option<u32>) {
         let mut below = TRACE_BITS;
         let mut node = self.group(group);
@@ -218,7 +219,7 @@ impl Groups {
         }
     }
 
-    /// Frees up to `budget` lists; returns whether all are freed.
+    /// Frees up to `budget` nodes of the index. Returns whether all are freed.
     pub(crate) fn drain(&mut self, budget: &mut u32) -> bool {
         while let Some(block) = self.blocks.last_mut() {
             while *budget > 0
@@ -327,7 +328,7 @@ fn leaf_bytes(traces: &Vec<Trace>) -> usize {
     heap_bytes(traces.capacity() * size_of::<Trace>())
 }
 
-/// The capacity for `needed` traces: as many as fit into the size class of the allocator.
+/// Rounds the capacity `needed` of a leaf up, so that it fills a size class of the allocator.
 fn room(needed: usize) -> usize {
     heap_bytes(needed * size_of::<Trace>()) / size_of::<Trace>()
 }

@@ -15,7 +15,7 @@ pub(crate) const PREFIX_BITS: u32 = 28;
 /// Number of distinct prefixes.
 pub(crate) const PREFIX_END: u32 = 1 << PREFIX_BITS;
 
-/// The number of groups that the index by group can distinguish.
+/// The maximum number of groups of keys, such as the hash slots of a cluster, that a store can index.
 pub const GROUPS: usize = 1 << GROUP_BITS;
 
 const GROUP_BITS: u32 = 14;
@@ -70,7 +70,7 @@ impl Probe {
         Self(spread(hash))
     }
 
-    /// A probe for the segment of `prefix`, without a key.
+    /// Builds a hash that has only the bits of `prefix`, to look up a segment without a key.
     #[inline]
     pub(crate) fn of_prefix(prefix: u32) -> Self {
         Self(u64::from(prefix) << (64 - PREFIX_BITS))
@@ -105,7 +105,7 @@ impl Probe {
         group_in(self.0)
     }
 
-    /// The fingerprint, bits 36..44.
+    /// The key's fingerprint: the byte of the hash (bits 36..44) that its bucket stores to filter lookups.
     #[inline]
     pub(crate) fn tag(self) -> u8 {
         low_byte(self.0 >> 36)
@@ -158,7 +158,7 @@ impl Slot {
         EntryId::from_bits(self.0 & HANDLE_MASK)
     }
 
-    /// Whether the slot is used, and its stored prefix and home bits equal `check`.
+    /// Whether the slot is in use and may hold the wanted key: its stored hash bits equal `check`.
     #[inline]
     pub(crate) fn agrees(self, check: u64) -> bool {
         self.0 >> HANDLE_BITS == check && self.0 & HANDLE_MASK != 0

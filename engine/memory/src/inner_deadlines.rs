@@ -29,11 +29,12 @@ pub type Earliest<T> = fn(EntryRef<'_, T>) -> Option<u64>;
 #[derive(Debug, Default)]
 pub(crate) struct InnerDeadlines {
     queues: DeadlineQueues,
-    /// The value of the lowest tag bit in entries that belong to the current queue.
+    /// The lowest tag bit of entries in the current queue. Entries that a rebuild has not moved yet have the
+    /// opposite.
     mark: u8,
-    /// The number of items after the last rebuild.
+    /// The length of the queue after its last rebuild. The next rebuild starts when it has more than doubled.
     rebuilt_len: usize,
-    /// The number of entries with a tag of [`INNER_TAGS`] or higher.
+    /// The number of entries whose elements may have deadlines: those with a tag of [`INNER_TAGS`] or higher.
     entries: usize,
 }
 
@@ -68,7 +69,7 @@ impl InnerDeadlines {
         self.queues.lower_bound()
     }
 
-    /// Returns `tag` with its lowest bit set to the mark of the current queue.
+    /// Returns `tag` with its lowest bit adjusted to say that the entry is in the current queue, not the old one.
     pub(crate) fn marked_tag(&self, tag: u8) -> u8 {
         debug_assert!(tag >= INNER_TAGS, "the mark would change another tag");
         tag & !MARK | self.mark

@@ -75,7 +75,7 @@ impl<'a> Intset<'a> {
     /// If `value` is not in the set: the index at which to insert it.
     pub fn search(self, value: i64) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.len());
-        // Most sets are filled in ascending order.
+        // Check the end first: most sets are filled in ascending order, so new values usually belong there.
         if high > 0 && self.get(high - 1) < value {
             return Err(high);
         }
@@ -122,7 +122,7 @@ pub fn is_readable(bytes: &[u8]) -> bool {
     has_all && integers.len() % width == 0 && set.iter().zip(set.iter().skip(1)).all(|(a, b)| a < b)
 }
 
-/// Bytes that `value` needs.
+/// The smallest integer width (2, 4 or 8 bytes) that can hold `value`.
 #[inline]
 fn width_of(value: i64) -> usize {
     if i16::try_from(value).is_ok() {
@@ -160,7 +160,7 @@ pub fn add(buffer: &mut impl Splice, value: i64) -> bool {
     true
 }
 
-/// Whether the integer with this index is greater than the one before it, and less than the one after it.
+/// For assertions: whether the integer at `index` lies strictly between its neighbours.
 fn is_in_order(set: Intset<'_>, index: usize) -> bool {
     let value = set.get(index);
     (index == 0 || set.get(index - 1) < value)

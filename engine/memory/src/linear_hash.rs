@@ -16,7 +16,7 @@ pub(crate) const GROW: usize = 9;
 /// The table shrinks when its buckets have fewer elements than this on average.
 const SHRINK: usize = 5;
 
-/// How many random positions a sample tries at a time.
+/// Random sampling tries this many positions at once, so that their cache misses overlap.
 const DRAWN: usize = 4;
 
 /// A hash table that grows and shrinks by one bucket at a time.
@@ -26,10 +26,10 @@ pub(crate) struct LinearHash<B> {
     /// The mask for the hash bits that select a bucket: 2^(L+1) - 1 in a table of 2^L + s buckets.
     mask: usize,
     elements: usize,
-    /// No bucket has more elements than this.
+    /// An upper bound on the number of elements in any bucket. Random sampling needs it to be uniform.
     bound: usize,
-    /// The next bucket of the incremental pass that recomputes `bound`. The following field is the size of the
-    /// largest bucket so far in this pass.
+    /// The bucket at which the step-by-step recomputation of `bound` continues. `swept` is the size of the largest
+    /// bucket that it has seen so far.
     sweep: usize,
     swept: usize,
 }
@@ -133,13 +133,13 @@ impl<B: Default> LinearHash<B> {
         }
     }
 
-    /// Whether the table should grow.
+    /// Whether the buckets are so full on average that the table should add one.
     #[inline]
     pub(crate) const fn is_full(&self) -> bool {
         self.elements > GROW * self.buckets.len()
     }
 
-    /// Whether the table should shrink.
+    /// Whether the buckets are so empty on average that the table should remove one.
     #[inline]
     pub(crate) const fn is_sparse(&self) -> bool {
         self.elements < SHRINK * self.buckets.len() && self.buckets.len() > 1

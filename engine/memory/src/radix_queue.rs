@@ -25,8 +25,7 @@ const NUMBER_BITS: u32 = 30;
 const NUMBER_MASK: u64 = (1 << NUMBER_BITS) - 1;
 const BLOCK_ITEMS: usize = 31;
 
-/// Identifies a key by the bits of its hash that its slot stores. In rare cases two keys have the same
-/// locator.
+/// A 34-bit part of a key's hash that is enough to find its entry without the key. Rarely, two keys share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Locator(pub(crate) u64);
 
@@ -276,7 +275,7 @@ impl RadixQueue {
         })
     }
 
-    /// The number of items in buckets that start at `limit` or before.
+    /// Estimates how many items have a number up to `limit`: it counts all buckets that start at `limit` or before.
     #[must_use]
     pub fn due_len(&self, limit: u64) -> usize {
         let mut len = 0;
@@ -518,7 +517,7 @@ fn scaled(random: u64, len: usize) -> usize {
     usize::try_from(wide).unwrap_or(0)
 }
 
-/// Returns true if `nth` is less than `len`. Otherwise skips `len` items by subtracting them from `nth`.
+/// Returns true if item number `nth` is among the next `len` items. Otherwise subtracts `len` from `nth`.
 fn pass(nth: &mut usize, len: usize) -> bool {
     let is_here = *nth < len;
     if !is_here {

@@ -109,7 +109,7 @@ fn width(form: u8) -> usize {
     1 << form
 }
 
-/// The layout of a record.
+/// The layout of a record: which fields it has and how long they are. All offsets follow from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The layout byte. From the lowest bit: whether there is a deadline (1 bit), the width of the body length (2
@@ -143,7 +143,7 @@ impl Plan {
         }
     }
 
-    /// The same layout with or without a deadline.
+    /// Returns this layout with the deadline field added or removed, as `has_deadline` says.
     pub(crate) fn with_deadline(self, has_deadline: bool) -> Self {
         Self {
             forms: self.forms & !HAS_DEADLINE | u8::from(has_deadline),
@@ -253,7 +253,7 @@ impl<'a> Record<'a> {
         unsafe { self.offset(at).read() }
     }
 
-    /// The `N` bytes at `at`.
+    /// Reads `N` bytes at offset `at` of the record.
     #[inline]
     fn array<const N: usize>(self, at: usize) -> [u8; N] {
         // SAFETY: the bytes are inside the record; an array of bytes needs no alignment.
@@ -319,7 +319,7 @@ impl<'a> Record<'a> {
         self.slice(key_at(forms), key_len)
     }
 
-    /// Whether the key is `key`.
+    /// Whether the key of this record equals `key`.
     #[inline]
     pub(crate) fn has_key(self, key: &[u8]) -> bool {
         let own = self.key();

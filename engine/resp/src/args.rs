@@ -127,7 +127,7 @@ impl<'a> Args<'a> {
     pub fn framed(&self) -> Option<&'a [u8]> {
         let (count, name) = (self.spans.len() as u64, self.spans[0]);
         let from = name.start as usize;
-        // The 8 header bytes before the command name. If the name has its own buffer, this returns `None`.
+        // Read the 8 bytes before the command name. The `?` returns early if the name is in a separate buffer.
         let head = self.bytes.get(from.checked_sub(8)?..from)?.first_chunk()?;
         // Build the expected 8 bytes of array and bulk header: adding a number to an ASCII `0` gives its digit.
         let usual =

@@ -60,7 +60,7 @@ impl ReplyBuf {
         self.most
     }
 
-    /// Whether a part of the output is missing, because the buffer has reached its limit.
+    /// Whether the buffer has exceeded its size limit and dropped output. The connection must then be closed.
     #[must_use]
     #[inline]
     pub fn is_cut(&self) -> bool {
@@ -139,7 +139,7 @@ impl ReplyBuf {
         self.bytes.capacity()
     }
 
-    /// The vector to which callers append output that is copied, not shared.
+    /// Returns the buffer's own byte vector, so that the caller can append output to it directly.
     #[inline]
     pub fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.bytes

@@ -23,15 +23,15 @@ const UNAUTHENTICATED_WORD_BYTES_MAX: i64 = 16384;
 /// The first bytes of a TLS handshake. No command begins with them.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
-/// An idle parser keeps memory allocated for this many word positions.
+/// An idle parser keeps enough capacity for the positions of this many arguments.
 const SPANS_KEPT: usize = 1024;
 
 /// The limits for the requests of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// `proto-max-bulk-len`.
+    /// The longest allowed argument, in bytes: `proto-max-bulk-len`.
     pub word_bytes_max: u64,
-    /// Whether the client has authenticated.
+    /// False until the client has authenticated. Much lower limits apply until then.
     pub authenticated: bool,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for ProtocolError {
     }
 }
 
-/// Why the parser has stopped.
+/// The result of a call to the parser: a complete request, or the reason why it cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
     /// A request is complete. Take it with [`Parser::finish`], then continue.
@@ -136,7 +136,7 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Whether there is no incomplete request.
+    /// Whether the parser is between two requests, with no partly parsed one.
     #[must_use]
     #[inline]
     pub fn is_idle(&self) -> bool {
@@ -189,7 +189,7 @@ impl Parser {
         self.spans.capacity() * size_of::<Span>() + places + self.large_bytes
     }
 
-    /// Whether the parser holds a word that is large enough to have its own buffer.
+    /// Whether the parser holds an argument so large that it was received into a separate buffer.
     #[must_use]
     #[inline]
     pub fn has_large(&self) -> bool {
@@ -227,8 +227,8 @@ impl Parser {
         self.forget();
     }
 
-    /// Forgets all requests but a postponed one, whose words are `words()[words]` and whose bytes are `start..end`
-    /// of the buffer. The caller then removes everything before `start` from the buffer.
+    /// Keeps only one parsed request, which must run later. Its words are `words()[words]`, and its bytes are
+    /// `start..end` of the buffer. The caller then removes everything before `start` from the buffer.
     pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
         debug_assert!(
             words.start < words.end && words.end <= self.first,
@@ -257,7 +257,7 @@ impl Parser {
         self.missing -= 1;
     }
 
-    /// Whether a request is complete and was not taken yet.
+    /// Whether a whole request is parsed, and `finish` has not been called for it yet.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && self.spans.len() > self.first

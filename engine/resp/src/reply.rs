@@ -135,7 +135,7 @@ impl Reply<'_> {
         self.header(b':', value);
     }
 
-    /// Writes a number of elements as an integer.
+    /// Writes a count, such as the length of a list, as an integer reply.
     #[inline]
     pub fn count(&mut self, value: usize) {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));

@@ -127,7 +127,7 @@ enum Element {
 #[derive(Debug)]
 pub struct ValueReader {
     bytes: Vec<u8>,
-    /// The start of the unread bytes.
+    /// The offset of the first byte in `bytes` that is not parsed yet.
     at: usize,
     /// The number of unread bytes that were already searched for a line end.
     searched: usize,
@@ -162,7 +162,7 @@ impl ValueReader {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Whether all received bytes were returned as values.
+    /// Whether the reader holds no unparsed bytes and no incomplete reply.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.at == self.bytes.len() && self.awaited.is_none() && self.open.is_empty()

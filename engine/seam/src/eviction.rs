@@ -33,7 +33,7 @@ pub enum Touch {
     Age,
 }
 
-/// A key in the database, as a policy sees it.
+/// The data that an eviction policy gets about one key in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resident {
     /// Identifies the key.
@@ -107,7 +107,7 @@ pub struct PolicyMemory {
 }
 
 impl PolicyMemory {
-    /// The whole memory.
+    /// The policy's total memory in bytes.
     #[must_use]
     pub fn sum(self) -> usize {
         self.residents + self.ghosts + self.sketch
@@ -145,7 +145,7 @@ pub struct PolicySettings {
     pub seed: u64,
 }
 
-/// Which keys a policy may choose.
+/// Selects the keys that a policy may evict: all, or only those with a TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// All keys: `allkeys-`.
@@ -159,15 +159,15 @@ pub enum Scope {
 pub struct PolicyEntry {
     /// The name without `allkeys-` or `volatile-`.
     pub name: &'static str,
-    /// Whether the policy works only with `volatile-`.
+    /// Set if the policy exists only with the prefix `volatile-`, as `volatile-ttl` does.
     pub volatile_only: bool,
-    /// How a hit updates a key.
+    /// Selects how a read or write of a key updates its access clock and the policy's data for it.
     pub touch: Touch,
-    /// Whether the policy needs [`EvictionPolicy::enter`] for each new key.
+    /// Set if the engine must call [`EvictionPolicy::enter`] for each new key.
     pub enters: bool,
-    /// Whether the policy needs the sizes of the records.
+    /// Set if the policy weighs keys by size, so that the engine must fill in `Resident::bytes`.
     pub weighs: bool,
-    /// Makes a policy.
+    /// Creates an instance of the policy.
     pub open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
 }
 

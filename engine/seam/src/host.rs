@@ -137,7 +137,7 @@ pub trait ProgressReporter {
     }
 }
 
-/// Whether a child process sends data to its parent, besides its progress.
+/// Selects whether a child process gets a pipe for sending data to its parent, besides its progress reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     /// The child sends no data.
@@ -169,7 +169,7 @@ pub enum ChildEnd {
 }
 
 impl ChildEnd {
-    /// Why the job has failed, if it has.
+    /// Returns the reason why the child's job has failed; `None` if it has succeeded.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         match self {
@@ -272,7 +272,7 @@ pub trait Host {
     fn take_signals(&mut self) -> Vec<StopSignal>;
     /// The current figures of the process.
     fn process_stats(&mut self) -> ProcessStats;
-    /// The allocated bytes only: cheaper than [`Self::process_stats`] if the allocator counts them.
+    /// Returns only `used_memory` of [`Self::process_stats`]. This is cheaper if the allocator counts the bytes.
     fn used_memory(&mut self) -> u64 {
         self.process_stats().used_memory
     }
@@ -356,13 +356,13 @@ pub trait Host {
     fn sleep(&mut self, micros: u64);
     /// Tells the allocator to return unused memory to the system.
     fn purge_memory(&mut self);
-    /// Periodic work of the process, about once a second.
+    /// Does periodic work, such as following log rotation and reaping orphans. Called about once a second.
     fn tidy_up(&mut self) {}
     /// How long the engine's thread has been ready to run without getting a processor core, in total.
     fn time_without_core(&mut self) -> Micros {
         Micros(0)
     }
-    /// The certificates for encrypted connections.
+    /// Returns the serial numbers and expiry times of the TLS certificates in use, for INFO.
     fn tls_certificates(&mut self) -> TlsCertificates {
         TlsCertificates::default()
     }
@@ -431,7 +431,7 @@ pub trait Host {
     }
     /// Ends the process forked for the SCRIPT DEBUG of a client that has disconnected.
     fn end_debug_child(&mut self, _client: ConnId) {}
-    /// Whether a background thread can free large values.
+    /// Whether the host has a lazyfree thread. If not, the engine frees large values itself.
     fn has_lazy_free(&self) -> bool {
         false
     }

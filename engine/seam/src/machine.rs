@@ -55,7 +55,8 @@ pub struct Outbox {
     /// Set when the host has new listeners for the poller to take after this turn. The loop then also checks whether
     /// it must restart the poller for TLS or I/O threads.
     pub listeners_changed: bool,
-    /// Whether the last [`Action::Options`] asks for I/O threads. The loop itself sets this field.
+    /// Set by the loop if the last [`Action::Options`] asked for I/O threads. It then restarts a poller that has
+    /// none.
     pub wants_threads: bool,
     /// The counters of the loop at the last wait.
     pub counters: LoopCounters,
@@ -68,7 +69,7 @@ pub struct Outbox {
 pub struct LoopCounters {
     /// How many times the loop has waited.
     pub waits: u64,
-    /// Events received.
+    /// How many events the loop has received from its pollers.
     pub events: u64,
     /// System calls of all pollers so far.
     pub calls: CallCounts,
@@ -92,7 +93,7 @@ pub trait Machine {
     /// Gives every finished reply to `send`, which takes the whole buffer and returns how many bytes of
     /// this connection are still unsent.
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize);
-    /// How long the loop may wait now. Ask again after every event: each can change the answer.
+    /// Returns the timeout and options for the next wait. Call it again after every event: each can change them.
     fn wait_options(&mut self, now: Now) -> WaitOptions;
     /// Whether the program has ended. The loop returns after it has sent the replies of this turn.
     fn is_finished(&self) -> bool;

@@ -170,7 +170,7 @@ impl<T> OutboundConnections<T> {
         Some(&mut connection.output)
     }
 
-    /// Bytes of earlier turns that the poller could not send yet, according to [`Self::on_unsent`].
+    /// How many output bytes of earlier turns the poller has not sent yet, as last reported to [`Self::on_unsent`].
     #[must_use]
     pub fn unsent(&self, ticket: ConnectTicket) -> usize {
         let connection = self.connections.get(&ticket);
@@ -222,7 +222,7 @@ impl<T> OutboundConnections<T> {
         actions.extend(conn.map(|conn| Action::Pause(conn, reading)));
     }
 
-    /// Whether [`Self::close_unwanted`] or [`Self::next_failed`] has something to do.
+    /// Whether any connection waits to be closed by [`Self::close_unwanted`] or reported by [`Self::next_failed`].
     #[must_use]
     pub fn has_work(&self) -> bool {
         !self.failed.is_empty() || !self.unwanted.is_empty()
@@ -320,7 +320,7 @@ impl<T> OutboundConnections<T> {
         self.tickets_by_conn.get(&conn).copied()
     }
 
-    /// Notes that the event loop has begun to connect, or could not.
+    /// Records the start of a connection attempt: the poller's id of the connection, or the error.
     pub fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,

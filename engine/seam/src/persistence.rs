@@ -84,15 +84,15 @@ pub struct Settings {
     pub log_folder: String,
     /// When the log is synced.
     pub fsync: Fsync,
-    /// Whether the log is not synced while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
+    /// Suspends syncs of the log while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
     pub no_fsync_on_rewrite: bool,
     /// The format of the log's base file.
     pub base_format: Format,
-    /// Whether the log contains timestamps.
+    /// Adds timestamp annotations to the AOF (`aof-timestamp-enabled`).
     pub timestamps: bool,
-    /// Whether each batch of the log ends with a checksum.
+    /// Adds a checksum after each batch of changes in the AOF (`aof-checksum`).
     pub checksums: bool,
-    /// Whether the log keeps the files that a rewrite has replaced.
+    /// Keeps the AOF files that a rewrite has replaced, instead of removing them (`aof-disable-auto-gc`).
     pub keeps_history: bool,
     /// Sync a snapshot each time this many bytes were written.
     pub snapshot_sync_bytes: Option<u64>,
@@ -145,13 +145,13 @@ pub struct LogEnd {
     pub is_sealed: bool,
 }
 
-/// Whether the stored files match the dataset in memory when the log starts.
+/// How the AOF starts: after loading the stored files at startup, or switched on while the server runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogStart {
     /// The dataset was loaded from the stored files. New records are appended at this end of the last file.
     Loaded(LogEnd),
-    /// The files do not contain the present dataset, which is only in memory. They stay unchanged until a new base
-    /// file is finished.
+    /// The AOF is switched on at run time, so the stored files lack the present dataset. They stay unchanged until a
+    /// new base file is finished.
     Live,
 }
 
@@ -186,7 +186,7 @@ pub struct Progress {
     pub released: u64,
     /// Everything before this offset survives a power failure.
     pub durable_offset: u64,
-    /// Whether replies to reads must also wait for `released`, because a read could reveal a write that is not
+    /// Set if replies to reads must also wait for `released`, because a read could reveal a write that is not
     /// durable yet.
     pub delays_reads: bool,
     /// Why the log cannot be written now. The server refuses writes with this reason.

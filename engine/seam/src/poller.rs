@@ -181,7 +181,7 @@ pub struct WaitOptions {
     pub max_delay: Micros,
 }
 
-/// What happens to unsent bytes when a connection is closed.
+/// Selects whether closing a connection first sends its unsent bytes, or drops them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
     /// The poller sends them first.
@@ -190,7 +190,7 @@ pub enum Close {
     Now,
 }
 
-/// Whether the poller reads the input of a connection.
+/// Switches reading from a connection on or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// The poller reads the input.
@@ -252,7 +252,7 @@ pub struct CallCounts {
 }
 
 impl CallCounts {
-    /// These counters added to `past`, the counters of the pollers that this one has replaced.
+    /// Returns the sum of these counters and `past`, the counters of the pollers that this one has replaced.
     #[must_use]
     pub const fn after(self, past: Self) -> Self {
         Self {
@@ -289,9 +289,9 @@ pub trait Wake: Send + Sync {
 pub trait Poller: Sized {
     /// The name of the poller in the directive `poller` and in INFO.
     const NAME: &'static str;
-    /// Whether the poller can encrypt connections.
+    /// True if the poller has the TLS layer. If not, the event loop restarts with that layer when TLS is needed.
     const ENCRYPTS: bool = false;
-    /// Whether the poller can let several threads receive and send.
+    /// True if the poller has the layer for I/O threads, which `io-threads` above 1 needs.
     const HAS_THREADS: bool = false;
     /// A listening socket that the host has opened.
     type ListenSocket;

@@ -48,7 +48,7 @@ pub struct Boundary {
 
 /// A transport that carries this server's changes to other servers.
 pub trait ReplicationLink: fmt::Debug {
-    /// The name for messages.
+    /// The name of this link, for use in messages.
     fn name(&self) -> &'static str;
     /// Whether the link wants changes. If nothing wants them, the engine does not record them. Only the built-in
     /// link for `PSYNC` may change its answer; an added link must not.
@@ -79,7 +79,7 @@ pub trait ReplicationLink: fmt::Debug {
     }
 }
 
-/// The role of this server, as far as it concerns a link.
+/// The replication role that the engine reports to a link. It decides whether the link gets changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkRole {
     /// The server has no changes for the link, because it is a replica or is loading its data.
@@ -117,7 +117,7 @@ pub enum LinkEvent {
     Closed,
 }
 
-/// The state of a link.
+/// The state of a replication link, as INFO shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkStatus {
     /// The state of the link, in one word.

@@ -182,7 +182,7 @@ pub trait Packer: fmt::Debug + Send {
     fn end(&mut self) -> &[u8];
 }
 
-/// Whether more data follow.
+/// Tells a background save whether a write is the last one, which completes the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// More data follow.

@@ -76,7 +76,7 @@ pub(crate) fn read_host(word: &[u8]) -> Option<String> {
     })
 }
 
-/// The IP addresses to which hostnames last resolved.
+/// A cache of DNS results: the IP address to which each hostname last resolved.
 #[derive(Debug, Default)]
 pub(crate) struct HostCache(BTreeMap<String, IpAddr>);
 

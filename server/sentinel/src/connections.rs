@@ -61,7 +61,7 @@ pub(crate) struct NodeConnection {
     pub(crate) started_at: Micros,
     /// When the last bytes arrived.
     pub(crate) received_at: Micros,
-    /// The address of this machine as the other side sees it.
+    /// This sentinel's local IP address on the connection. Hello messages announce it, unless `announce-ip` is set.
     pub(crate) own_ip: Option<IpAddr>,
     reader: ValueReader,
     pending: VecDeque<PendingRequest>,
@@ -117,12 +117,12 @@ impl NodeConnections {
         self.outbound.open(connection, target, &mut self.actions)
     }
 
-    /// A connection, if it still exists.
+    /// Looks up the connection that `ticket` identifies; `None` if it no longer exists.
     pub(crate) fn connection(&self, ticket: Option<ConnectTicket>) -> Option<&NodeConnection> {
         self.outbound.get(ticket?)
     }
 
-    /// Whether commands can be sent now.
+    /// Whether the connection that `ticket` identifies is established, so that commands can be sent on it.
     pub(crate) fn is_open(&self, ticket: Option<ConnectTicket>) -> bool {
         ticket.is_some_and(|ticket| self.outbound.is_open(ticket))
     }

@@ -56,7 +56,7 @@ pub(crate) struct Node {
     /// The role that the server last reported, and since when it has that role.
     pub(crate) role: Role,
     pub(crate) role_since: Micros,
-    /// When the server last reported another primary, or another epoch of FAILOVER FENCE.
+    /// When the server's INFO last showed a change of its primary's address, or of its FAILOVER FENCE epoch.
     pub(crate) unchanged_since: Micros,
     /// Since when this sentinel sees the server as subjectively down (`+sdown`).
     pub(crate) sdown_since: Option<Micros>,
@@ -68,7 +68,7 @@ pub(crate) struct Node {
     pub(crate) was_primary: bool,
 }
 
-/// The differences between an INFO reply and the previous one.
+/// Says whether a server has restarted or changed its role since its previous INFO reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InfoChanges {
     pub(crate) has_rebooted: bool,
@@ -133,7 +133,7 @@ impl Node {
         followed.is_some_and(|followed| world.is_same(followed, address))
     }
 
-    /// Whether the last INFO is older than `age`, and no new one was requested.
+    /// Whether to send INFO to the node: its last reply is missing or older than `age`, and no INFO is pending.
     pub(crate) fn needs_info(&self, age: Micros, world: &World) -> bool {
         !self.awaits_info && self.info_received_at.is_none_or(|at| world.since(at) > age)
     }

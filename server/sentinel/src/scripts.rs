@@ -34,7 +34,7 @@ pub(crate) struct Scripts {
     jobs: VecDeque<Job>,
 }
 
-/// Events about scripts, each with its text.
+/// A list of events about scripts for the caller to emit, each with its message text.
 type Events = Vec<(LogEvent, String)>;
 
 impl Scripts {

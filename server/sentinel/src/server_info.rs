@@ -54,11 +54,11 @@ pub(crate) struct ServerInfo {
     pub(crate) priority: u32,
     /// The current replication id, and the previous one.
     pub(crate) replication_ids: [String; 2],
-    /// The offset up to which the server's history is also that of its previous replication id.
+    /// The last offset that belongs to the server's previous replication id: `second_repl_offset` minus one.
     pub(crate) shared_offset: i64,
     /// The replication offset of a replica.
     pub(crate) offset: u64,
-    /// Whether sentinels may show the replica to clients.
+    /// The server's `replica-announced` setting. If it is off, SENTINEL REPLICAS does not list the replica.
     pub(crate) is_announced: bool,
     /// How many servers must have a write before it is acknowledged; `None` if writes do not wait for replicas.
     pub(crate) copies: Option<Copies>,

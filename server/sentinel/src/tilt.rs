@@ -8,7 +8,7 @@ use crate::timers::Timers;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::log_event::{self, LogEvent};
 
-/// Whether TILT is on, and the clocks of the last turn.
+/// Detects clock jumps between turns, and tracks TILT mode, in which the sentinel starts no failover.
 #[derive(Debug, Default)]
 pub(crate) struct Tilt {
     last_time: Option<Now>,
@@ -21,7 +21,7 @@ impl Tilt {
         self.since.is_some()
     }
 
-    /// For how long TILT has been on.
+    /// How long the sentinel has been in TILT mode; `None` if it is not in that mode.
     pub(crate) fn duration(&self, now: Micros) -> Option<Micros> {
         self.since.map(|since| now.minus(since))
     }

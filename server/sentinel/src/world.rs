@@ -109,7 +109,7 @@ impl World {
         self.epoch
     }
 
-    /// Takes over `epoch` if it is newer than the current one.
+    /// Raises this sentinel's current epoch to `epoch` if that is newer, and emits `+new-epoch`.
     pub(crate) fn adopt_epoch(&mut self, epoch: u64) {
         if epoch > self.epoch {
             self.epoch = epoch;

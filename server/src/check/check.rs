@@ -25,7 +25,7 @@ pub(crate) struct CheckOptions {
     pub(crate) until: Option<i64>,
 }
 
-/// Whether a file is the last one of a multi-part log.
+/// The position of a file in a multi-part log. Only the last file may have an incomplete end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Position {
     Last,
@@ -238,8 +238,8 @@ fn check_snapshot(
     )
 }
 
-/// The verdict on a snapshot that could not be read to its end. Unknown contents may be damage, or come from a newer
-/// version. If the file contains only the snapshot, its checksum tells which.
+/// Decides whether a snapshot that could not be read to its end is damaged, or only unsupported by this version. If
+/// the file contains nothing but the snapshot, its checksum tells the two cases apart.
 fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, Unreadable> {
     let is_telling = !matches!(
         error.reason,

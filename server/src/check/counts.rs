@@ -30,7 +30,7 @@ impl Count {
     }
 }
 
-/// Counters by name or number.
+/// A table of counters, one for each name or number, such as a command name or a database.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally<K> {
     rows: BTreeMap<K, Count>,
@@ -65,7 +65,7 @@ impl<K: Ord> Tally<K> {
     }
 }
 
-/// Keeps the largest items.
+/// Collects the N largest items of a file, such as its largest keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Biggest<T> {
     wanted: usize,
@@ -82,7 +82,7 @@ impl<T> Biggest<T> {
         }
     }
 
-    /// Whether the next item would be kept, if it has this size.
+    /// Whether an item of this size would be among the largest so far, so that it is worth adding.
     #[inline]
     pub(crate) fn wants(&self, bytes: u64) -> bool {
         self.held.len() < self.wanted

@@ -14,7 +14,7 @@ use std::path::Path;
 const NAME_BYTES: usize = 32;
 /// Bytes that are searched at a time for the start of a record.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Longest pattern that marks the start of a record.
+/// The maximum length of the bytes that mark a record's start. Search windows overlap by this much.
 const BEGINNING_BYTES: usize = 32;
 /// The maximum number of offsets that are tried as the start of a record.
 const TRIED_MAX: usize = 16;

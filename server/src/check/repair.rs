@@ -20,7 +20,7 @@ pub(crate) enum CutRequest {
     Later(i64),
 }
 
-/// Whether the user is asked before a file is changed.
+/// How the user agrees to truncating a file: at a prompt, or in advance with `--yes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Consent {
     /// The user is asked.

@@ -103,7 +103,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// How a log ends, as the rest of a sentence that starts with "it".
+/// Describes the end of a log for a message, such as "ends within a record".
 pub(crate) fn tail_text(tail: Tail) -> String {
     match tail {
         Tail::Complete => "ends after a complete record".to_owned(),
@@ -225,7 +225,7 @@ pub(crate) struct FileReport {
 }
 
 impl FileReport {
-    /// A report with a verdict, but without a snapshot or commands.
+    /// Creates a report that has only a verdict, and no details about the file's contents yet.
     pub(crate) fn new(path: PathBuf, role: Role, verdict: Verdict) -> Self {
         Self {
             path,

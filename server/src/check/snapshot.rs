@@ -111,7 +111,7 @@ impl Snapshot {
         found.map(|(_, value)| &*value.text)
     }
 
-    /// Whether the metadata of the snapshot says that it is the base of a log.
+    /// Whether the snapshot is the base of an append-only log, as its field `aof-base` or `aof-preamble` says.
     pub(crate) fn is_base(&self) -> bool {
         ["aof-base", "aof-preamble"]
             .iter()
@@ -134,7 +134,7 @@ pub(crate) const fn type_name(kind: u8) -> &'static str {
 pub(crate) struct Outcome {
     /// The contents of the snapshot.
     pub(crate) snapshot: Snapshot,
-    /// The rest of the file, or why the snapshot could not be read to its end.
+    /// The file, positioned after the snapshot, or the error that stopped the reading.
     pub(crate) rest: Result<SourceFile, RdbError>,
 }
 
@@ -190,7 +190,7 @@ struct Counter {
     database: Database,
     /// Counters for each RDB type byte; an array, because this is updated for every key.
     kinds: Box<[Count; 256]>,
-    /// A large key whose offset is not known yet: the reader reports only where it ends.
+    /// The size and details of a large key that was just read. It is recorded once the offset of its end is known.
     unplaced: Option<(u64, Key)>,
 }
 

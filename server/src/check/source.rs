@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 use std::time::Instant;
 
-/// Smaller files are read so quickly that no progress is shown.
+/// The file size from which progress is shown. Smaller files are read too quickly to need it.
 const SHOWN_FROM_BYTES: u64 = 256 << 20;
 /// Bytes between two updates of the progress line.
 const SHOWN_EACH_BYTES: u64 = 32 << 20;
@@ -18,7 +18,7 @@ const HEAD_BYTES: u64 = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct SourceFile {
     file: io::Take<File>,
-    /// Bytes that the caller has given back with `give_back`, and how many of them it has read again.
+    /// Bytes that `give_back` has pushed back to be read again. `taken` counts those that were read since.
     back: Vec<u8>,
     taken: usize,
     len: u64,

@@ -395,7 +395,7 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// The table as text, after an empty line; empty if there are no rows.
+    /// Formats the table as text that starts with a blank line. Returns an empty string if it has no data rows.
     fn print(&self) -> String {
         if self.rows.len() == 1 {
             return String::new();

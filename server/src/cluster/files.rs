@@ -73,11 +73,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The result of a thread's job.
+/// The result of a background write to `nodes.conf` or its journal.
 #[derive(Debug)]
 pub(super) struct Done {
     pub(super) result: io::Result<()>,
-    /// The version in `nodes.conf`, if the thread has tried to replace the file.
+    /// The id of the version that `nodes.conf` now holds; `None` if the job wrote only to the journal.
     pub(super) present: Option<VersionId>,
 }
 
@@ -193,7 +193,7 @@ struct JournalFile {
 }
 
 impl JournalFile {
-    /// The journal of the file at `path`.
+    /// Creates the handle for the journal beside `nodes.conf`, which is at `path`. It does not open a file yet.
     fn new(path: &Path) -> Self {
         Self {
             path: journal_path(path),

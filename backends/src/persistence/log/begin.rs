@@ -25,7 +25,7 @@ pub(super) struct Opened {
     pub(super) files: Files,
     pub(super) folder: Folder,
     pub(super) increment: Increment,
-    /// Whether the manifest lists `increment`.
+    /// False if `increment` is a temporary file that the manifest does not list until the first rewrite ends.
     pub(super) is_listed: bool,
     /// The total size of the AOF files that come before `increment`.
     pub(super) earlier_bytes: u64,

@@ -68,7 +68,8 @@ pub(super) struct OpenLog {
     writer: Writer,
     syncs: Syncs,
     listing: Listing,
-    /// If the log was switched on at run time: the offset where it began. Cleared when its first base is durable.
+    /// Set after `appendonly` was switched on at run time, until the first base file is durable. Meanwhile this
+    /// offset, where the log began, is reported as the durable offset.
     durable_limit: Option<u64>,
     released: u64,
     /// The total size of the AOF files that come before the current incremental file.
@@ -438,7 +439,7 @@ impl OpenLog {
         to_result(self.writer.failure())
     }
 
-    /// Whether a snapshot or a base is being written or installed.
+    /// Whether a snapshot or an AOF rewrite is in progress.
     fn is_saving(&self) -> bool {
         self.running_snapshots > 0 || !matches!(self.rewrite, Rewrite::None | Rewrite::Ended(_))
     }

@@ -25,7 +25,7 @@ pub(super) struct Rotation {
     /// The current incremental file. `len` is its length.
     pub(super) file: FileId,
     pub(super) len: u64,
-    /// Whether the manifest lists the current incremental file, and no sync of that file has failed.
+    /// Set if the manifest lists the current file and none of its syncs has failed. Only then is it synced.
     pub(super) is_intact: bool,
 }
 

@@ -31,7 +31,7 @@ struct RunningSync {
 #[derive(Debug)]
 struct Failure {
     error: DiskError,
-    /// Only the changes before this offset are durable, whatever later syncs report.
+    /// The durable offset at the time of the failed sync. Later syncs do not advance it, even if they succeed.
     durable: u64,
 }
 

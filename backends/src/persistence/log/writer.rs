@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 /// Time until a failed write is retried.
 const RETRY_AFTER: Micros = Micros::from_millis(100);
-/// A batch that waits this long to be written counts as delayed.
+/// A batch that waits this long to be written is counted in `delayed_fsyncs`.
 const LONG_DELAY: Micros = Micros::from_secs(2);
 /// The maximum capacity that the batch's buffer keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub(super) struct Increment {
 }
 
 impl Increment {
-    /// A file that has just been created.
+    /// Wraps a newly created, empty incremental file.
     pub(super) fn empty(file: FileId, path: PathBuf) -> Self {
         Self {
             file,
@@ -126,7 +126,7 @@ impl Writer {
         self.written
     }
 
-    /// Why the last write has failed.
+    /// The error of the last write, if it has failed.
     pub(super) const fn failure(&self) -> Option<&DiskError> {
         self.failure.as_ref()
     }
@@ -216,7 +216,7 @@ impl Writer {
         }
     }
 
-    /// See [`Jobs::wait`].
+    /// Waits until the background write has ended. Returns false if it has panicked; see [`Jobs::wait`].
     pub(super) fn wait_for_job(&mut self) -> bool {
         self.jobs.wait()
     }

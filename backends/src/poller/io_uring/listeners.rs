@@ -9,7 +9,7 @@ use dovetail_seam::poller::SystemError;
 use std::os::fd::AsFd;
 
 pub(super) fn listener_token(listener: ListenerId) -> u64 {
-    // Encode the listener's number plus one as the generation, because generation 0 means the waker.
+    // The token has the form of a connection id. Its generation starts at 1, because 0 is the waker's token.
     ConnId {
         slot: NO_CONN_SLOT,
         generation: listener.number + 1,

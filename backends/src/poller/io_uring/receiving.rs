@@ -8,8 +8,7 @@ use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 
-/// A connection that floods the server is limited to one buffer per turn, as long as each receive has this many
-/// bytes.
+/// A client that is limited to one receive buffer per turn stays limited while its receives have this many bytes.
 const FLOOD_BYTES: usize = 16 * 1024;
 
 impl<C: Choice> Uring<C> {

@@ -22,7 +22,7 @@ const LITTLE_PERCENT: u64 = 60;
 const FIRST_PAUSE: Micros = Micros::from_millis(5_000);
 const LONGEST_PAUSE: Micros = Micros::from_millis(80_000);
 
-/// Either the event loop's thread or the I/O threads serve the connections.
+/// The two ways to serve the connections: on the event loop's thread alone, or with I/O threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Server {
     EventLoop,

@@ -7,7 +7,7 @@ use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{CallCounts, Close, Reading};
 
-/// Larger buffers are freed instead of reused.
+/// The most capacity that a batch's byte buffer keeps when it is emptied for reuse.
 const KEPT_BYTES: usize = 256 * 1024;
 /// Replies longer than this are moved to the thread with their buffer. Shorter ones are copied, which costs less
 /// than a new buffer for each.
@@ -45,7 +45,7 @@ pub(super) struct Orders {
     pub(super) ending: Option<Ending>,
 }
 
-/// What happens to the connections of a thread that ends.
+/// Tells an I/O thread that must end whether to return its connections or to close them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The thread returns its connections to the event loop.
@@ -120,7 +120,8 @@ pub(super) struct Stalled {
     pub(super) taken: u64,
 }
 
-/// What an I/O thread reports to the event loop: the events of its connections, in order, and the bytes that they received.
+/// A batch of reports from an I/O thread to the event loop: the events of its connections, in order, and the bytes
+/// that they received.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub(super) list: Vec<Note>,
@@ -128,7 +129,7 @@ pub(super) struct Notes {
     pub(super) received: Vec<u8>,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
-    /// The thread has ended.
+    /// Set in the last batch of an I/O thread, which has ended.
     pub(super) is_last: bool,
 }
 

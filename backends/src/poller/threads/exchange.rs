@@ -23,9 +23,9 @@ pub(super) trait Batch: Default {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox<B> {
     batch: Mutex<B>,
-    /// Whether the batch has content. It lets the receiver skip the lock of most empty mailboxes.
+    /// Set while the mailbox has content, so that the receiver usually need not lock an empty one.
     has_some: AtomicBool,
-    /// Whether the receiver has checked the mailbox since the last call of [`Self::is_left`].
+    /// Set each time the receiver checks the mailbox. [`Self::is_left`] clears it, to detect a hung receiver.
     was_seen: AtomicBool,
 }
 
@@ -75,8 +75,7 @@ impl<B: Batch> Mailbox<B> {
         !batch.is_empty()
     }
 
-    /// Whether a batch waits although the receiver has not checked the mailbox since the last call. Detects a hung
-    /// thread.
+    /// Detects a hung receiver: returns true if a batch waits, and the mailbox was not checked since the last call.
     pub(super) fn is_left(&self) -> bool {
         !self.was_seen.swap(false, Ordering::Relaxed) && self.has_some.load(Ordering::Relaxed)
     }

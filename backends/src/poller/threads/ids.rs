@@ -20,9 +20,9 @@ struct Served {
     taken: u64,
     /// Input is paused until the event loop sends the order to resume.
     is_held: bool,
-    /// Whether the engine wants the input.
+    /// `Off` while the engine has paused reading from this connection.
     reading: Reading,
-    /// A countdown of receives. While it is above 0, the thread expects that another large value may begin.
+    /// For this many more receives, the thread expects a large value from the client, because it recently sent one.
     large_soon: u8,
 }
 

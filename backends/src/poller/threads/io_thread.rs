@@ -27,7 +27,7 @@ const AHEAD: usize = 6;
 /// The event loop's handle to an I/O thread.
 #[derive(Debug)]
 pub(super) struct IoThread {
-    /// `None` when the thread has ended.
+    /// The handle for joining the thread. `None` once the thread has ended or hangs.
     pub(super) thread: Option<Thread>,
     pub(super) waker: Arc<Waker>,
     pub(super) queues: Arc<Queues>,
@@ -49,7 +49,7 @@ pub(super) struct IoThread {
     pub(super) reads: u64,
     pub(super) writes: u64,
     pub(super) meter: Meter,
-    /// How many times in a row the event loop found orders that the thread had not taken.
+    /// How many checks in a row have found that the thread did not take its orders. Detects a hung thread.
     left: u32,
 }
 
@@ -62,9 +62,9 @@ pub(super) struct Place {
     pub(super) is_unknown: bool,
     /// The index of the I/O thread that serves the connection.
     pub(super) io_thread: usize,
-    /// The engine gets no more input: the peer has finished, or the engine closes the connection.
+    /// Set once the engine gets no more input: the peer has ended its stream, or the engine closes the connection.
     pub(super) has_input_ended: bool,
-    /// Unsent bytes of output, if the kernel has refused some.
+    /// The reply bytes that still wait because the socket's send buffer was full.
     pub(super) unsent: usize,
     /// The total bytes of replies that the event loop has passed to the I/O thread for this connection.
     pub(super) given: u64,
@@ -111,8 +111,8 @@ impl IoThread {
         }
     }
 
-    /// Whether the thread has not taken its orders during the last [`LEFT_MAX`] calls. Then the event loop must not
-    /// wait for its end.
+    /// Checks whether the thread hangs: it has not taken its orders during the last [`LEFT_MAX`] calls. The event
+    /// loop must not wait for such a thread to end.
     pub(super) fn hangs(&mut self) -> bool {
         self.left = match self.queues.orders.is_left() {
             true => self.left + 1,
@@ -269,7 +269,7 @@ impl IoThread {
         }
     }
 
-    /// Updates the record of the event's connection. Returns what the engine must be told.
+    /// Updates the record of the event's connection. Returns the event to pass on, or `None` to drop it.
     fn on_event(&mut self, event: PendingEvent, places: &mut [Place]) -> Option<Noted> {
         let place = served(places, event.conn()?)?;
         match &event {

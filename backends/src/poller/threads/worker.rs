@@ -33,9 +33,9 @@ pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024;
 pub(super) struct Queues {
     pub(super) orders: Mailbox<Orders>,
     pub(super) notes: Mailbox<Notes>,
-    /// Whether the thread sleeps.
+    /// The I/O thread's sleep flag, which tells the event loop when it must wake the thread.
     pub(super) thread: Sleeper,
-    /// Whether the event loop sleeps, and how to wake it. All threads share this.
+    /// The event loop's sleep flag and waker, with which all I/O threads wake it.
     pub(super) event_loop: Arc<(Sleeper, Arc<Waker>)>,
 }
 

@@ -16,7 +16,8 @@ impl Session {
         self.origin.is_none()
     }
 
-    /// Whether the engine gets no more input.
+    /// Whether input has ended for the engine: the end of input was reported, or the connection is closing or
+    /// closed.
     pub(in crate::poller) const fn has_input_ended(&self) -> bool {
         self.is_end_reported || matches!(self.phase, Phase::Closing | Phase::Ended)
     }

@@ -43,7 +43,7 @@ pub struct Session {
     pub(super) peer: Peer,
     /// Replies that are not encrypted yet, because the kernel has not taken the ones before.
     pub(super) output: Output,
-    /// The engine was told that output is stalled, and expects a `Drained` event.
+    /// Set after the engine was told that the send buffer is full. The engine then expects a `Drained` event.
     pub(super) is_stalled: bool,
     pub(super) reading: Reading,
     /// Decrypted bytes that the engine could not take yet.
@@ -87,7 +87,7 @@ impl Session {
         }
     }
 
-    /// Whether the handshake is not complete.
+    /// Whether the TLS handshake is still to begin or under way.
     pub(super) const fn is_in_handshake(&self) -> bool {
         matches!(
             self.phase,

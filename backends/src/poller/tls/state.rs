@@ -15,14 +15,14 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-/// The first byte of a handshake.
+/// The first byte of every TLS handshake. A client that begins with another byte does not speak TLS.
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// The maximum number of bytes that a client may send while it waits for its handshake to begin.
 const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The reply to a client that does not use TLS.
 const NOT_TLS_REPLY: &[u8] = b"-ERR This port accepts only encrypted connections (TLS)\r\n";
 
-/// What the TLS layer gives the engine after it has handled an event of the wrapped poller.
+/// The result of handling one event of the wrapped poller: an event or input for the engine, or nothing.
 pub(super) enum Step {
     /// Deliver this event to the engine.
     Event(Event<'static>),
@@ -65,13 +65,13 @@ pub struct TlsState {
     pub(super) handshakes_per_turn: u32,
     /// The connection limit. Beyond it, clients that are still in their handshake are disconnected.
     pub(super) connections_max: usize,
-    /// When the last wait began. Input that arrived before that was processed.
+    /// The start time of the last wait. A handshake times out only if its deadline is before this time.
     last_wait: Micros,
-    /// Whether I/O threads do the handshakes of new clients. Those clients wait in `for_others`.
+    /// Set if I/O threads do the handshakes of new clients. Until then, those clients wait in `for_others`.
     pub(super) gives_clients_away: bool,
     pub(super) for_others: Vec<ConnId>,
-    /// Whether the end of every connection is reported, even of one that the engine never knew. Set in an I/O
-    /// thread, because the event loop must know.
+    /// Set in an I/O thread: it reports every closed connection to the event loop, even one whose handshake never
+    /// finished.
     pub(super) tells_all_ends: bool,
 }
 
@@ -147,7 +147,7 @@ impl TlsState {
         }
     }
 
-    /// Prepares the codec of an outgoing connection.
+    /// Creates the TLS encryption state (the codec) for an outgoing connection to `host`.
     pub(super) fn client_codec(
         &mut self,
         peer: &Endpoint,
@@ -171,7 +171,7 @@ impl TlsState {
         self.sessions.insert(Box::new(session));
     }
 
-    /// Handles a connection that the poller below has accepted.
+    /// Handles a client that the wrapped poller has accepted: starts a TLS session if its listener uses TLS.
     pub(super) fn on_accepted(
         &mut self,
         conn: ConnId,
@@ -206,7 +206,7 @@ impl TlsState {
         Step::Again
     }
 
-    /// Handles the success or failure of an outgoing connection of the poller below.
+    /// Handles the success or failure of an outgoing connection of the wrapped poller.
     pub(super) fn on_connected(
         &mut self,
         conn: ConnId,
@@ -226,7 +226,7 @@ impl TlsState {
         self.decrypt(conn, &mut [], plain)
     }
 
-    /// Handles bytes that the poller below has received.
+    /// Handles bytes that the wrapped poller has received.
     pub(super) fn on_received(
         &mut self,
         conn: ConnId,
@@ -393,7 +393,7 @@ impl TlsState {
         Step::Event(Event::Stalled { conn, unsent })
     }
 
-    /// Handles a connection that the poller below has closed.
+    /// Handles a connection that the wrapped poller has closed.
     pub(super) fn on_closed(&mut self, conn: ConnId, result: Result<(), SystemError>) -> Step {
         let Some(session) = self.sessions.remove(conn) else {
             let refused = self.refused.iter().position(|refused| *refused == conn);

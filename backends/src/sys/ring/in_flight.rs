@@ -10,7 +10,7 @@ use std::io::IoSlice;
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
 
-/// A completion.
+/// A decoded entry of the completion queue: the kernel's result for one request.
 #[derive(Debug)]
 pub struct Completion {
     /// The token of the request.
@@ -67,7 +67,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// The address for the kernel.
+    /// Returns the pointer to the message header, to pass to the kernel.
     pub(super) fn message(&self) -> *const libc::msghdr {
         &raw const self.message
     }
@@ -101,7 +101,7 @@ pub(super) struct TrySend {
     _header: Option<Box<Header>>,
 }
 
-/// Memory that the kernel may use for longer than one batch.
+/// The buffer of a send or receive request, kept alive until the kernel completes that request.
 pub(super) enum KernelMemory {
     Send {
         token: u64,

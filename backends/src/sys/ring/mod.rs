@@ -33,7 +33,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 const SUBMISSIONS: u32 = 512;
 /// Entries of the completion queue. The kernel keeps completions that do not fit.
 const COMPLETIONS: u32 = 16 * 1024;
-/// Highest number of completions that a wait asks for.
+/// The upper limit for `min_completions` in a wait: half of the completion queue.
 const WANT_MAX: u32 = COMPLETIONS / 2;
 /// The maximum number of bytes of one send or receive.
 const TRANSFER_MAX: usize = 1 << 30;
@@ -100,7 +100,7 @@ impl Features {
     };
 }
 
-/// How many times a request completes.
+/// Selects a single-shot or a multishot request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shots {
     /// The request completes once. A receive brings at most 16 KiB.

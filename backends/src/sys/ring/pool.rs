@@ -12,7 +12,7 @@ use io_uring::types::BufRingEntry;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// How the kernel fills buffers.
+/// Selects whether the kernel puts several received messages into one buffer, or only one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BufferMode {
     /// Several messages per buffer.
@@ -61,7 +61,7 @@ impl Lease {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Buffer {
-    /// Bytes that the kernel has filled.
+    /// How many bytes of this buffer the kernel has filled.
     filled: u32,
     lent: u32,
     /// The kernel will not write to this buffer again.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::os::fd::{AsFd, FromRawFd};
 use std::sync::OnceLock;
 
-/// More bytes than a socket buffer can take.
+/// The size of a test send that must not fit into the socket's send buffer.
 const LARGE: usize = 8 << 20;
 
 /// The features of this kernel. The first call tries them, later calls return the same answer.
@@ -62,7 +62,7 @@ fn turn(
     Ok((done, sent))
 }
 
-/// Whether a receive request stays active after its first message.
+/// Tests whether the kernel has multishot receives: a request must stay active after its first message.
 fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
     ring.receive(near.as_fd(), 1, Shots::Multi)?;
     crate::sys::socket::send(far.as_fd(), b"x")?;

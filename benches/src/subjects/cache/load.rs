@@ -12,7 +12,7 @@ use anyhow::Result;
 use crate::load::client::{Client, Reply, encode};
 use crate::load::replies::ReplyCounts;
 
-/// Shorter waits yield instead of sleeping, because a sleep is not precise enough.
+/// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
 
 /// The requests to send, and how to send them.
@@ -20,7 +20,7 @@ const SHORT: Duration = Duration::from_micros(100);
 pub(super) struct CacheLoad<'a> {
     /// The key of each request.
     pub(super) keys: &'a [u32],
-    /// The value of each key.
+    /// The value that SET writes for every missing key.
     pub(super) value: String,
     /// The most requests that are sent together.
     pub(super) depth: usize,
@@ -33,7 +33,7 @@ pub(super) struct CacheLoad<'a> {
 pub(super) struct Answered {
     /// GETs that hit.
     pub(super) hits: u64,
-    /// The error replies.
+    /// Counts the error replies of the server.
     pub(super) refused: ReplyCounts,
     /// GETs per second.
     pub(super) rate: f64,

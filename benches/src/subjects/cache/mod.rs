@@ -72,14 +72,14 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-/// The most requests in the run that finds the speed of a server.
+/// The most requests of the preparatory run that measures how many GETs per second a server can answer.
 const TRIAL_REQUESTS: usize = 100_000;
 
 /// The request rate for all servers, as a share of the slowest server's speed.
 const RATE_SHARE: f64 = 0.9;
 
-/// The names of the figures that the preparatory passes measure: `used_memory` of the empty server, its growth when
-/// all keys are written, and GETs per second.
+/// The label of a preparatory measurement: `used_memory` of the empty server. The next two labels are for its growth
+/// when all keys are written, and for GETs per second.
 const EMPTY: &str = "empty";
 const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
@@ -296,7 +296,7 @@ fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> Result<CacheL
     })
 }
 
-/// Measures the GETs per second under the first of the policies that the server has.
+/// Measures the server's highest rate of GETs, under the first eviction policy in `policies` that it accepts.
 fn find_speed(
     trial: Trial<'_>,
     client: &mut Client,

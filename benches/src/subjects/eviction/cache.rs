@@ -18,7 +18,7 @@ const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Seconds between two updates of the access clocks of all keys, which keep these clocks from overflowing.
 const AGING_SECS: u64 = 3600;
 
-/// A key's access clock, and its mark: sixteen bits for the eviction policy.
+/// The eviction data of one key: its LRU or LFU clock, and sixteen bits that the policy may use freely.
 #[derive(Clone, Debug, Default)]
 struct KeyAccess {
     clock: Cell<u16>,
@@ -73,7 +73,8 @@ impl LocatorMap {
         Locator::from_bits(bits)
     }
 
-    /// The number of the key with this locator. The result is arbitrary if there is no such key.
+    /// Converts a locator (the hash bits by which policies name a key) back to the key's number. The result is
+    /// arbitrary if there is no such key.
     fn key_of(self, locator: Locator) -> usize {
         let mut bits = locator.bits();
         for _ in 0..2 {
@@ -241,7 +242,7 @@ impl Residents for Cache<'_> {
         self.residents.get(at).map(|&key| self.shown(key))
     }
 
-    /// No key of a trace has a deadline.
+    /// Returns `None`: the keys of a trace have no TTL.
     fn nearest_deadline(&mut self, _steps: &mut u32) -> Option<Resident> {
         None
     }

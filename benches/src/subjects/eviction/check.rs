@@ -23,9 +23,9 @@ pub(crate) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-/// The policies that have exact counts, in the order of [`KNOWN`].
+/// The policies whose hit counts must match exactly, in the order of their counts in [`KNOWN`].
 const EXACT: [&str; 5] = ["fifo", "exact-lru", "sieve", "exact-lfu", "belady"];
-/// Percentage points by which S3-FIFO may differ: for traces without sizes, and with sizes.
+/// The allowed error of S3-FIFO's hit rate, in percentage points: for traces without and with object sizes.
 const S3FIFO_TOLERANCE: (f64, f64) = (0.5, 1.5);
 
 /// Known results: the name of a trace, its number of requests, the cache size, the hits of the [`EXACT`] policies,

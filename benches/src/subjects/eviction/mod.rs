@@ -89,7 +89,7 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-/// The figures that the report also shows for all traces together.
+/// The labels of the results that the report also summarizes over all traces.
 pub(crate) const AGAINST_FIFO: &str = "misses, % of FIFO's";
 pub(crate) const CPU: &str = "CPU time per request, ns";
 pub(crate) const MEMORY: &str = "memory of the policy per key, bytes";
@@ -97,7 +97,7 @@ pub(crate) const ABOVE_FIFO: &str = "above FIFO";
 pub(crate) const BELOW_BELADY: &str = "below Belady";
 pub(crate) const GAP: &str = "gap %";
 pub(crate) const MOST_STEPS: &str = "steps";
-/// The hit rate.
+/// The label of the hit rate in the results.
 pub(super) const HITS: &str = "requests that find their key, %";
 
 /// The names of all policies, except those that need keys with a TTL: traces have none.
@@ -152,7 +152,7 @@ pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
     Ok(traces)
 }
 
-/// The trace of a trial.
+/// Finds the trace that the measurement's parameter `trace` names.
 pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a Trace> {
     let name = trial.load.text_of("trace");
     traces
@@ -227,7 +227,7 @@ fn round(round: &mut Round) -> Result<()> {
     round.derive_detail(GAP, |row, all| {
         Some(100.0 * row.value_of(ABOVE_FIFO)? / of(row, all, "belady", ABOVE_FIFO)?)
     });
-    // The extra CPU time of each policy. The baseline is `random`, which keeps no metadata.
+    // Add each policy's CPU time above that of the policy `random`, which keeps no metadata.
     round.derive_detail("+ns", |row, all| {
         Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
     });

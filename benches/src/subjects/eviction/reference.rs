@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use super::replay::Outcome;
 use crate::trace::Trace;
 
-/// The key is not requested again.
+/// Stands for the position of a key's next request if the trace never requests the key again.
 const NOT_REQUESTED_AGAIN: u32 = u32::MAX;
 
 /// A reference policy.
@@ -25,7 +25,7 @@ impl ReferencePolicy {
     /// All reference policies.
     pub(crate) const ALL: [Self; 3] = [Self::Fifo, Self::ExactLfu, Self::Belady];
 
-    /// The name.
+    /// The name of the policy on the command line and in tables.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fifo => "fifo",
@@ -66,7 +66,7 @@ impl NextUses {
 
 /// The order in which keys are evicted.
 trait EvictionOrder {
-    /// Whether a new key may be evicted at once.
+    /// If true, a new key is added before room is made for it, so the policy may evict that key itself.
     const CAN_EVICT_NEW_KEY: bool = false;
     /// Adds a new key, requested at position `at`.
     fn insert_key(&mut self, key: u32, at: usize);

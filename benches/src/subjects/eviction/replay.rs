@@ -10,13 +10,13 @@ use super::cache::{Cache, TrackerSettings};
 use crate::measure::process::thread_cpu_ns;
 use crate::trace::Trace;
 
-/// The number of steps that a policy gets in one call.
+/// The work budget, in steps, for each call that asks a policy to pick a key to evict.
 const STEPS_PER_CALL: u32 = 64;
-/// The number of steps that a policy gets for `tidy` after each new key, as in the engine.
+/// The work budget, in steps, for a policy's housekeeping (`tidy`) after each new key, as in the engine.
 const TIDY_STEPS: u32 = 8;
-/// A policy fails if it finds no victim after this many steps per key.
+/// The replay fails if a policy has found no key to evict after this many steps of work per cached key.
 const MAX_STEPS_PER_KEY: u64 = 100;
-/// How often the policy's memory is read during a trace.
+/// How many times the policy's memory use is sampled during one replay.
 const MEMORY_READINGS: usize = 64;
 
 /// The settings of the policies, and the request rate that drives the simulated clock.

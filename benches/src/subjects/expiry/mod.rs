@@ -50,10 +50,10 @@ pub(super) static SUBJECT: Subject = Subject {
     measure: round,
 };
 
-/// Time between the expected end of the filling and the first GET, in seconds.
+/// A safety margin in seconds, so that all keys are written before the measured GETs begin.
 const MARGIN_S: f64 = 2.0;
 
-/// Keys with deadlines may take this many times longer to write than keys without.
+/// The schedule assumes that writing keys with a TTL takes up to this many times as long as without one.
 const FILL_FACTOR: f64 = 2.5;
 
 /// Memory counts as free when at most this share of the keys' memory is still in use.
@@ -64,7 +64,7 @@ const MEMORY_LEFT: f64 = 0.1;
 struct Baseline {
     /// How long it took to write the keys.
     fill: Duration,
-    /// `used_memory` and the resident set per key, in bytes.
+    /// The growth of `used_memory`, and of the resident set, per key in bytes.
     used: Option<f64>,
     resident: Option<f64>,
 }

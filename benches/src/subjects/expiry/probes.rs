@@ -13,7 +13,7 @@ use crate::measure::latency::{Latencies, Percentiles};
 /// A GET gets no CPU value if the load generator waited for a core at least this long during it.
 const DISTURBED_WAIT_NS: u64 = 50_000;
 
-/// The most intervals in a timeline.
+/// The most intervals in a timeline. When more are needed, neighbouring intervals are merged.
 const MAX_PARTS: usize = 800;
 
 /// The measured values of one GET.
@@ -113,7 +113,7 @@ impl Probes {
 /// which doubles their length.
 #[derive(Clone, Debug)]
 pub(crate) struct Timeline {
-    /// The start, in seconds.
+    /// The time at which the first interval begins, in seconds.
     start_s: f64,
     /// The length of an interval, in seconds.
     part_s: f64,

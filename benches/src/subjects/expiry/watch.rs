@@ -17,7 +17,7 @@ use crate::measure::process::{Process, ThreadClock, ThreadTimes};
 use crate::record::row::{Plot, Row, Shown};
 use crate::words::Load;
 
-/// The key without a deadline.
+/// The key that the measured GETs read. It has no TTL.
 pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
 
@@ -42,13 +42,13 @@ const EXPIRY_TIMEOUT_PER_KEY_S: f64 = 6e-6;
 /// How long to wait for the memory after the last key is gone, in seconds.
 const MEMORY_TIMEOUT_S: f64 = 5.0;
 
-/// "Most keys are gone" means that at most this share is left.
+/// The benchmark reports that most keys are gone once at most this share of them is left.
 const KEYS_LEFT: f64 = 0.01;
 
 /// The initial length of an interval in the timeline of latencies, in seconds.
 const TIMELINE_PART_S: f64 = 0.01;
 
-/// The goal for the longest GET, in microseconds.
+/// The latency that no GET should exceed, in microseconds. The chart shows it as a line.
 const STALL_GOAL_US: f64 = 1e3;
 /// A row gets a warning if the load generator had to wait for a core during more than this share of the GETs.
 const DISTURBED: f64 = 0.02;

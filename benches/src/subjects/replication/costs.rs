@@ -161,7 +161,7 @@ fn write_bursts(trial: Trial<'_>, generator: &mut Generator) -> Result<f64> {
     let (load, begin) = (trial.load, Instant::now());
     let mut written = 0.0;
     while begin.elapsed() < load.time_of("seconds") {
-        // Every client sends one batch.
+        // A limit of one request makes every client send exactly one batch.
         let outcome = generator.run_until(Limit::Requests(1))?;
         outcome.counts.ensure_accepted()?;
         written += outcome.requests as f64;

@@ -129,7 +129,7 @@ fn has_discovered_all(client: &mut Client) -> Result<bool> {
     Ok(has("num-slaves", REPLICAS) && has("num-other-sentinels", SENTINELS - 1))
 }
 
-/// Whether the sentinels report a new primary and it accepts a write.
+/// Asks each sentinel for the primary. Returns true if one names a server other than `old` that accepts a SET.
 fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Result<bool> {
     for sentinel in sentinels {
         let reply = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME])?;

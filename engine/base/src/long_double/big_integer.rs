@@ -58,14 +58,14 @@ impl BigInteger {
         shifted
     }
 
-    /// The number of bits.
+    /// The length of the integer in bits, without leading zeros.
     pub(super) fn bit_count(&self) -> u32 {
         let Some(top) = self.0.last() else { return 0 };
         let limbs = u32::try_from(self.0.len()).expect("there are thousands of bits, not billions");
         limbs * 64 - top.leading_zeros()
     }
 
-    /// The upper 128 bits and their exponent.
+    /// Approximates the integer by its highest 128 bits times a power of two.
     pub(super) fn top(&self) -> Exact {
         let bits = self.bit_count();
         let Some(below) = bits.checked_sub(128).filter(|below| *below > 0) else {
@@ -142,7 +142,7 @@ impl BigInteger {
     }
 }
 
-/// The quotient of two positive integers, with at least 67 bits.
+/// Divides two positive integers. The result has at least 67 significant bits.
 pub(super) fn quotient(dividend: BigInteger, divisor: BigInteger) -> Exact {
     const STEPS: u32 = 68;
     debug_assert!(

@@ -75,9 +75,10 @@ impl ClusterBus {
     }
 
     /// CLUSTER RESET: leaves the cluster. A hard reset also takes a new node ID, and resets all epochs. Returns
-    /// whether the node was a replica; the view may be outdated on this point.
+    /// whether the node was a replica, because the caller's view of the cluster may show an outdated role.
     ///
     /// # Errors
+    ///
     /// When this is a primary with keys.
     pub fn reset(&mut self, is_hard: bool, has_keys: bool) -> Result<bool, Refused> {
         if self.world.table.me().is_primary() && has_keys {

@@ -41,14 +41,14 @@ use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use std::rc::Rc;
 
-/// Everything that a new node needs.
+/// The arguments for creating the cluster bus of this node.
 #[derive(Debug)]
 pub struct Parts {
-    /// The process that runs the node.
+    /// Access to the server's log and to the file `nodes.conf`.
     pub host: Box<dyn ClusterHost>,
     /// The contents of `nodes.conf`; without nodes if there is no such file.
     pub record: ClusterRecord,
-    /// The directives.
+    /// The values of the `cluster-*` directives.
     pub settings: Settings,
     /// The ports of this node. Its IP address may be unknown.
     pub address: NodeAddress,
@@ -69,7 +69,7 @@ pub struct PublishedText {
     pub is_sharded: bool,
 }
 
-/// A node of a cluster.
+/// This server's end of the cluster bus: it talks to the other nodes, and holds this node's state of the cluster.
 #[derive(Debug)]
 pub struct ClusterBus {
     world: World,
@@ -168,7 +168,7 @@ impl ClusterBus {
         self.world.is_changed |= status.may_lack_data != self.world.replication.may_lack_data;
         self.world.replication = status;
         self.world.table.me_mut().offset = status.offset;
-        // A manual failover may wait for this offset.
+        // Check a manual failover again: it may be waiting for the replication offset that was just set.
         self.world.is_changed |= self.failover.is_manual();
         if is_pause_new {
             self.failover.ping_manual_candidate(&mut self.world);
@@ -189,7 +189,7 @@ impl ClusterBus {
         self.saves.shown_view()
     }
 
-    /// Whether `ticket` belongs to a connection attempt of the bus, and not of the engine.
+    /// Whether the bus, and not the engine, started the connection attempt that `ticket` identifies.
     #[must_use]
     pub fn has_issued(ticket: ConnectTicket) -> bool {
         ticket >= FIRST_TICKET
@@ -204,7 +204,7 @@ impl ClusterBus {
     /// The time at which the bus needs its next turn, if no event arrives earlier.
     #[must_use]
     pub fn next_turn(&self) -> Micros {
-        // The server may have changed something since the last turn of the bus.
+        // Ask for a turn at once if a command has left a change to evaluate or save, or a message to send.
         let may_save = self.world.is_unsaved && self.saves.is_idle();
         match self.world.is_changed || may_save || self.world.held.has_new_messages() {
             true => Micros(0),
@@ -275,8 +275,8 @@ impl ClusterBus {
         self.saves.version_on_disk(&self.world)
     }
 
-    /// Whether nothing waits for `nodes.conf`: the file is up to date, or this node goes on although it cannot write
-    /// the file.
+    /// Whether no reply or message has to wait for a save: `nodes.conf` is up to date, or saving has failed and this
+    /// node goes on without it.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         self.saves.has_everything(&self.world)
@@ -290,7 +290,7 @@ impl ClusterBus {
             .save_last(&mut self.world, &mut self.failover, &self.ownership);
     }
 
-    /// The periodic work, ten times a second.
+    /// Does the periodic work, ten times a second: PINGs, replica migration and failovers.
     fn tick(&mut self) {
         let is_slow_tick = self
             .pings

@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 255;
 const BAD_LINE_PAUSE: Micros = Micros::from_secs(1);
 
 impl ClusterBus {
-    /// Processes bytes that have arrived.
+    /// Splits the bytes that have arrived on `link` into bus messages, and processes each one.
     pub(super) fn on_bytes(&mut self, link: LinkId, mut bytes: &[u8]) {
         let now = self.world.time();
         let Some(mut reader) = self.world.links.take_reader(link, now) else {
@@ -181,7 +181,7 @@ impl ClusterBus {
         self.world.close_link(link);
     }
 
-    /// Updates the facts about a member from the header of its message.
+    /// Updates what this node knows about `sender` (flags, offset, role, slots) from the header of its message.
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
         let now = self.world.time();
         self.identify(link, sender);
@@ -210,7 +210,7 @@ impl ClusterBus {
         }
         self.failover
             .on_paused_primary(&mut self.world, sender, header);
-        // A replica in an election must check its next step again when the sender's flags have changed.
+        // If this replica is in an election, evaluate it again: new flags of the sender may change when it starts.
         self.world.is_changed |= has_new_flags && self.failover.is_electing();
     }
 

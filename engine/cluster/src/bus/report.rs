@@ -18,9 +18,9 @@ use std::rc::Rc;
 /// The numbers that CLUSTER INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterFigures {
-    /// Whether clients can be served.
+    /// Whether `cluster_state` is `ok`, so that this node serves clients.
     pub is_ok: bool,
-    /// The number of slots of this node, or of its primary.
+    /// The number of slots that this node owns; on a replica, the number that its primary owns.
     pub own_slots: usize,
     /// Slots with an owner.
     pub slots_assigned: usize,
@@ -43,7 +43,7 @@ pub struct ClusterFigures {
     pub voters_failed: usize,
     /// The newest epoch that this node knows.
     pub current_epoch: u64,
-    /// The config epoch of this node, or of its primary.
+    /// This node's config epoch; on a replica, that of its primary.
     pub own_epoch: u64,
 }
 
@@ -88,8 +88,8 @@ pub struct LinkFigures {
     pub unsent: usize,
 }
 
-/// The byte counters of CLUSTER INFO: each has a part of its field name, and the message types that it sums. An
-/// empty list means all types.
+/// The byte counters of CLUSTER INFO. Each entry has the text that goes into the field name, and the message types
+/// whose bytes it adds up (empty: all types).
 const BYTES_OF: [(&str, &[&str]); 3] = [
     ("", &[]),
     ("pubsub_", &["publish", "publishshard"]),
@@ -276,7 +276,7 @@ impl ClusterBus {
         self.world.links.memory() + self.world.held.memory()
     }
 
-    /// The view with all changes so far, even those that `nodes.conf` does not have yet.
+    /// The view of the cluster with all changes so far, even those not yet saved in `nodes.conf`.
     #[must_use]
     pub fn newest_view(&self) -> Rc<ClusterView> {
         match self.world.is_changed {
@@ -291,13 +291,13 @@ impl ClusterBus {
         self.ownership.list_open()
     }
 
-    /// The name of this node.
+    /// The node ID of this node.
     #[must_use]
     pub fn my_id(&self) -> NodeId {
         self.world.table.me().id
     }
 
-    /// The shard of this node.
+    /// The ID of this node's shard; its node ID if no shard ID is known.
     #[must_use]
     pub fn my_shard(&self) -> NodeId {
         self.world
@@ -312,7 +312,8 @@ impl ClusterBus {
         Some(self.world.table.member(id)?.offset)
     }
 
-    /// Whether a node has data, as far as this node knows. A new replica has none until it is synchronized.
+    /// Whether the node `id` has reported a replication offset above 0. A new replica reports 0 until it is
+    /// synchronized.
     #[must_use]
     pub fn has_data(&self, id: NodeId) -> bool {
         self.offset_of(id).is_some_and(|offset| offset > 0)

@@ -152,7 +152,7 @@ pub enum Message<'a> {
     Light(Body<'a>),
 }
 
-/// Why a message is ignored. The connection stays usable.
+/// The reason why a malformed message is ignored. Its connection stays usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(pub &'static str);
 

@@ -25,7 +25,8 @@ pub(crate) struct Ownership {
     migrating: BTreeMap<u16, NodeId>,
     /// The importing slots, each with its source node.
     importing: BTreeMap<u16, NodeId>,
-    /// Slots that their owner does not claim any more. The next claim gets them, whatever its epoch.
+    /// Slots that their recorded owner no longer claims. The next node that claims one gets it, whatever its config
+    /// epoch.
     unclaimed: SlotSet,
     /// Slots of other nodes for which this server holds only copies of the keys, because of a move.
     copied_slots: SlotSet,
@@ -131,7 +132,7 @@ impl Ownership {
         let is_known =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
-            // The slots in this header are claimed again, even if their owner had dropped them before.
+            // The sender claims these slots, so they no longer count as unclaimed.
             self.unclaimed.remove_all(header.slots);
         }
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
@@ -273,8 +274,8 @@ impl Ownership {
         };
         // Assume a failover if the new owner has exactly the slots that this shard has lost.
         let is_failover = new.slots.len() == lost;
-        // Prefer a primary of this shard as the node to follow: the last slot may have gone to another shard after a
-        // failover.
+        // Choose the primary to replicate. Prefer a primary of this shard to `to`: after a failover, the last slot
+        // may have moved to another shard.
         let (new, shard) = (new.id, world.table.my_shard());
         let is_successor = |node: &Node| {
             node.is_primary() && !node.slots.is_empty() && shard.is_some() && node.shard == shard

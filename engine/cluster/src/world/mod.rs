@@ -51,9 +51,10 @@ pub(crate) struct World {
     pub(crate) must_pause_writes: bool,
     /// Whether the state has changed since `nodes.conf` was written.
     pub(crate) is_unsaved: bool,
-    /// Whether a change in this turn may affect the view, or may begin or end a failover.
+    /// Set when the state changes, so that the end of the turn rebuilds the view and checks the failover again.
     pub(crate) is_changed: bool,
-    /// While this is set, heartbeats announce that the named node is banned for this duration.
+    /// A node that CLUSTER FORGET has removed, and the length of its ban. While this is set, heartbeats announce the
+    /// ban.
     news_of_removal: Option<(NodeId, Micros)>,
     sent: Traffic,
     overfull_links: u64,
@@ -106,7 +107,7 @@ impl World {
         (self.is_unsaved, self.is_changed) = (true, true);
     }
 
-    /// Logs something about a node.
+    /// Writes a line to the server's log: the ID and address of the node `key`, followed by `what`.
     pub(crate) fn log_node(&mut self, event: BusEvent, key: NodeKey, what: &str) {
         if let Some(node) = self.table.get(key) {
             let line = format!("Node {} {what}", node.name_and_address());

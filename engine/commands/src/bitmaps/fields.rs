@@ -154,7 +154,7 @@ struct Operations<'a> {
     limit: LengthLimit,
 }
 
-/// The length of the reply and the length of the string that the [`Operations`] of a BITFIELD need.
+/// The sizes that the [`Operations`] of a BITFIELD need: of the reply, and of the string.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
     /// The number of operations, and of elements in the reply.
@@ -270,7 +270,7 @@ impl Operation {
     fn result(&self, old: i64) -> Option<i64> {
         let wanted = match self.action {
             Action::Get => return Some(old),
-            // The number for an unsigned field is taken as unsigned: -1 is the largest one.
+            // SET on an unsigned field reads its value as a `u64`, so -1 is the largest number.
             Action::Set(value) if !self.field.is_signed => i128::from(value.cast_unsigned()),
             Action::Set(value) => i128::from(value),
             Action::Increase(by) => i128::from(old) + i128::from(by),

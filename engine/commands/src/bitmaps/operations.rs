@@ -23,7 +23,7 @@ use dovetail_resp::Args;
 /// cache.
 const BLOCK_BYTES: usize = 4096;
 
-/// The minimum number of bytes that a step reads from each source, however many sources there are.
+/// When BITOP runs in several steps, each step reads at least this many bytes of each source.
 const PART_BYTES_MIN: usize = 256;
 
 const _: () = assert!(
@@ -228,7 +228,7 @@ struct Combination {
     operator: Operator,
     /// The length of the result.
     len: usize,
-    /// The part that is computed already.
+    /// The bytes of the result that are computed so far.
     result: Vec<u8>,
 }
 

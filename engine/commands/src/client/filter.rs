@@ -1,4 +1,4 @@
-//! Which connections CLIENT LIST shows and CLIENT KILL closes.
+//! The filters that select the connections for CLIENT LIST and CLIENT KILL.
 
 use super::client_id;
 use dovetail_base::number::parse_i64;
@@ -154,7 +154,7 @@ fn parse_condition<'a>(
     })
 }
 
-/// The value of MAXAGE or IDLE.
+/// Parses the value of the filter MAXAGE or IDLE: a positive number of seconds.
 fn seconds(name: &str, value: &[u8]) -> Result<u64, CmdError> {
     let secs = parse_i64(value)
         .ok_or_else(|| CmdError::text(format!("ERR {name} is not an integer or out of range")))?;
@@ -162,7 +162,7 @@ fn seconds(name: &str, value: &[u8]) -> Result<u64, CmdError> {
     secs.ok_or_else(|| CmdError::text(format!("ERR {name} should be greater than 0")))
 }
 
-/// The value of DB or NOT-DB.
+/// Parses the value of the filter DB or NOT-DB: the number of an existing database.
 fn database(ctx: &Ctx<'_>, negated: bool, value: &[u8]) -> Result<u32, CmdError> {
     let name = if negated { "NOT-DB" } else { "DB" };
     let number = parse_i64(value).and_then(|number| i32::try_from(number).ok());
@@ -177,7 +177,7 @@ fn database(ctx: &Ctx<'_>, negated: bool, value: &[u8]) -> Result<u32, CmdError>
     })
 }
 
-/// Refuses a value with letters that no client can have.
+/// Returns an error if `value`, the argument of a filter such as FLAGS, has a letter that is not in `known`.
 fn known_letters(
     (name, negated): (&str, bool),
     known: &[u8],

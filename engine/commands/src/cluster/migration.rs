@@ -270,7 +270,7 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The error for a SYNCSLOTS step that arrives on a connection that belongs to no move.
+/// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot move.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
     let known: [&[u8]; 7] = [

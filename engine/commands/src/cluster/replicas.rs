@@ -32,7 +32,7 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let target = view(ctx)?.me().id;
-    // The primary has deleted all keys that an earlier move left in these slots.
+    // Mark the slots as empty: before this import, the primary deleted any keys that an earlier move left in them.
     slots
         .iter()
         .for_each(|slot| ctx.migrations.expect_keys(slot));

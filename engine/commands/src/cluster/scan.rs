@@ -13,7 +13,7 @@ use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::kind_of;
 use dovetail_resp::Args;
 
-/// How many characters of this process's name go into the `node` part of a CLUSTERSCAN cursor.
+/// How many characters of the server's `run_id` go into the `node` part of a CLUSTERSCAN cursor.
 const NAME_LETTERS: usize = 8;
 
 /// A parsed CLUSTERSCAN cursor: the node, the slot, and the position in the slot at which the scan continues.
@@ -59,7 +59,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = ctx.reply.position();
     let name = ctx.identity.run_id.get(..NAME_LETTERS).unwrap_or("here");
     if args.get(1) == b"0" {
-        // The reply only tells the client where the scan begins. The client sends its next request to that node.
+        // For cursor 0, return no keys, only a cursor for the first slot. The client sends that to the slot's owner.
         let slot = only.or_else(|| next_slot(&view, 0)).unwrap_or(0);
         let place = Place {
             node: name,

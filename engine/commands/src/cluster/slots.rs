@@ -35,7 +35,7 @@ pub(super) fn remove_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     finish(ctx, result)
 }
 
-/// The slots of ADDSLOTS and DELSLOTS.
+/// Parses the slot numbers of CLUSTER ADDSLOTS or DELSLOTS.
 fn listed(args: &Args<'_>) -> Result<SlotSet, CmdError> {
     let mut slots = SlotSet::default();
     for word in args.iter_from(2) {
@@ -44,7 +44,7 @@ fn listed(args: &Args<'_>) -> Result<SlotSet, CmdError> {
     Ok(slots)
 }
 
-/// The slots of ADDSLOTSRANGE and DELSLOTSRANGE.
+/// Parses the slot ranges of CLUSTER ADDSLOTSRANGE or DELSLOTSRANGE.
 fn ranges(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
     if !args.len().is_multiple_of(2) {
         return Err(CmdError::Arity(ctx.command_name().into()));

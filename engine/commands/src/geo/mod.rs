@@ -104,7 +104,8 @@ fn geohash(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_each(ctx, args, NullReply::Null, hash)
 }
 
-/// Replies: an array with an element for each member, which `found` or `missing` writes.
+/// Replies for GEOPOS and GEOHASH: an array with an element for each requested member. `found` writes the element
+/// for a member that exists, `missing` for one that does not.
 fn reply_each(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

@@ -8,7 +8,7 @@ use dovetail_context::command::{CmdError, Options};
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_resp::Args;
 
-/// The command that searches.
+/// Identifies the GEO search command whose arguments are parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// GEOSEARCH
@@ -43,7 +43,7 @@ impl Form {
     }
 }
 
-/// The order of the found places.
+/// The order of the search results, by distance from the center.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     /// ASC
@@ -52,15 +52,15 @@ pub(super) enum Order {
     FarthestFirst,
 }
 
-/// COUNT: how many places are wanted.
+/// The option COUNT: the maximum number of search results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limit {
     pub(super) count: usize,
-    /// ANY: return the first places that are found, not the nearest ones.
+    /// ANY: return the first members that are found, not the nearest ones.
     pub(super) is_any: bool,
 }
 
-/// The details that the reply shows for each member.
+/// The options WITHDIST, WITHHASH and WITHCOORD, which add details to each member in the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Details {
     pub(super) distance: bool,
@@ -68,7 +68,7 @@ pub(super) struct Details {
     pub(super) position: bool,
 }
 
-/// The destination of a search that stores the places instead of returning them.
+/// The destination key of a search that stores its results instead of returning them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target<'a> {
     pub(super) key: &'a [u8],
@@ -79,7 +79,7 @@ pub(super) struct Target<'a> {
 /// The complete and valid arguments of a search.
 #[derive(Clone, Debug)]
 pub(super) struct AreaQuery<'a> {
-    /// The area. `None` if it is around a member of a key that does not exist.
+    /// The area to search. `None` if its center is given as a member, and the key does not exist.
     pub(super) shape: Option<Shape>,
     /// The unit of the distances.
     pub(super) unit: Unit,
@@ -129,7 +129,7 @@ enum Origin {
     Member(Option<Point>),
 }
 
-/// An area without its center. Lengths are in meters.
+/// The shape and size of a search area (BYRADIUS, BYBOX or BYPOLYGON). Lengths are in meters.
 #[derive(Clone, Debug)]
 enum Outline {
     Circle(f64),

@@ -129,7 +129,7 @@ fn georadiusbymember_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     search(ctx, args, Form::RadiusByMemberReadOnly)
 }
 
-/// Replies: the places in an area, or how many were stored.
+/// Runs a GEO search command. Replies: the members in the area, or how many were stored.
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let source = ctx.key(args.get(form.source()));
     let zset = ctx.keyspace.peek_db(ctx.db).read(&source);

@@ -68,7 +68,7 @@ fn store_number(
     Ok(())
 }
 
-/// Whether `field` has this value.
+/// For debug assertions: whether `field` of the hash at `key` has the value `text`.
 fn has_value(ctx: &Ctx<'_>, key: &Key<'_>, field: &[u8], text: &[u8]) -> bool {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let hash = store.find(key.hash, key.bytes).and_then(HashRef::of);

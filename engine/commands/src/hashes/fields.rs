@@ -184,7 +184,7 @@ fn hstrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Which parts of each field-value pair the reply includes.
+/// Selects the reply of HKEYS, HVALS or HGETALL: fields, values or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Halves {
     Fields,

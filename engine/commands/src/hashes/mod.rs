@@ -14,7 +14,7 @@ use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::{self, HashRef, Limits};
 use dovetail_memory::Lookup;
 
-/// The hash in `entry`.
+/// Returns the hash in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn hash_of(entry: Entry<'_>) -> Result<HashRef<'_>, CmdError> {
     let hash = HashRef::of(entry).ok_or(CmdError::WrongType)?;

@@ -128,7 +128,7 @@ impl RestoreOptions {
     }
 }
 
-/// The payload of RESTORE, while it is decoded.
+/// The progress of a RESTORE whose payload is decoded in several steps.
 #[derive(Debug)]
 struct Decoding(PartialRestore);
 
@@ -185,7 +185,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let deadline = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
         None => Deadline::Clear,
-        // A time that does not fit 64 bits means: never expires.
+        // If the expire time overflows an `i64`, use the largest time, so that the key never expires.
         Some(at) => Deadline::At(u64::try_from(at.unwrap_or(i64::MAX)).unwrap_or(0)),
     };
     if matches!(deadline, Deadline::At(at) if ctx.keyspace.is_past(at)) {

@@ -45,7 +45,7 @@ fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Errors: frequency is tracked under an LFU policy only.
+/// Runs OBJECT FREQ. Errors: `maxmemory-policy` is not an LFU policy.
 fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(frequency) = look_up(ctx, args, Db::frequency) else {
         return Ok(());
@@ -61,7 +61,7 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Errors: idle time is not tracked under an LFU or a hyperbolic policy.
+/// Runs OBJECT IDLETIME. Errors: `maxmemory-policy` is an LFU or a hyperbolic policy.
 fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(idle) = look_up(ctx, args, Db::idle_secs) else {
         return Ok(());
@@ -95,7 +95,7 @@ fn refcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Calls `ask` with the key of a subcommand. Replies null when the key does not exist.
+/// Looks up the key of an OBJECT subcommand, and calls `ask` with its entry. Replies null if the key does not exist.
 fn look_up<R>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

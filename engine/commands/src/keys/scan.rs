@@ -140,8 +140,7 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether the entry has the type of the option TYPE. Redis counts this check as a lookup in its
-/// statistics.
+/// Whether `entry` passes the TYPE filter of SCAN. As in Redis, the check counts as a lookup in the statistics.
 fn is_of_kind(db: &Db, entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
     let Some(kind) = kind else { return true };
     db.count_lookup(true);

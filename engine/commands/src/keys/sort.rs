@@ -140,7 +140,7 @@ impl<'a> SortOptions<'a> {
         )))
     }
 
-    /// Whether a pattern names a field of a hash.
+    /// Whether a BY or GET pattern reads a hash field, with `->`.
     fn reads_fields(&self) -> bool {
         let mut patterns = self.gets.iter().chain(&self.by);
         patterns.any(|pattern| pattern.windows(2).any(|two| two == b"->"))
@@ -227,8 +227,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     Ok(())
 }
 
-/// All elements in stored order; reversed if they are not sorted and DESC is given. `orders_sets` puts the
-/// elements of a set in order first.
+/// Copies the elements of the key in stored order; reversed if SORT skips sorting and DESC is given. With
+/// `orders_sets`, the members of a set are sorted by their bytes first.
 fn elements_of(
     entry: Entry<'_>,
     request: &SortOptions<'_>,

@@ -202,7 +202,7 @@ fn renamenx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The source and the target of a RENAME. The source must exist.
+/// Returns the source key and the target key of RENAME; an error if the source does not exist.
 fn source_and_target<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<(Key<'a>, Key<'a>), CmdError> {
     let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     if ctx.keyspace.peek_db(ctx.db).find(&from).is_none() {

@@ -275,7 +275,7 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The options of LPOS.
 struct Search {
-    /// RANK: how many matches to skip. Its sign selects `end`, where the search starts.
+    /// How many matches to skip, from the option RANK. The sign of RANK sets `end`, where the search starts.
     skip: u64,
     end: End,
     /// COUNT: how many indexes to return, 0 for all. `None`: return one index, not an array.

@@ -13,7 +13,7 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::{Limits, ListRef};
 use dovetail_memory::EntryMut;
 
-/// The list in `entry`.
+/// Returns the list in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn list_of(entry: Entry<'_>) -> Result<ListRef<'_>, CmdError> {
     let list = ListRef::of(entry).ok_or(CmdError::WrongType)?;
@@ -31,7 +31,7 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
     }
 }
 
-/// Whether `entry` has a list of `len` elements.
+/// For debug assertions: whether `entry` holds a list of `len` elements.
 fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     ListRef::of(entry.as_ref()).is_some_and(|list| list.len() == len)
 }

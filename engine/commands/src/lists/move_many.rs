@@ -102,7 +102,7 @@ impl BatchMove {
         }
     }
 
-    /// Whether the elements arrive in the opposite order.
+    /// Whether the moved elements end up in reverse order: with OBO, if both ends are LEFT or both are RIGHT.
     fn reverses(self) -> bool {
         self.one_by_one && self.from == self.to
     }
@@ -197,7 +197,8 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
     Ok(true)
 }
 
-/// Whether a list changes if `count` of its `len` elements move to one of its own ends.
+/// For an LMOVEM whose source is also its destination: whether moving `count` of the `len` elements reorders the
+/// list.
 fn moves_within(request: BatchMove, count: usize, len: usize) -> bool {
     match request.from == request.to {
         true => request.one_by_one && count > 1,
@@ -205,7 +206,7 @@ fn moves_within(request: BatchMove, count: usize, len: usize) -> bool {
     }
 }
 
-/// The elements in the order in which they are pushed, one after the other.
+/// The elements of `batch` in the order in which they must be pushed to the destination.
 fn pushed(batch: &Batch, request: BatchMove) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
     batch.elements(request.reverses() != (request.to == End::Head))
 }

@@ -96,7 +96,7 @@ pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The error when a failover cannot begin.
+/// Returns the error text if FAILOVER cannot begin now; `None` if it can.
 fn refusal(ctx: &Ctx<'_>, request: &FailoverRequest, state: Failover) -> Option<&'static str> {
     let replication = &ctx.replication;
     let is_heir = |row: &&dovetail_context::replication::Replica| {

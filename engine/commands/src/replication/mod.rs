@@ -208,7 +208,8 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(option, "rdb-filter-only") {
             row.parts = snapshot_parts(value)?;
         } else if is(option, "version") {
-            // Replicas that report version 8 or later can follow slot changes. Redis replicas report no version.
+            // Replicas of version 8 or later execute CLUSTER SETSLOT from the replication stream. Redis replicas
+            // report no version.
             let major = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
             row.follows_slot_changes = major.is_some_and(|major| major >= 8);
         } else {
@@ -220,7 +221,8 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses `rdb-filter-only`: the names of the parts that the snapshot shall have.
+/// Parses the value of REPLCONF `rdb-filter-only`, which limits the contents of the snapshot. Only `functions` is
+/// valid.
 fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
     let mut parts = SnapshotParts {
         functions: false,
@@ -368,7 +370,7 @@ fn replica_name(ctx: &mut Ctx<'_>) -> String {
 
 fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
     if ctx.session().flags.intersects(SessionFlags::REPLICA) {
-        // The replica is already synchronizing or online.
+        // Ignore a repeated SYNC or PSYNC: this client is already a replica.
         return Ok(());
     }
     let port = (ctx.replication.replicas.get_mut(ctx.conn)).map_or(0, |row| row.port);

@@ -106,7 +106,7 @@ pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("script", Group::Scripti
             .doc("script", "Adds a script to the cache."),
     ])];
 
-/// Whether the script may write.
+/// Tells EVAL and FCALL, which may write, from their read-only `_RO` variants.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
     ReadWrite,
@@ -292,7 +292,7 @@ fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     kill_running(ctx, Kind::Script)
 }
 
-/// Whether a kill targets a script (SCRIPT KILL) or a function (FUNCTION KILL).
+/// The target of a kill command: a script (SCRIPT KILL) or a function (FUNCTION KILL).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Script,

@@ -136,7 +136,7 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Decides which commands are listed.
+/// The FILTERBY option of COMMAND LIST: returns true for the commands to list.
 type Filter<'w> = Box<dyn Fn(&Row) -> bool + 'w>;
 
 fn filter<'w>(by: &[u8], what: &'w [u8]) -> Result<Filter<'w>, CmdError> {
@@ -166,7 +166,7 @@ fn request(args: &Args<'_>) -> OwnedArgs {
     OwnedArgs::from_words(&words)
 }
 
-/// Finds the command of a request, and its keys.
+/// For COMMAND GETKEYS: returns the specification of the command in `request`, and its key arguments.
 fn keys(
     commands: &CommandTable,
     request: &Args<'_>,

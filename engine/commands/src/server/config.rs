@@ -105,7 +105,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The syntax of a directive in CONFIG INFO: the type, the words to choose from, and the range.
+/// Describes a directive's values for CONFIG INFO: the type name, the allowed words, and the numeric range.
 fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
     let number = |range: String| ("numeric", String::new(), range);
     match kind {
@@ -246,7 +246,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Logs the changed directives that have no effect yet.
+/// Logs a line for each changed directive that this version accepts but does not implement.
 fn log_ignored(ctx: &mut Ctx<'_>, changes: &Changes) {
     for (name, row) in changes.iter() {
         if let Effect::Later(why) = row.effect {

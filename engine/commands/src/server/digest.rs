@@ -17,7 +17,7 @@ fn add(sum: &mut Digest, other: Digest) {
     }
 }
 
-/// Combines the elements of a value.
+/// The state for computing the digest of one value, element by element.
 struct ValueDigest {
     sha: Sha1,
     /// The sum of the digests of all elements whose order does not count.
@@ -67,7 +67,7 @@ fn feed(sha: &mut Sha1, part: &[u8]) {
     sha.update(part);
 }
 
-/// The digest of `prefix`, and of the value and the expire time of a record.
+/// Computes one digest over the parts in `prefix`, the value of `entry` and its expire time.
 fn digest(prefix: &[&[u8]], entry: Entry<'_>) -> Digest {
     let mut sha = Sha1::new();
     prefix.iter().for_each(|part| feed(&mut sha, part));

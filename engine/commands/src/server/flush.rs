@@ -116,12 +116,12 @@ fn swapdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// When the memory of removed values is freed.
+/// The option SYNC or ASYNC of FLUSHALL and FLUSHDB: when the memory of the removed values is freed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlushMode {
-    /// Before the reply.
+    /// The memory is freed before the reply.
     Sync,
-    /// In slices, between other work.
+    /// The memory is freed in the background, a little in each turn of the event loop.
     Async,
 }
 

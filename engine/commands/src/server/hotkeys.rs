@@ -21,7 +21,7 @@ const COUNT: usize = 10;
 const COUNT_MAX: i64 = 64;
 /// The largest DURATION that HOTKEYS START accepts, in seconds.
 const DURATION_MAX: i64 = 1_000_000;
-/// The largest ratio of SAMPLE.
+/// The largest SAMPLE ratio that HOTKEYS START accepts.
 const SAMPLE_MAX: i64 = i32::MAX as i64;
 
 const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
@@ -98,7 +98,7 @@ fn start(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Reads the count and the names of the metrics.
+/// Parses the option METRICS of HOTKEYS START: a count, followed by CPU, NET or both.
 fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
     let count = parse_i64(words.value()?).filter(|count| (1..=2).contains(count));
     let count = count.and_then(|count| usize::try_from(count).ok());

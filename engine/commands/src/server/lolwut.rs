@@ -49,7 +49,7 @@ fn drawing(rng: &mut Rng) -> String {
     text
 }
 
-/// The columns where tails and sockets meet, on the middle row of a joint.
+/// Picks random columns for the slanted edges of one dovetail joint, measured on its middle row.
 fn edges(rng: &mut Rng) -> Vec<usize> {
     let mut edges = Vec::new();
     let mut at = 0;
@@ -66,7 +66,7 @@ fn edges(rng: &mut Rng) -> Vec<usize> {
     }
 }
 
-/// The character at one position: a slanted edge, a tail or a socket.
+/// The character to draw at `row` and `column` of a joint: a slanted edge, or the filling of one of the two boards.
 fn wood(edges: &[usize], row: usize, column: usize) -> char {
     let mut is_tail = true;
     for (index, edge) in edges.iter().enumerate() {

@@ -433,7 +433,7 @@ fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     bytes
 }
 
-/// Extra bytes of a long string of `len` bytes: a string that was edited has spare capacity.
+/// The bytes that the long string at the key `word` uses beyond its length `len`: editing leaves spare capacity.
 fn spare_capacity(ctx: &mut Ctx<'_>, word: &[u8], len: usize) -> usize {
     match string_capacity(ctx, word) {
         Some(room) if room != len => heap_bytes(room) - heap_bytes(len) + heap_bytes(HEAD_BYTES),
@@ -454,5 +454,5 @@ pub(super) fn string_capacity(ctx: &mut Ctx<'_>, word: &[u8]) -> Option<usize> {
     room
 }
 
-/// Bytes of the header that a string with spare capacity has.
+/// The size of the extra header allocation of a string with spare capacity; MEMORY USAGE counts it.
 const HEAD_BYTES: usize = 24;

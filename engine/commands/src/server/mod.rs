@@ -21,7 +21,7 @@ pub(crate) mod status;
 use dovetail_config::{Locality, Permission};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 
-/// Whether the client is connected locally or remotely.
+/// Classifies the client's connection as local or remote, for directives such as `enable-debug-command`.
 fn locality(ctx: &mut Ctx<'_>) -> Locality {
     if ctx.session().is_local() {
         Locality::Local

@@ -15,7 +15,7 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::set::{Limits, SetRef};
 use dovetail_memory::EntryMut;
 
-/// The set in `entry`.
+/// Returns the set in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn set_of(entry: Entry<'_>) -> Result<SetRef<'_>, CmdError> {
     let set = SetRef::of(entry).ok_or(CmdError::WrongType)?;
@@ -23,7 +23,7 @@ fn set_of(entry: Entry<'_>) -> Result<SetRef<'_>, CmdError> {
     Ok(set)
 }
 
-/// Whether `entry` has a set of `len` members.
+/// For debug assertions: whether `entry` holds a set of `len` members.
 fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     SetRef::of(entry.as_ref()).is_some_and(|set| set.len() == len)
 }

@@ -56,7 +56,7 @@ struct SizeQuery {
     approximates: bool,
 }
 
-/// Whether a command has the option APPROX.
+/// Tells the argument parser whether the command accepts the option APPROX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Estimates {
     Allowed,
@@ -109,7 +109,7 @@ impl Counter {
     }
 }
 
-/// Replies: the number of members that the function `count` finds in the sets.
+/// Looks up the sets of the request, calls `count` to count the members of the result, and replies with that number.
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

@@ -330,7 +330,7 @@ pub(super) fn counted_ids(
     Ok(first..first + count)
 }
 
-/// The ids at `words`.
+/// Parses the arguments at the indexes `words` as stream ids.
 pub(super) fn ids_at(args: &Args<'_>, words: Range<usize>) -> Result<Vec<StreamId>, CmdError> {
     words.map(|word| id(args.get(word))).collect()
 }

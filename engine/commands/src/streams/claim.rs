@@ -97,7 +97,7 @@ pub(super) enum Claim {
 }
 
 impl<'a> Claimer<'a> {
-    /// A claimer for the key, group and consumer at words 1 to 3 of XCLAIM or XAUTOCLAIM.
+    /// Creates a `Claimer` from the key, group and consumer arguments of XCLAIM or XAUTOCLAIM.
     fn new(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         let now_ms = ctx.now.unix_ms();
         Self {
@@ -113,7 +113,7 @@ impl<'a> Claimer<'a> {
         }
     }
 
-    /// A claimer that releases entries, for the key and group that XNACK names.
+    /// Creates a `Claimer` for XNACK, which releases pending entries instead of claiming them.
     pub(super) fn releasing(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         Self {
             consumer: b"",
@@ -323,7 +323,7 @@ impl Claimer<'_> {
         Ok(last)
     }
 
-    /// Raises the last id that the group has delivered.
+    /// Sets the group's last delivered id to `last` if that is higher, and propagates the change.
     fn raise_last_id(&self, ctx: &mut Ctx<'_>, last: StreamId) {
         let raised = edit_group(ctx, (&self.key, self.group), |group| {
             let is_higher = last > group.last_delivered;

@@ -66,7 +66,7 @@ const NEEDS_KEY: CmdError = CmdError::fixed(
      MKSTREAM option to create an empty stream automatically.",
 );
 
-/// The stream at word 2, which must exist.
+/// Returns the stream at `key`, or the error of XGROUP for a missing key.
 fn existing<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Result<&'c Stream, CmdError> {
     find(ctx, key)?.ok_or(NEEDS_KEY)
 }
@@ -202,7 +202,7 @@ fn destroy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The stream at `key`, which must have the group `name`.
+/// Returns the stream at `key`; an error if it does not exist or has no group `name`.
 fn check_group<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>, name: &[u8]) -> Result<&'c Stream, CmdError> {
     let stream = existing(ctx, key)?;
     match stream.groups().get(name) {

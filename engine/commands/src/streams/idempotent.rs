@@ -91,8 +91,8 @@ impl OriginWords {
     }
 }
 
-/// Whether an XADD with an idempotent id may add an entry. `is_auto`: the entry id is `*`. Clients must use `*`. In
-/// the log and from the primary, an added entry has an explicit id, and `*` marks a duplicate.
+/// Whether an XADD with IDMP or IDMPAUTO may add an entry. `is_auto` means that the entry id is `*`, which clients
+/// must use. In a propagated XADD, `*` marks a duplicate, and a real addition has an explicit id.
 pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError> {
     match (ctx.replays_records(), is_auto) {
         (true, _) => Ok(!is_auto),
@@ -168,7 +168,7 @@ const MAXSIZE: Setting = Setting {
 };
 
 impl Setting {
-    /// Reads the value of this option, which may be given once.
+    /// Parses the value of this XCFGSET option. Fails if it is out of range, or was given before (`known`).
     fn read(&self, options: &mut Options<'_>, known: Option<u32>) -> Result<Option<u32>, CmdError> {
         let Self { name, range, unit } = self;
         if known.is_some() {

@@ -30,7 +30,7 @@ use dovetail_resp::Reply;
 const INVALID_ID: CmdError =
     CmdError::fixed("ERR Invalid stream ID specified as stream command argument");
 
-/// The stream in `entry`.
+/// Returns the stream in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn stream_of(entry: Entry<'_>) -> Result<&Stream, CmdError> {
     match entry.body() {
@@ -39,7 +39,7 @@ fn stream_of(entry: Entry<'_>) -> Result<&Stream, CmdError> {
     }
 }
 
-/// The stream in `entry`, to change it.
+/// Returns the stream in `entry` for changing, or WRONGTYPE for another type.
 #[inline]
 fn stream_mut<'a>(entry: &'a mut Edited<'_>) -> Result<&'a mut Stream, CmdError> {
     match entry.object_mut() {
@@ -70,7 +70,7 @@ fn peek<'k>(keyspace: &'k Keyspace, db: DbIndex, key: &Key<'_>) -> Option<&'k St
     stream_of(entry).ok()
 }
 
-/// Calls `edit` with a stream that exists.
+/// Calls `edit` with the stream at `key`. Returns `None` if the key does not exist.
 fn edit<T>(ctx: &mut Ctx<'_>, key: &Key<'_>, edit: impl FnOnce(&mut Stream) -> T) -> Option<T> {
     let mut entry = ctx.keyspace.db(ctx.db).edit(key)?;
     let stream = stream_mut(&mut entry).ok();
@@ -78,7 +78,7 @@ fn edit<T>(ctx: &mut Ctx<'_>, key: &Key<'_>, edit: impl FnOnce(&mut Stream) -> T
     stream.map(edit)
 }
 
-/// Calls `edit` with a group that exists.
+/// Calls `edit_group` with the group `name` of the stream at `key`. Returns `None` if either does not exist.
 fn edit_group<T>(
     ctx: &mut Ctx<'_>,
     (key, name): (&Key<'_>, &[u8]),

@@ -76,7 +76,7 @@ fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: an array of entries; null if the count is not above 0.
+/// Replies for XRANGE and XREVRANGE: an array of entries; null if COUNT is 0 or negative.
 fn reply_range(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -105,7 +105,7 @@ fn reply_range(
     )
 }
 
-/// Where XREAD begins to read a stream.
+/// The id argument of XREAD: the position in a stream at which reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
     After(StreamId),
@@ -128,7 +128,7 @@ impl Start {
         }
     }
 
-    /// The first entry to return; `None` if there is nothing to read.
+    /// The id of the first entry that XREAD returns from `stream`; `None` if there is nothing to read.
     fn first_in(self, stream: &Stream) -> Option<StreamId> {
         match self {
             Self::After(id) if id < stream.last_id() => {

@@ -31,8 +31,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
         ("8.10.0", "`MAXCOUNT` and `MAXSIZE`."),
     ])];
 
-/// How many times XREADGROUP with CLAIM searches the pending entries if it finds only deleted ones. The next call
-/// goes on.
+/// XREADGROUP with CLAIM repeats its search for idle entries while it finds only deleted ones, up to this many
+/// searches in one call.
 const SEARCHES_MAX: usize = 10;
 /// When XREADGROUP with CLAIM repeats its search for idle entries, it examines at least this many pending entries.
 const SEARCHED: usize = 1000;
@@ -40,7 +40,7 @@ const SEARCHED: usize = 1000;
 /// again.
 const LOOK_AGAIN_MS: u64 = 10;
 
-/// The entries that a consumer asks for.
+/// The id argument of XREADGROUP: it selects new entries, or the consumer's pending ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     /// `>`: entries that were never delivered.
@@ -141,7 +141,7 @@ impl Reader<'_> {
         no_group(key.bytes, self.group, " in XREADGROUP with GROUP option")
     }
 
-    /// Returns an error if [`Self::read`] would.
+    /// Checks that the group exists and that the id `word` is valid, so that [`Self::read`] cannot fail.
     fn check(&self, ctx: &Ctx<'_>, key: &Key<'_>, word: &[u8]) -> Outcome {
         let group = find_group(ctx, key, self.group)?;
         group.ok_or_else(|| self.no_group(key))?;
@@ -329,7 +329,7 @@ impl Reader<'_> {
         };
         let retry_at_ms = match group.pending().oldest_ms() {
             Some(oldest_ms) => oldest_ms.saturating_add(min_idle_ms),
-            // Nothing is pending, but an entry may be delivered to another consumer at any moment.
+            // Nothing is pending. Check again after the idle time: another consumer may get an entry at any moment.
             None => (self.now_ms).saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
         };
         self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);

@@ -11,7 +11,7 @@ use dovetail_context::command::{CmdError, Ctx, Keys, Options, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
-/// The keys after STREAMS. They are the first half of the words there; the ids follow.
+/// The key specification of XREAD and XREADGROUP: the first half of the arguments after STREAMS are keys.
 pub(super) const fn stream_keys(from: i16) -> Keys {
     Keys {
         flags: READ,
@@ -34,7 +34,7 @@ pub(super) struct ReadRequest<'a> {
     max_count: usize,
     /// The maximum number of bytes of the reply.
     max_size: usize,
-    /// Whether to wait for entries, and until when.
+    /// The option BLOCK: `None` if it is absent, `Some(None)` to wait forever, or else the deadline.
     pub(super) block: Option<Option<Micros>>,
     /// The indexes of the keys in the request. The same number of ids follows the keys.
     pub(super) keys: Range<usize>,
@@ -47,7 +47,7 @@ pub(super) struct ReadRequest<'a> {
 }
 
 impl<'a> ReadRequest<'a> {
-    /// Reads the words from 1 on. `is_group`: for XREADGROUP.
+    /// Parses the arguments of XREAD, or of XREADGROUP if `is_group`.
     pub(super) fn parse(ctx: &Ctx<'_>, args: &Args<'a>, is_group: bool) -> Result<Self, CmdError> {
         let mut request = Self {
             count: usize::MAX,
@@ -158,14 +158,14 @@ const UNBALANCED: &str = "ERR Unbalanced 'xread' list of streams: for each strea
                           or '$' must be specified.";
 const UNBALANCED_GROUP: &str = "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.";
 
-/// The value of an option that limits the reply.
+/// Parses the value of MAXCOUNT or MAXSIZE, which must be positive. `option` is the name for the error.
 fn limit(options: &mut Options<'_>, option: &str) -> Result<usize, CmdError> {
     let value = usize::try_from(options.integer()?).ok();
     let value = value.filter(|value| *value > 0);
     value.ok_or_else(|| CmdError::text(format!("ERR {option} must be a positive integer")))
 }
 
-/// The value of CLAIM.
+/// Parses the value of the option CLAIM: the minimum idle time in milliseconds.
 fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
     let millis = parse_i64(word).ok_or(CmdError::fixed(
         "ERR min-idle-time is not an integer or out of range",

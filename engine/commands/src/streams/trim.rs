@@ -33,7 +33,7 @@ impl References {
     }
 }
 
-/// How a stream is trimmed.
+/// The validated trimming options of XADD or XTRIM.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Trim {
     pub(super) threshold: Threshold,
@@ -48,7 +48,7 @@ pub(super) struct TrimOptions {
     is_approximate: bool,
     limit: Option<u64>,
     references: Option<References>,
-    /// The words of IDMP or IDMPAUTO.
+    /// The positions of the arguments of IDMP or IDMPAUTO, if the request has one of these options.
     pub(super) origin: Option<OriginWords>,
     /// NOMKSTREAM was given.
     pub(super) needs_stream: bool,
@@ -129,9 +129,10 @@ impl TrimOptions {
         Ok(Some(at + 1))
     }
 
-    /// How to trim; `None` if the options do not say.
+    /// Validates the trimming options. Returns `None` if there is neither MAXLEN nor MINID.
     ///
     /// # Errors
+    ///
     /// When there is a LIMIT without an approximate threshold.
     pub(super) fn trim(&self, ctx: &Ctx<'_>) -> Result<Option<Trim>, CmdError> {
         let Some(threshold) = self.threshold else {
@@ -179,7 +180,7 @@ pub(super) struct Trimmed {
 }
 
 impl Trimmed {
-    /// The name of the threshold and its value, if entries were removed because of it.
+    /// The two arguments that propagate the trim, such as `MAXLEN 5`; `None` if the threshold removed no entries.
     pub(super) fn threshold(&self) -> Option<(&'static [u8], Vec<u8>)> {
         self.threshold.map(|threshold| match threshold {
             Threshold::MaxLen(most) => (&b"MAXLEN"[..], Digits::of_u64(most).as_bytes().to_vec()),
@@ -242,7 +243,7 @@ impl Trim {
             _ => usize::MAX,
         };
         let (groups, surplus) = (stream.groups(), self.surplus(stream));
-        // The first entry that a group has not read yet is needed, and so are all later entries.
+        // Keep all entries that some group has not read yet: stop at the last id that every group has read.
         let read = groups.read_by_all();
         let candidates = self
             .candidates(stream)

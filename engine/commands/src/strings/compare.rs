@@ -168,7 +168,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// `word` as a digest.
+/// Parses `word` as a digest of 16 hexadecimal digits.
 fn parse_digest(word: &[u8]) -> Result<u64, CmdError> {
     let is_digest = word.len() == DIGEST_DIGITS && word.iter().all(u8::is_ascii_hexdigit);
     let text = str::from_utf8(word).ok().filter(|_| is_digest);

@@ -156,7 +156,7 @@ fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(text_of(entry)?.as_bytes().len()))
 }
 
-/// Whether `entry` has a string of `len` bytes.
+/// For debug assertions: whether `entry` holds a string of `len` bytes.
 fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     StringRef::of(entry.as_ref()).is_some_and(|text| text.as_bytes().len() == len)
 }

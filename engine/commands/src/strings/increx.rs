@@ -109,7 +109,7 @@ struct IncrexOptions<'a> {
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
     saturates: bool,
-    /// NX and XX: whether the key must exist.
+    /// `Some(true)` for XX (the key must exist), `Some(false)` for NX (it must not).
     must_exist: Option<bool>,
     timing: Timing<'a>,
     /// ENX: a key that has an expire time keeps it.
@@ -160,7 +160,7 @@ impl<'a> IncrexOptions<'a> {
         Ok(request)
     }
 
-    /// The increment and the bounds as numbers.
+    /// Parses the increment and the bounds of INCREX: as floats with BYFLOAT, otherwise as integers.
     fn counter(&self) -> Result<Counter, CmdError> {
         let counter = match self.increment.unwrap_or(Increment::Int(1)) {
             Increment::Int(by) => Counter::Int {
@@ -195,7 +195,7 @@ impl<'a> IncrexOptions<'a> {
 /// The largest double. The counter stays below it, because replies are doubles.
 const LARGEST: &[u8] = b"1.7976931348623157e308";
 
-/// `word` as a finite number.
+/// Parses `word` as a floating-point number, and refuses NaN and infinity.
 fn finite(word: &[u8]) -> Result<LongDouble, CmdError> {
     let number = LongDouble::parse(word).ok_or(CmdError::NotFloat)?;
     number.plus(LongDouble::ZERO).ok_or(CmdError::NanOrInfinity)

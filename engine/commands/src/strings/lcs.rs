@@ -148,7 +148,7 @@ fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
     reply.field("len").count(common.len);
 }
 
-/// Whether LCS needs only the length, or also the subsequence.
+/// Selects how much LCS computes: only the length, or also the subsequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Detail {
     /// Only the length.

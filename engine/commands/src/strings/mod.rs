@@ -106,7 +106,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether a key exists.
+/// Tells the caller of `reply_read` whether the key existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     Yes,

@@ -7,7 +7,7 @@ use dovetail_context::command::{CmdError, Ctx, Options};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_resp::Args;
 
-/// Which options a command accepts.
+/// Tells the option parser which command it parses for: SET, MSETEX or GETEX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Accepts {
     /// The options of SET: conditions, GET, expire times, KEEPTTL.
@@ -18,7 +18,7 @@ pub(super) enum Accepts {
     Persist,
 }
 
-/// The condition for a write.
+/// The condition under which a string is written: always, NX, XX, or a comparison such as IFEQ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum When<'a> {
     Always,
@@ -27,7 +27,7 @@ pub(super) enum When<'a> {
     Compared(Comparison<'a>),
 }
 
-/// The option about the expire time.
+/// The expiry option of a string command, such as EX or KEEPTTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timing<'a> {
     /// No option is given.
@@ -117,7 +117,7 @@ impl<'a> SetOptions<'a> {
         Ok(true)
     }
 
-    /// The expire time for the write.
+    /// Converts the expiry option to the key's new expire time. Fails if the time is invalid.
     pub(super) fn deadline(&self, ctx: &mut Ctx<'_>) -> Result<Deadline, CmdError> {
         debug_assert_ne!(
             self.timing,

@@ -174,7 +174,7 @@ enum Op {
     Diff,
 }
 
-/// Whether a command returns, stores or counts its result.
+/// The variant of a command: it returns its result (ZINTER), stores it (ZINTERSTORE) or counts it (ZINTERCARD).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Reply,
@@ -230,7 +230,7 @@ const fn number_or_0(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// Which sorted sets a command combines, and how.
+/// The parsed arguments of ZUNION, ZINTER, ZDIFF and their variants.
 struct Combination {
     op: Op,
     /// The indexes of the keys in the request.

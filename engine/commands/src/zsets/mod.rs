@@ -21,13 +21,13 @@ use dovetail_context::command::sorted_sets::{rules, store_result, zset_of};
 use dovetail_dataset::value::Item;
 use dovetail_resp::Reply;
 
-/// `word` as a score.
+/// Parses `word` as a score.
 #[inline]
 fn score_at(word: &[u8]) -> Result<f64, CmdError> {
     parse_score(word).ok_or(CmdError::NotFloat)
 }
 
-/// Whether a reply includes the scores.
+/// Selects whether a reply has a score after each member, as with WITHSCORES.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scores {
     Shown,

@@ -147,7 +147,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether the bounds of a range are ranks, scores or member names.
+/// The kind of bounds of a range: ranks, scores (BYSCORE) or member names (BYLEX).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -155,7 +155,7 @@ enum By {
     Lex,
 }
 
-/// Whether the members of the range are returned or stored.
+/// Tells ZRANGESTORE, which stores the range, from the commands that return it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Store {
     Replied,

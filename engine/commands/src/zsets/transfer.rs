@@ -50,7 +50,7 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// Which members move.
+/// Selects the members that ZMOVE or BZMOVE moves.
 #[derive(Clone, Copy, Debug)]
 enum Selection {
     /// The members with the lowest or the highest scores.
@@ -100,7 +100,7 @@ fn read_count(options: &mut Options<'_>) -> Result<Option<u64>, CmdError> {
     }
 }
 
-/// Whether the source of a move exists.
+/// Tells the caller of `move_selected` whether the source key existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Exists,
@@ -152,7 +152,8 @@ fn move_selected(
     Ok(Source::Exists)
 }
 
-/// The source at `from`, and the destination at `to` if it exists; `None` if the source does not exist.
+/// Looks up the source and the destination sorted set. `None` if the source does not exist; the destination is
+/// optional.
 fn source_and_target<'c>(
     ctx: &'c Ctx<'_>,
     from: &Key<'_>,

@@ -8,7 +8,7 @@ use std::ops::Range;
 /// How many keys are prefetched together.
 const AHEAD: usize = 16;
 
-/// Calls `each` for every key in the given range of arguments, with the key's index in the request. Keys are `step`
+/// Calls `each` with every key among the arguments at the indexes `words`, and with the key's index. Keys are `step`
 /// arguments apart.
 #[inline]
 pub fn each_key<'a>(

@@ -11,7 +11,7 @@ use dovetail_dataset::value::{Item, elements_of};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
-/// The maximum number of elements in one record of [`propagate_stored`].
+/// The maximum number of elements in one RPUSH or SADD that [`propagate_stored`] propagates.
 const ELEMENTS_PER_RECORD: usize = 1024;
 
 /// Writes an element to the reply.
@@ -23,8 +23,8 @@ pub fn reply_item(reply: &mut Reply<'_>, item: Item<'_>) {
     }
 }
 
-/// Propagates the elements stored at `key` as `name` commands (RPUSH or SADD), instead of the running command.
-/// Needed when a replay of that command could read different elements from its source keys.
+/// Propagates a removal of `key`, then its `elements` as `name` commands (RPUSH or SADD), instead of the running
+/// command. Needed when a replay of that command could read different elements from its source keys.
 pub fn propagate_stored(
     ctx: &mut Ctx<'_>,
     name: &str,
@@ -90,8 +90,8 @@ pub fn read_number(
     read(ctx, args, |reply| reply.integer(0), found)
 }
 
-/// Removes the elements named by the words from word 2 on from the collection at word 1. An empty
-/// collection is removed with its key.
+/// Removes elements from a collection, for a request of the form `COMMAND key element [element ...]`. If the
+/// collection becomes empty, its key is removed.
 ///
 /// Replies: how many elements were removed.
 ///
@@ -149,7 +149,7 @@ pub fn has_elements(ctx: &Ctx<'_>, key: &Key<'_>, count: usize) -> bool {
     found == (count > 0).then_some(Some(count))
 }
 
-/// Adds the keyspace notifications for a collection that was created or changed.
+/// Adds the keyspace notification `event` for a written collection, preceded by `new` if its key was just created.
 pub fn notify_write(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -254,7 +254,7 @@ pub fn count_limit(options: &mut Options<'_>) -> Result<u64, CmdError> {
 pub struct MultiPop<E> {
     /// The indexes of the keys in the request.
     pub keys: Range<usize>,
-    /// The end to pop from.
+    /// The end of the collection to pop from: LEFT or RIGHT, MIN or MAX.
     pub end: E,
     /// COUNT: the maximum number of elements to pop.
     pub count: usize,

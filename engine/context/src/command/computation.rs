@@ -11,8 +11,8 @@ use std::ops::Range;
 
 /// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
 pub const AT_ONCE_BYTES: usize = 256 << 10;
-/// After this many attempts, a computation runs in one piece instead of in slices. It restarts whenever an input
-/// string changes: its key expires, or a script writes the key without declaring it.
+/// A computation restarts if an input string changes (its key expires, or a script writes it undeclared). After this
+/// many attempts it runs to its end at once, blocking other clients.
 const ATTEMPTS_MAX: u8 = 3;
 
 impl Ctx<'_> {

@@ -17,9 +17,9 @@ use dovetail_seam::log_event;
 
 /// The time between two checks of all conditions.
 const PERIOD: Micros = Micros::from_secs(1);
-/// Counters are compared with their values this many checks ago. There is one check per second.
+/// How many checks, one per second, make up the "last minute" over which the growth of counters is measured.
 const RECENT: usize = 60;
-/// A certificate that expires within this time has to be renewed.
+/// The operator is warned about a TLS certificate that expires within this many seconds.
 const RENEWAL_SECS: u64 = 14 * 24 * 3600;
 /// A replica is reported as silent if it has sent no acknowledgement for longer than this.
 const SILENCE_SECS: u64 = 5;
@@ -33,10 +33,10 @@ const WITHOUT_CORE_PERCENT: u64 = 10;
 struct Look<'a, 'c> {
     ctx: &'a Ctx<'c>,
     now: Counters,
-    /// The counters a minute ago, or at the start.
+    /// The counters of a minute ago, or of the server's start if that was more recent.
     before: Counters,
     used_memory: u64,
-    /// When the first certificate expires, in unix seconds.
+    /// The earliest expiry time of the server's TLS certificates, in unix seconds.
     certificate: Option<u64>,
 }
 
@@ -132,7 +132,8 @@ impl Look<'_, '_> {
         (growth > 0).then_some(growth)
     }
 
-    /// The percentage of the last minute that the counter `time` accounts for. `None` if it is below `least`.
+    /// The growth of `time`, a counter of microseconds, as a percentage of the last minute. `None` if it is below
+    /// `least`.
     fn percent(&self, time: fn(&Counters) -> u64, least: u64) -> Option<u64> {
         let period = self.now.at.minus(self.before.at);
         let percent = self.growth(time)? * 100 / period.0.max(1);
@@ -314,8 +315,8 @@ fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
     }
 }
 
-/// Reports the slow commands of the last minute, unless the machine is busy: then any command may wait for a
-/// processor core.
+/// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
+/// may be slow, because it waits for a processor core.
 fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
     if no_processor(view).is_some() {
         return None;

@@ -68,7 +68,7 @@ pub enum BlockedOn {
     SlotChange {
         /// The [`Propagation`] offset at which the CLUSTER SETSLOT record ends. The executor fills it in.
         offset: u64,
-        /// The slot that this node begins to own when the wait ends.
+        /// The imported slot, if any, of which this node becomes the owner when the wait ends.
         arrived: Option<u16>,
     },
     /// CLUSTER FLUSHSLOT: until the slot is empty.
@@ -90,8 +90,8 @@ pub enum BlockedOn {
 }
 
 impl BlockedOn {
-    /// Whether this node becomes the owner of an imported slot when this wait ends. Its replicas have already been
-    /// told that it will.
+    /// Whether the client waits in a CLUSTER SETSLOT that makes this node the owner of an imported slot. The
+    /// replicas have already been told of the new owner.
     #[must_use]
     pub const fn completes_import(&self) -> bool {
         matches!(
@@ -113,8 +113,8 @@ pub enum WakeOn {
     Elements(Kind, usize),
     /// XREADGROUP: after any change of the key, even its removal, which makes the command reply with an error.
     Group {
-        /// Identifies the consumer group and the kind of read. If one blocked client finds nothing to read, the
-        /// other clients with the same value are not woken.
+        /// A hash of the consumer group and the minimum idle time. If one blocked client finds nothing to read, the
+        /// other clients with the same hash are not woken.
         readers: u64,
         /// The time at which the command runs again even without a change: a pending entry may then have reached the
         /// minimum idle time.
@@ -123,7 +123,8 @@ pub enum WakeOn {
 }
 
 impl WakeOn {
-    /// Whether the blocked command runs again now that its key holds `entry` (`None`: the key does not exist).
+    /// Whether a change wakes the blocked client, given that the key now holds `entry` (`None`: the key does not
+    /// exist).
     #[must_use]
     pub fn accepts(self, entry: Option<Entry<'_>>) -> bool {
         let has = |wanted| entry.is_some_and(|entry| kind_of(entry) == wanted);
@@ -206,8 +207,8 @@ pub enum UnblockReason {
 /// out the fields in the order of their declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Whether the executor has work to do: a field other than `run_script` is set, or a key with blocked clients
-    /// has changed. After most commands the executor checks only this field.
+    /// A shortcut, so that the executor checks only one field after most commands: true if a field other than
+    /// `run_script` is set, or a key with blocked clients has changed.
     pub any: bool,
     /// EVAL: run the script that the handler has prepared, before all other effects. `executor::run` does
     /// this, not `executor::run::effects`: the outcome of the script is the outcome of the command.
@@ -235,7 +236,7 @@ pub struct Effects {
     pub kill: Vec<ConnId>,
     /// CLIENT PAUSE: begin or replace a pause; `Some(None)` ends it.
     pub pause: Option<Option<Pause>>,
-    /// Switch to the poller of this name.
+    /// The name of the poller (the I/O backend of the event loop) to switch to after a configuration change.
     pub switch_poller: Option<&'static str>,
     /// The host has opened new listeners: close these old ones.
     pub close_listeners: Option<Vec<ListenerId>>,
@@ -257,12 +258,12 @@ pub struct Effects {
     pub computed_ns: u64,
     /// Block the client, until the deadline if there is one.
     pub block: Option<(BlockedOn, Option<Micros>)>,
-    /// The request to run instead of the client's own when the blocked command runs again.
+    /// A rewritten request, which runs instead of the original when the blocked client is woken.
     pub retry_as: Option<OwnedArgs>,
 }
 
 impl Effects {
-    /// Whether the command has not finished yet, so that its client has to wait.
+    /// Whether the command blocks its client or has started a long computation, and so has no reply yet.
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
         self.block.is_some() || self.compute.is_some()
@@ -321,7 +322,8 @@ pub struct Ctx<'a> {
     pub replication: &'a mut Replication,
     /// The running command.
     pub command: super::CommandId,
-    /// Address and hash of the first key, if the executor has already computed the hash.
+    /// The address of the first key's bytes and their hash, if the executor has computed it. Saves hashing the key
+    /// twice.
     pub first_key_hash: Option<(*const u8, u64)>,
     /// Pub/sub and MONITOR messages addressed to the connection that runs the command. They are sent after its
     /// reply, or after the whole reply of EXEC.
@@ -344,7 +346,8 @@ impl std::fmt::Debug for Ctx<'_> {
 }
 
 impl Ctx<'_> {
-    /// The context of a command that runs inside the present one: for a script, or for a blocked client that is served.
+    /// Creates the context for a nested command: one that a script calls, or the command of a blocked client that is
+    /// woken.
     pub fn nested<'b>(&'b mut self, conn: ConnId, db: DbIndex, reply: Reply<'b>) -> Ctx<'b> {
         Ctx {
             reply,
@@ -397,7 +400,7 @@ impl Ctx<'_> {
         [PRIMARY, LOADER, IMPORTER].contains(&self.conn)
     }
 
-    /// The checks of checksum and version that the payloads of RESTORE and FUNCTION RESTORE must pass.
+    /// The settings for checking the checksum and RDB version at the end of a RESTORE or FUNCTION RESTORE payload.
     #[must_use]
     pub fn footer_check(&self) -> FooterCheck {
         FooterCheck {
@@ -480,8 +483,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Whether a client sent the command to a cluster node that has only one database, as in Redis Cluster. The
-    /// error for any other database number then names cluster mode as the reason.
+    /// Whether this is a cluster node with only one database, as in Redis Cluster; false for replayed changes. If
+    /// so, SELECT and similar commands refuse other databases with "not allowed in cluster mode".
     #[must_use]
     pub fn has_single_database(&self) -> bool {
         self.cluster.is_some() && self.keyspace.count() == 1 && !self.replays_records()
@@ -572,7 +575,7 @@ impl Ctx<'_> {
         self.keyspace.keeps_expired = true;
     }
 
-    /// Ends the write pause that the operation `by` has begun.
+    /// Ends the pause of write commands that the operation `by` has requested.
     pub fn resume_writes(&mut self, by: WritePause) {
         self.clients.resume_writes(by);
         if !self.clients.are_writes_paused() {
@@ -587,8 +590,8 @@ impl Ctx<'_> {
             .flush(self.persist, self.replication, self.now);
     }
 
-    /// Switches the recording of changes on or off: it is on if there is an append-only file or an active
-    /// link to other servers.
+    /// Switches the recording of changes on if the append-only file, replicas or other servers need them, and
+    /// otherwise off.
     pub fn update_recording(&mut self) {
         let is_wanted = self.persist.keeps_log() || self.replication.has_active_link();
         self.propagation.set_recording(is_wanted);

@@ -54,8 +54,8 @@ pub const fn only_key(spec: &Spec) -> Option<u16> {
     }
 }
 
-/// The index of the word that names a member or field of the first key, assuming that no option precedes it; 0 if
-/// there is none.
+/// The index of the `member` or `field` argument in a request without options, such as 2 for HGET; 0 if the command
+/// has none. Used for prefetching.
 #[must_use]
 pub fn element_word(spec: &Spec) -> u16 {
     let mut word = 0;
@@ -73,7 +73,7 @@ pub fn element_word(spec: &Spec) -> u16 {
     0
 }
 
-/// The declared flags, and `movablekeys` if the key positions depend on the arguments.
+/// The command's declared flags, plus `movablekeys` if its key positions depend on the arguments.
 #[must_use]
 pub fn implied_flags(spec: &Spec) -> Flags {
     let fixed = |keys: &Keys| {
@@ -96,8 +96,8 @@ pub fn implied_flags(spec: &Spec) -> Flags {
     spec.flags.union(Flags::MOVABLE_KEYS)
 }
 
-/// First key, last key (negative: from the end) and step, as in the first six fields of COMMAND; `None`
-/// without keys at fixed positions.
+/// The first key, last key (negative: from the end) and step that COMMAND reports. `None` if the command has no keys
+/// at fixed positions.
 #[must_use]
 pub fn legacy_range(spec: &Spec) -> Option<(i64, i64, i64)> {
     let mut whole: Option<(i64, i64, i64)> = None;
@@ -179,8 +179,8 @@ pub fn find_key(
     Ok(conditions.find(|key| is_wanted(*key)))
 }
 
-/// The keys in the conditions of EXEC. They have no key specification, because COMMAND would show it, and EXEC has
-/// no keys in Redis.
+/// The keys that EXEC names in its optional conditions. They have no key specification, because COMMAND must report
+/// EXEC without keys, as Redis does.
 fn condition_keys(spec: &Spec, args: &Args<'_>) -> Vec<KeyWord> {
     let mut found = Vec::new();
     if !spec.traits.intersects(Traits::RUNS_QUEUE) {

@@ -28,7 +28,7 @@ pub fn transient_bytes(
 }
 
 impl Ctx<'_> {
-    /// [`transient_bytes`] and the buffer of the reply that is being written.
+    /// The bytes that do not count towards `maxmemory`: [`transient_bytes`] plus the current reply buffer.
     #[must_use]
     pub fn transient_memory(&self) -> u64 {
         transient_bytes(
@@ -40,9 +40,8 @@ impl Ctx<'_> {
         ) + self.reply.buf.capacity() as u64
     }
 
-    /// By how many bytes the server is over `maxmemory`, where transient memory does not count. 0
-    /// without a limit. Cheap: a few loads, and a few more for each database when memory is near the
-    /// limit.
+    /// The bytes by which memory use exceeds `maxmemory`, not counting temporary buffers. 0 without a limit. Cheap:
+    /// it reads a few counters, and a few more for each database when memory is near the limit.
     #[must_use]
     pub fn excess_memory(&mut self) -> u64 {
         let limit = self.config.memory.maxmemory.bytes;
@@ -57,8 +56,7 @@ impl Ctx<'_> {
         beyond.saturating_sub(self.keyspace.idle_memory())
     }
 
-    /// Whether this server does not enforce `maxmemory`: a replica leaves this to its primary, and an
-    /// import must not lose keys.
+    /// Whether `maxmemory` is not enforced: on a replica with `replica-ignore-maxmemory`, and in `import-mode`.
     fn ignores_maxmemory(&self) -> bool {
         let this = &self.config.replication;
         this.import_mode || (this.replica_ignore_maxmemory && self.replication.is_replica())

@@ -26,7 +26,7 @@ pub enum OnConflict {
 pub struct Migration {
     /// The other server.
     pub peer: Endpoint,
-    /// The name of the other server for an encrypted connection; `None` connects without TLS.
+    /// The host name of the other server, for the TLS handshake; `None` connects without TLS.
     pub tls_host: Option<String>,
     /// The arguments of AUTH for the other server; empty: no AUTH is sent.
     pub auth_args: Vec<Bytes>,

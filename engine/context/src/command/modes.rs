@@ -53,7 +53,8 @@ pub fn unsubscribe(ctx: &mut Ctx<'_>, topic: Topic, name: &[u8]) {
     }
 }
 
-/// Sets or clears the subscribed mode, and updates the number of subscribers.
+/// Puts the connection into pub/sub mode if it has subscriptions, or else out of it, and updates the subscriber
+/// count.
 pub fn update_subscribed(ctx: &mut Ctx<'_>) {
     let session = ctx.session();
     let any = session.subscription_counts() != (0, 0, 0);

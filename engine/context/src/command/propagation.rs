@@ -90,10 +90,10 @@ pub struct Propagation {
     log_edits: Vec<LogEdit>,
     /// Whether any script since the start has withheld a change from the log or from the replicas.
     has_diverged: bool,
-    /// Records that replace the running command, and how many there are.
+    /// The encoded commands that are propagated instead of the running command.
     replacement: Vec<u8>,
     replacement_records: usize,
-    /// If set, the running command is recorded for these targets even if it changes nothing.
+    /// If set, the running command is propagated to these targets (log, replicas) even if it changes nothing.
     forced: Option<ChangeTargets>,
 }
 
@@ -122,7 +122,7 @@ impl Propagation {
         self.db = None;
     }
 
-    /// Bytes of memory that its buffers take.
+    /// The memory of the buffers for recorded changes, in bytes.
     #[must_use]
     pub const fn memory(&self) -> usize {
         self.bytes.capacity() + self.replacement.capacity()
@@ -144,7 +144,7 @@ impl Propagation {
         }
     }
 
-    /// The offset where [`Self::complete_units`] begin.
+    /// The offset of the first recorded byte that has not been flushed yet.
     #[must_use]
     pub const fn start_offset(&self) -> u64 {
         self.start_offset
@@ -156,7 +156,7 @@ impl Propagation {
         &self.bytes[..self.unit.map_or(self.bytes.len(), |unit| unit.start)]
     }
 
-    /// Removes [`Self::complete_units`].
+    /// Discards the records of all complete units, after they were flushed. An open unit stays.
     pub fn clear(&mut self) {
         let complete_bytes = self.complete_units().len();
         let end_offset = self.end_offset();
@@ -333,18 +333,20 @@ impl Propagation {
         }
     }
 
-    /// Whether the running command is recorded as the client sent it.
+    /// Whether the running command is propagated as the client sent it, not replaced by other commands.
     #[must_use]
     pub const fn is_as_sent(&self) -> bool {
         self.replacement_records == 0
     }
 
-    /// Records the running command even if it changes nothing here: a replica or the log may have other data.
+    /// Propagates the running command even if it changes nothing here, because it may change a replica's or the
+    /// log's data.
     pub const fn force(&mut self) {
         self.forced = Some(self.targets);
     }
 
-    /// Records `words` instead of the running command, for the replicas only, although nothing changes here.
+    /// Propagates `words` to the replicas, but not to the log, instead of the running command, even if no data
+    /// change.
     pub fn force_for_replicas(&mut self, words: &[&[u8]]) {
         if self.is_recording {
             self.replace_with(words);
@@ -386,7 +388,8 @@ impl Propagation {
         self.forced = None;
     }
 
-    /// If `is_needed` is true, records the finished command: `args`, or the records that replace it.
+    /// Records the finished command (`args`, or the commands that replace it) if `is_needed` says that it must be
+    /// propagated.
     #[inline]
     pub fn end_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
         let is_plain = self.forced.is_none() && self.replacement_records == 0;
@@ -448,7 +451,7 @@ impl Propagation {
         self.has_diverged = true;
     }
 
-    /// Whether the log may have other data than the replicas, because of `redis.set_repl`.
+    /// Whether a script has used `redis.set_repl` to withhold a change, so that the log and the replicas may differ.
     #[must_use]
     pub const fn has_diverged(&self) -> bool {
         self.has_diverged

@@ -12,7 +12,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_resp::Args;
 use std::rc::Rc;
 
-/// A request, as far as permissions are concerned.
+/// The parts of a request that an ACL check needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The command.
@@ -138,7 +138,7 @@ impl Request<'_> {
             || has_conditions
     }
 
-    /// The name of what was denied.
+    /// The command name, or the argument (key, channel or database), that the ACL rules have denied.
     fn object(&self, denial: Denial) -> &[u8] {
         match denial.reason {
             DeniedFor::Command => self.row.full_name.as_bytes(),
@@ -194,7 +194,7 @@ pub fn error_at_exec(denial: Denial) -> CmdError {
     ))
 }
 
-/// The permission that a key needs, from what the command does with it.
+/// The ACL key permissions (read, write) that a command needs for a key with these flags.
 #[inline]
 fn access_of(flags: KeyFlags) -> KeyAccess {
     let changes = KeyFlags::UPDATE
@@ -214,7 +214,7 @@ impl Ctx<'_> {
         conn.and_then(|conn| conn.session.user.as_ref())
     }
 
-    /// Whether the client may run the command `name`.
+    /// Whether the ACL rules of the client's user allow the command `name`, regardless of keys and channels.
     #[must_use]
     pub fn may_run(&self, name: &str) -> bool {
         let Some(command) = self.commands.find(name.as_bytes()) else {

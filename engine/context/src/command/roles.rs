@@ -62,7 +62,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
 }
 
 /// Makes this server a replica of `host`, with a partial resync if possible. `sacrifice` says how much of its own
-/// data it may lose by that.
+/// data the sync may discard.
 pub fn become_replica_of(ctx: &mut Ctx<'_>, host: Text, port: u16, sacrifice: Sacrifice) {
     ctx.flush_propagation();
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
@@ -131,8 +131,8 @@ pub fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Result<(), CmdError> {
     Ok(())
 }
 
-/// Postpones the shutdown if a replica does not have all changes yet, or, in a cluster, if a replica can take over.
-/// Returns whether it was postponed.
+/// Makes SHUTDOWN wait if a replica lacks some changes or, in a cluster, if a replica can take over as primary.
+/// Returns whether the shutdown waits.
 pub fn defer_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> bool {
     let timeout = u64::from(ctx.config.process.shutdown_timeout_secs);
     ctx.flush_propagation();

@@ -7,7 +7,7 @@ use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 
-/// What an empty element takes in a reply: `$0\r\n\r\n`.
+/// The minimum size of an element in a reply: that of an empty bulk string.
 const ELEMENT_BYTES_MIN: u64 = 6;
 
 /// The arguments of SRANDMEMBER, ZRANDMEMBER or HRANDFIELD.
@@ -109,8 +109,8 @@ pub struct Sampler<'a, 'r> {
 }
 
 impl<'r> Sampler<'_, 'r> {
-    /// Writes the reply from a collection of `len()` elements, at least one. `one` writes one random
-    /// element, `several` writes that many distinct elements.
+    /// Writes the reply: random elements of a non-empty collection of `len()` elements. The callback `one` writes
+    /// one random element; `several` writes a given number of distinct elements.
     #[inline]
     pub fn answer(
         self,

@@ -12,7 +12,7 @@ const COUNT_DEFAULT: u64 = 10;
 /// A call visits at most COUNT times this many slots of the hash table, empty ones included.
 const STEPS_PER_ELEMENT: u64 = 10;
 
-/// Which command runs; their options differ.
+/// The commands of the SCAN family, which accept different options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanCommand {
     /// SCAN, which takes TYPE.
@@ -93,7 +93,7 @@ impl<'a> ScanOptions<'a> {
         Ok(found)
     }
 
-    /// Whether an element of this name belongs into the reply.
+    /// Whether `name` matches the MATCH pattern; true if there is no pattern.
     #[must_use]
     pub fn includes(&self, name: &[u8]) -> bool {
         self.pattern

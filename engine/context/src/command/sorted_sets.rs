@@ -52,7 +52,7 @@ pub struct AddOptions {
 }
 
 impl AddOptions {
-    /// Whether the old score of a member must be read before the change.
+    /// Whether NX, XX, GT, LT or INCR is set, so that ZADD must look up a member's old score first.
     #[inline]
     fn needs_old_score(self) -> bool {
         self.only_new

@@ -41,7 +41,7 @@ impl LengthLimit {
         }
     }
 
-    /// Returns `one + other` if a string may be that long.
+    /// Adds two lengths, and checks that a string of the total length is within this limit.
     ///
     /// # Errors
     /// When the string would be too long.

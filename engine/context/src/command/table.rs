@@ -23,7 +23,7 @@ pub struct Row {
     pub current_name: Box<str>,
     /// Whether `rename-command` has changed the name.
     pub is_renamed: bool,
-    /// Whether Redis 7.0 does not know the command.
+    /// Whether the command was added after Redis 7.0, so that a replica of that version cannot run it.
     pub is_newer: bool,
     /// For a subcommand: its parent command, such as CONFIG for CONFIG GET.
     pub container: Option<CommandId>,
@@ -33,8 +33,8 @@ pub struct Row {
     pub first_key: u16,
     /// The index of the key in a request, if the command has exactly one key at a fixed position; otherwise 0.
     pub only_key: u16,
-    /// The index of the word that names a member or field of the first key, assuming that no option precedes it; 0
-    /// if there is none.
+    /// The index of the `member` or `field` argument in a request without options, such as 2 for HGET; 0 if the
+    /// command has none. Used for prefetching.
     pub element_word: u16,
     /// The declared flags, and those that follow from the key specifications.
     pub flags: Flags,
@@ -346,7 +346,7 @@ impl CommandTable {
     }
 }
 
-/// Whether a version of Redis or Valkey came after Redis 7.0.
+/// Whether `version`, such as "7.2.0", is a later release than 7.0.
 fn is_newer(version: &str) -> bool {
     let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     let release: [u32; 2] = [(); 2].map(|()| numbers.next().unwrap_or(0));
@@ -377,7 +377,7 @@ fn fold(name: &[u8]) -> u64 {
     word | CASE
 }
 
-/// The hash of a folded name and its length.
+/// The hash of a command name for the index, from its packed form (see `fold`) and its length.
 #[inline]
 fn spread(folded: u64, len: usize) -> u64 {
     (folded ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)

@@ -29,8 +29,8 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// The bytes of this connection that `maxmemory` does not count. 0 if the connection is exempt from
-    /// `maxmemory-clients`.
+    /// The bytes of this connection that count towards `maxmemory-clients auto`: those that `maxmemory` does not
+    /// count. 0 if the connection is exempt from eviction.
     fn beyond_data(&self) -> usize {
         match self.evictable {
             true => self.kept.saturating_sub(self.shared + self.queued),
@@ -52,7 +52,7 @@ pub(super) struct MemoryTotals {
     replies: usize,
     /// Bytes of empty buffers that are kept for reuse.
     spare: usize,
-    /// The sum of [`ClientMemory::beyond_data`].
+    /// The bytes of all connections that count towards `maxmemory-clients auto`; see [`ClientMemory::beyond_data`].
     beyond_data: usize,
 }
 
@@ -171,7 +171,7 @@ impl Clients {
         self.totals.spare -= bytes;
     }
 
-    /// The bytes that count towards `maxmemory-clients auto`: those that `maxmemory` does not count.
+    /// The client memory that `maxmemory-clients auto` limits: the bytes that `maxmemory` does not count already.
     #[must_use]
     #[inline]
     pub fn memory_beyond_data(&self) -> usize {

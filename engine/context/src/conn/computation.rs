@@ -39,7 +39,7 @@ pub struct Computation {
     pub db: DbIndex,
     /// The input strings.
     pub strings: Vec<Bytes>,
-    /// The sorted hashes of the keys that hold long strings.
+    /// The hashes of the input keys that hold long strings, sorted. Writes to these keys wait for the computation.
     pub keys: Vec<u64>,
     /// The algorithm and its state, including the result so far.
     pub steps: Box<dyn Steps>,
@@ -66,7 +66,7 @@ impl Computation {
         self.db == db && self.keys.binary_search(&key_hash).is_ok()
     }
 
-    /// Whether the result is right for this request if its keys hold `strings` now.
+    /// Whether this computation was made for `request` and the same input `strings`, so that its result can be used.
     #[must_use]
     pub fn is_result_of(&self, db: DbIndex, request: &Args<'_>, strings: &[Bytes]) -> bool {
         let words = self.request.args();
@@ -96,10 +96,10 @@ fn is_same(a: &Bytes, b: &Bytes) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Computations {
     running: Option<Box<Computation>>,
-    /// Clients are waiting to begin a computation. Clients that ask later must not overtake them.
+    /// Whether clients are waiting to begin a computation. If so, a new computation must queue behind theirs.
     has_queue: bool,
-    /// A computation has ended in this turn. Before the next one begins, the waiting changes of the primary are
-    /// applied.
+    /// Whether a computation has ended in this turn. The next one then waits, so that the primary's changes can run
+    /// first.
     has_just_ended: bool,
 }
 
@@ -116,7 +116,7 @@ impl Clients {
         self.computations.running.as_deref_mut()
     }
 
-    /// Whether there is a result for this client.
+    /// Whether the long computation that `client` waits for is complete.
     #[must_use]
     pub fn has_result_for(&self, client: ConnId) -> bool {
         let running = self.computation();
@@ -139,7 +139,7 @@ impl Clients {
         false
     }
 
-    /// Notes that no client is queued for a computation: the waiting clients now retry in the order of their
+    /// Marks the queue for computations as empty. Called before the waiting clients retry in the order of their
     /// arrival.
     pub const fn clear_computation_queue(&mut self) {
         self.computations.has_queue = false;

@@ -5,11 +5,11 @@ use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Replies that wait for the same offset.
+/// A group of delayed replies that are sent together, once the changes up to one offset are stored or acknowledged.
 #[derive(Debug)]
 struct Batch {
     until_offset: u64,
-    /// The version of `nodes.conf` that must be on disk.
+    /// These replies are not sent before this version of `nodes.conf` is on disk.
     cluster_version: u64,
     own_offset: u64,
     since: Micros,
@@ -44,7 +44,7 @@ impl DelayedReplies {
         self.batches.is_empty()
     }
 
-    /// Number of batches.
+    /// The number of batches (groups of replies that wait for the same offset).
     #[must_use]
     pub fn len(&self) -> usize {
         self.batches.len()
@@ -83,7 +83,7 @@ impl DelayedReplies {
         self.unrelated_bytes += bytes;
     }
 
-    /// Whether this turn's output, which has `bytes` bytes, does not depend on the dataset at all.
+    /// Whether all `bytes` of this turn's output are independent of the dataset, and so need not wait for replicas.
     #[must_use]
     pub const fn is_unrelated(&self, bytes: usize) -> bool {
         debug_assert!(
@@ -104,13 +104,13 @@ impl DelayedReplies {
         self.cluster_version > saved
     }
 
-    /// Whether the current turn has replies to writes.
+    /// Whether the connection has got a reply to a write command in the current turn.
     #[must_use]
     pub fn has_new_write_replies(&self) -> bool {
         !self.turn_write_replies.is_empty()
     }
 
-    /// Whether there are replies to writes, delayed or of the current turn.
+    /// Whether a reply to a write command is still unsent: delayed, or written in the current turn.
     #[must_use]
     pub fn has_changes(&self) -> bool {
         let mut batches = self.batches.iter();
@@ -202,7 +202,7 @@ impl DelayedReplies {
         self.refuse(first.count()..self.batches.len(), error);
     }
 
-    /// Lets these batches be sent, with `error` in place of each reply to a write.
+    /// Ends the wait of these batches for the disk and replicas, and replaces each reply to a write by `error`.
     fn refuse(&mut self, batches: Range<usize>, error: &[u8]) {
         debug_assert!(
             !error.is_empty(),
@@ -222,8 +222,8 @@ impl DelayedReplies {
         }
     }
 
-    /// Returns the replies that may be sent now, in order. Everything before offset `released` is durable
-    /// and acknowledged, and version `saved` of `nodes.conf` is on disk.
+    /// Removes and returns the replies that may be sent now, given that the changes before offset `released` are
+    /// durable and acknowledged, and that version `saved` of `nodes.conf` is on disk.
     pub fn release(&mut self, released: u64, has_write_error: bool, saved: u64) -> ReplyBuf {
         let mut ready = ReplyBuf::new();
         // While the log cannot be written, a batch waits only for its client's own writes, so reads are answered.

@@ -5,7 +5,7 @@ use dovetail_resp::Parser;
 /// The unfinished input of a connection.
 #[derive(Debug, Default)]
 pub struct Input {
-    /// Present while a request is incomplete, or while complete requests wait.
+    /// The buffered input: an incomplete request, or complete ones that cannot run yet. `None` if there is none.
     pub partial: Option<Box<Partial>>,
 }
 
@@ -16,14 +16,16 @@ pub struct Partial {
     pub bytes: Vec<u8>,
     /// Remembers the position in the unfinished request. Its spans refer to `bytes`.
     pub parser: Parser,
-    /// Expected length of a large argument that the poller writes into its own buffer. 0 if there is none.
+    /// The length of a large argument that is being received into a separate buffer, held by the poller. 0 if there
+    /// is none.
     pub filling: usize,
     /// How many bytes of the large argument had arrived before the poller got a separate buffer for it.
     pub early: usize,
 }
 
 impl Input {
-    /// Asserts that the kept bytes belong to an unfinished or waiting request.
+    /// Asserts that an input buffer exists only while it is needed, and that a large argument being received is
+    /// incomplete.
     pub(super) fn check(&self) {
         let Some(partial) = &self.partial else {
             return;

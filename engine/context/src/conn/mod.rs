@@ -26,7 +26,7 @@ use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::SocketInfo;
 
-/// Output shorter than this is not checked against `client-output-buffer-limit`, unless the client does not read.
+/// Output shorter than this is checked against `client-output-buffer-limit` only if it cannot be sent at once.
 pub const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
 
 /// The connection id under which the changes of this server's primary run.
@@ -58,7 +58,7 @@ pub struct Conn {
     pub id: ConnId,
     /// Bytes of an incomplete request.
     pub input: Input,
-    /// Bytes that the poller has taken but not sent.
+    /// The bytes of output that were passed to the poller, but are not written to the socket yet.
     pub unsent: usize,
     /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this turn.
     pub has_replies: bool,
@@ -70,7 +70,7 @@ pub struct Conn {
     pub session: Session,
     /// The part of `unsent` that may be shared with the dataset.
     pub unsent_shared: usize,
-    /// Since when the output of the client has exceeded the soft limit; `NEVER` if it does not.
+    /// Since when the output has exceeded the soft limit of `client-output-buffer-limit`; `NEVER` if it does not.
     pub over_soft_limit_since: Micros,
     /// The memory of this connection as it is currently included in `MemoryTotals`.
     counted_memory: ClientMemory,

@@ -63,7 +63,7 @@ pub struct Postponed {
 }
 
 impl Postponed {
-    /// The clients.
+    /// The clients with a postponed request, in the order in which they will be retried.
     #[must_use]
     pub fn clients(&self) -> &[ConnId] {
         &self.clients

@@ -37,7 +37,7 @@ impl SessionFlags {
     pub const REPLY_SKIP: Self = Self(1 << 8);
     /// The connection is not closed because of `maxmemory-clients`.
     pub const NO_EVICT: Self = Self(1 << 9);
-    /// CLIENT NO-TOUCH ON: its commands do not update access clocks.
+    /// CLIENT NO-TOUCH ON: the client's commands do not update the LRU or LFU data of keys.
     pub const NO_TOUCH: Self = Self(1 << 10);
     /// The connection is closed after its replies are sent.
     pub const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
@@ -120,7 +120,7 @@ impl SessionFlags {
     /// The current command gets no reply.
     pub const SILENT: Self = Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0);
 
-    /// A command needs the full checks if any of these flags is set.
+    /// The modes in which a command cannot take the fast path, and goes through all checks before it runs.
     pub const MODES: Self = Self(
         Self::UNAUTHENTICATED.0
             | Self::MULTI.0
@@ -220,7 +220,7 @@ impl Subscriptions {
 #[derive(Debug)]
 #[repr(C)]
 pub struct Session {
-    /// The modes.
+    /// The modes of the connection, such as MULTI or MONITOR.
     pub flags: SessionFlags,
     /// The selected database.
     pub db: DbIndex,
@@ -312,7 +312,7 @@ impl Session {
         self.follow_rules_of(default);
     }
 
-    /// Applies the rules of a user to the next requests.
+    /// Makes `user` the client's ACL user, and notes whether its requests need permission checks.
     pub(super) fn follow_rules_of(&mut self, user: &Rc<User>) {
         let is_restricted = !user.is_unrestricted();
         self.flags.put(SessionFlags::RESTRICTED, is_restricted);
@@ -349,7 +349,7 @@ impl Session {
         self.flags.intersects(SessionFlags::PRIMARY) && self.client_id > 0
     }
 
-    /// Whether the client is a sentinel.
+    /// Whether the client is a Sentinel, judging by its name, which then begins with `sentinel-`.
     #[must_use]
     pub fn is_sentinel(&self) -> bool {
         self.name.starts_with(b"sentinel-")

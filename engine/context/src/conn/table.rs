@@ -8,7 +8,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
 use std::ops::Range;
 
-/// Between turns, `write_replies` is shrunk to this capacity.
+/// The capacity that the list `write_replies` keeps between turns; more is freed.
 const WRITE_REPLIES_KEPT: usize = 4096;
 
 /// All client connections, indexed by the poller's slots.
@@ -34,7 +34,8 @@ pub struct Clients {
     pub postponed: Postponed,
     /// A bit for each running [`WritePause`].
     write_pauses: u8,
-    /// Number of operations that delay some commands: those that pause writes, and a long computation.
+    /// How many running operations may postpone commands: each pause of writes counts, and so does a long
+    /// computation.
     pub(super) delaying: u32,
     held_slots: Option<HeldSlots>,
     pub(super) computations: Computations,
@@ -171,7 +172,7 @@ impl Clients {
         }
     }
 
-    /// Adds an internal connection, which has no slot and no CLIENT ID lookup.
+    /// Adds an internal connection. It has no slot in the poller, and cannot be found by CLIENT ID.
     pub fn add_detached(&mut self, mut conn: Box<Conn>) {
         debug_assert!(
             self.get(conn.id).is_none(),
@@ -262,7 +263,7 @@ impl Clients {
         self.by_client_id.is_empty()
     }
 
-    /// Number of slots, including free ones. For iteration in slices.
+    /// The number of rows in the connection table, including free ones: the upper bound for iterating by index.
     #[must_use]
     pub fn slots(&self) -> usize {
         self.rows.len()
@@ -284,28 +285,28 @@ impl Clients {
         all
     }
 
-    /// Whether CLIENT PAUSE or another operation delays some commands.
+    /// Whether CLIENT PAUSE is in effect, or an operation such as FAILOVER pauses writes.
     #[must_use]
     #[inline]
     pub const fn is_paused(&self) -> bool {
         self.pause.is_some() || self.are_writes_paused()
     }
 
-    /// Whether some commands may have to wait, because of a pause or a long computation.
+    /// Whether a command may have to be postponed now, because of a pause or a long computation.
     #[must_use]
     #[inline]
     pub const fn may_delay(&self) -> bool {
         self.pause.is_some() || self.delaying > 0
     }
 
-    /// Whether an operation other than CLIENT PAUSE delays writes.
+    /// Whether an internal operation, such as FAILOVER or MIGRATE, pauses writes. CLIENT PAUSE does not count.
     #[must_use]
     #[inline]
     pub const fn are_writes_paused(&self) -> bool {
         self.write_pauses > 0
     }
 
-    /// Whether this operation pauses writes.
+    /// Whether the operation `by` is pausing write commands now.
     #[must_use]
     pub const fn has_write_pause(&self, by: WritePause) -> bool {
         self.write_pauses & by.bit() != 0
@@ -323,7 +324,7 @@ impl Clients {
         self.write_pauses |= by.bit();
     }
 
-    /// Ends the write pause that the operation `by` has begun.
+    /// Ends the pause of write commands that the operation `by` has requested.
     pub const fn resume_writes(&mut self, by: WritePause) {
         self.delaying -= self.has_write_pause(by) as u32;
         self.write_pauses &= !by.bit();

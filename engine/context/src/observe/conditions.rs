@@ -23,7 +23,7 @@ pub struct Conditions {
     pub(crate) history: VecDeque<Counters>,
 }
 
-/// Counters at one moment.
+/// A sample of the server's counters. The checks compare two samples to find what happened in the last minute.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) at: Micros,

@@ -32,7 +32,8 @@ const FADES_MAX: u64 = 256;
 /// The cost of one command, as charged to each of its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyCost {
-    /// The weight to add to the key: that of all requests which this sample stands for. 0 if it is no sample.
+    /// The weight to add to the key, scaled up for the commands that sampling has skipped. 0 if the command is not
+    /// sampled.
     requests: u64,
     /// The nanoseconds and the bytes of the command, if a HOTKEYS session has sampled it.
     in_session: Option<(u64, u64)>,
@@ -54,13 +55,13 @@ pub struct HotKey<'a> {
 pub struct HotKeys {
     /// The sequence number of the next command to count; 0 while every command is counted.
     next: u64,
-    /// Whether [`Self::is_counted`] is true for every command, because other statistics need to see them all.
+    /// Whether [`Self::is_counted`] returns true for every command, because other statistics use the same check.
     shows_all: bool,
     /// The sequence number of the next command to sample, regardless of any HOTKEYS session.
     next_sampled: u64,
-    /// How many commands the next sampled command stands for.
+    /// The current sampling interval: on average, one in this many commands is sampled.
     gap: u64,
-    /// How many commands were counted since the last tick.
+    /// How many commands were sampled since the last tick. The sampling interval grows with this number.
     counted: u32,
     recent: TopKeys,
     /// When the weights last decayed.
@@ -89,14 +90,15 @@ impl Default for HotKeys {
 }
 
 impl HotKeys {
-    /// Whether the keys of the command with the sequence number `command` must be counted.
+    /// Whether the executor must count the keys of this command for the statistics. `command` is its sequence
+    /// number.
     #[inline]
     #[must_use]
     pub const fn is_counted(&self, command: u64) -> bool {
         command >= self.next
     }
 
-    /// Sets whether [`Self::is_counted`] is true for every command.
+    /// With `shows_all`, makes [`Self::is_counted`] true for every command, for statistics that must see them all.
     pub fn show_all(&mut self, shows_all: bool) {
         self.shows_all = shows_all;
         self.schedule();
@@ -108,12 +110,12 @@ impl HotKeys {
         std::mem::replace(&mut self.next, u64::MAX)
     }
 
-    /// Counts commands as before [`Self::pause`].
+    /// Continues to count commands. `next` is the value that [`Self::pause`] has returned.
     pub const fn resume(&mut self, next: u64) {
         self.next = next;
     }
 
-    /// Counts a command with `keys` keys. Call [`Self::add`] for each of them with the result.
+    /// Counts a command that has `keys` keys. Returns the cost per key: pass it to [`Self::add`] for each key.
     pub fn count(&mut self, command: u64, keys: usize, cost: RunCost, rng: &mut Rng) -> KeyCost {
         let mut requests = 0;
         if command >= self.next_sampled {

@@ -19,7 +19,8 @@ pub struct Watched {
     until: Option<u64>,
     /// When `times` was last updated.
     since: Micros,
-    /// Whether the changes were on disk at `since`. If so, the time after that counts as waiting for replicas.
+    /// Whether the request's changes were on disk at time `since`. If so, further waiting is attributed to the
+    /// replicas.
     was_logged: bool,
 }
 
@@ -31,7 +32,7 @@ pub struct LateReplies {
     watched: Vec<Watched>,
     /// A reply counts as late if the client has waited at least this many microseconds.
     limit: u64,
-    /// How long a pause has postponed the requests that are running now, in microseconds.
+    /// How long the requests that run now were postponed by a pause, in microseconds. It counts as their queue time.
     pub paused: u64,
 }
 
@@ -77,7 +78,7 @@ impl LateReplies {
         });
     }
 
-    /// Starts to time a request of `client`, unless another request is being timed already.
+    /// Starts to time a request of `client` as a sample, unless another request is being timed already.
     pub fn sample(&mut self, client: ConnId, times: RequestTimes) {
         if !self.is_watching() && self.limit != u64::MAX {
             self.watch(client, None, times);

@@ -42,11 +42,11 @@ pub struct Observed {
     pub latency: LatencyMonitor,
     /// The keys that are used most.
     pub hot_keys: HotKeys,
-    /// The cost of the requests for each hash slot, if that is counted.
+    /// The counters for CLUSTER SLOT-STATS. `None` unless `cluster-slot-stats-enabled` is on.
     pub slot_usages: Option<SlotUsages>,
     /// The percentage of commands that are sampled to check whether a cluster would refuse them.
     compatibility_samples: u64,
-    /// A command is logged if it reaches any of these limits.
+    /// The duration, request size and reply size from which on a command is logged. Reaching one of them is enough.
     thresholds: RunCost,
     /// Minimum duration for the slow log in microseconds. `u64::MAX` turns it off.
     slowlog_micros: u64,
@@ -127,7 +127,7 @@ impl Observed {
         );
     }
 
-    /// Whether the current command is sampled, to check if a cluster would refuse it.
+    /// Whether the current command is among those that `cluster-compatibility-sample-ratio` selects for a check.
     #[must_use]
     pub const fn samples_compatibility(&self) -> bool {
         // 61 and 100 have no common divisor, so the samples are spread evenly.
@@ -139,7 +139,7 @@ impl Observed {
         self.stats.incompatible_commands += self.samples_compatibility() as u64;
     }
 
-    /// The number of commands that a cluster would have refused; `None` if there are no samples.
+    /// How many sampled commands a cluster would have refused; `None` if sampling is off.
     #[must_use]
     pub fn incompatible_commands(&self) -> Option<u64> {
         (self.compatibility_samples > 0).then_some(self.stats.incompatible_commands)

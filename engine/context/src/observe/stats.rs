@@ -26,7 +26,7 @@ pub struct CommandStats {
 pub struct Rate {
     samples: [u64; 16],
     next: usize,
-    /// The `count` and the `base` (usually the time) of the last sample.
+    /// The last sample: the counter's value, and the value that it is measured against (usually the time).
     last: Option<(u64, u64)>,
 }
 
@@ -81,9 +81,9 @@ pub struct ServerStats {
     pub repl_bytes_in: u64,
     /// The part of `bytes_out` that went to replicas.
     pub repl_bytes_out: u64,
-    /// Number of received chunks.
+    /// The number of reads from connections: `total_reads_processed` in INFO.
     pub reads: u64,
-    /// Number of replies passed to the poller.
+    /// How often a connection's output was passed to the poller: `total_writes_processed` in INFO.
     pub writes: u64,
     /// Number of error replies.
     pub errors: u64,
@@ -121,7 +121,7 @@ pub struct ServerStats {
     pub denied_certificates: u64,
     /// Number of requests with a database that is not allowed to the user.
     pub denied_databases: u64,
-    /// Number of commands among the samples that a cluster would have refused.
+    /// The number of sampled commands that a cluster would have refused; see `cluster-compatibility-sample-ratio`.
     pub incompatible_commands: u64,
     /// Number of turns of the event loop.
     pub turns: u64,
@@ -137,9 +137,9 @@ pub struct ServerStats {
     pub turn_us_max: u64,
     /// The maximum number of commands in one turn.
     pub turn_commands_max: u64,
-    /// `commands` at the end of the last turn.
+    /// The value of `commands` at the end of the last turn, to compute the number of commands per turn.
     counted_commands: u64,
-    /// `command_nanos` at the end of the last turn.
+    /// The value of `command_nanos` at the end of the last turn, to compute the command time per turn.
     counted_nanos: u64,
     /// Connections that are open for MIGRATE, in use or idle.
     pub migration_connections: usize,
@@ -158,7 +158,7 @@ pub struct ServerStats {
     pub startup_memory: u64,
     /// Counters of the event loop.
     pub counters: LoopCounters,
-    /// The load of each I/O thread; empty if only the event loop may receive and send.
+    /// The load of each I/O thread, for INFO. Empty with `io-threads 1`.
     pub thread_loads: Vec<ThreadLoad>,
     /// Name of the poller.
     pub poller: &'static str,

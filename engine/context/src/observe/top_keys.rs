@@ -17,12 +17,12 @@ const NAME_BYTES_MAX: usize = 1024;
 pub struct TopKeys {
     /// The maximum number of keys that are tracked.
     most: usize,
-    /// The hash of each key and its database.
+    /// For each tracked key, a hash of its name and database, by which it is looked up.
     ids: Vec<u64>,
     /// An upper bound for the true weight of each key.
     weights: Vec<u64>,
     keys: Vec<KeptKey>,
-    /// The weight of all keys together, also of those that are not kept.
+    /// The total weight of all keys, including those that are not tracked.
     total: u64,
 }
 
@@ -91,7 +91,7 @@ impl TopKeys {
         key.name.extend_from_slice(name);
     }
 
-    /// Takes an eighth of all weights away, so that new weight counts more than old weight.
+    /// Reduces every weight by an eighth, so that recent additions count more than old ones.
     pub fn fade(&mut self) {
         let faded = |weight: u64| weight - weight.div_ceil(8);
         self.total = faded(self.total);
@@ -112,7 +112,8 @@ impl TopKeys {
         self.total
     }
 
-    /// Up to `most` of the heaviest keys, among those whose weight is at least `least`.
+    /// The keys with the highest weights, heaviest first: at most `most` keys, each with a weight of at least
+    /// `least`.
     #[must_use]
     pub fn top(&self, least: u64, most: usize) -> Vec<TopKey<'_>> {
         let keys = self.weights.iter().zip(&self.keys);

@@ -16,7 +16,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use dovetail_seam::save_file::Pieces;
 
-/// With a CPU limit of at most this percentage of one core, a forked child would slow the server down.
+/// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
 const ONE_CORE_PERCENT: u64 = 100;
 
 impl SaveContext<'_> {
@@ -221,7 +221,7 @@ impl Persist {
         }
     }
 
-    /// Writes a slice of the running save, as long as `goes_on` returns true.
+    /// Continues a save that runs without a child process, for as long as `goes_on` returns true.
     pub fn write_slice(
         &mut self,
         now: Micros,

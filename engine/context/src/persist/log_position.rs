@@ -18,8 +18,8 @@ pub const STORED_OFFSET_LIMIT: u64 = 1 << 62;
 /// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// Returns the path of the position file, and the text that identifies this log at the end of the file's line.
-/// `None` if `log` is not an append-only file.
+/// Returns the path of the file that stores the log's replication position, and the text that ties that file to this
+/// log: total size and last file name. `None` if `log` is not an append-only file.
 fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
     let name = format!("{}.position", config.persistence.appendfilename.to_text());

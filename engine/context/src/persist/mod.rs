@@ -55,7 +55,7 @@ pub enum PersistRestriction {
     ReadOnly,
     /// Commands that use the dataset are refused while it is being loaded.
     Loading,
-    /// During an asynchronous load, a command is refused if the new dataset would overwrite its effect.
+    /// A new dataset is loading while the old one is served: commands whose effect it would overwrite are refused.
     AsyncLoading,
 }
 
@@ -109,13 +109,13 @@ pub struct RunningSave {
     by: SavedBy,
     /// When the save began.
     pub since: Micros,
-    /// The change counter of the dataset at the beginning.
+    /// The dataset's change counter when the save began.
     changes: u64,
-    /// Number of keys at the beginning.
+    /// The number of keys when the save began.
     pub keys: u64,
     /// The last known progress.
     pub facts: ChildProgress,
-    /// When all data had been written. After that, the persistence implementation only has to install the file.
+    /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
     written_at: Option<Micros>,
 }
 
@@ -169,7 +169,7 @@ pub struct Persist {
     /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     is_debug_child: bool,
     running: Option<RunningSave>,
-    /// The value of the dataset's change counter that the last successful snapshot includes.
+    /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
     saved_changes: u64,
     /// A snapshot starts as soon as no child is running.
     pub snapshot_scheduled: bool,
@@ -188,7 +188,7 @@ pub struct Persist {
     /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
     /// complete.
     pub shutdown_after_rewrite: Option<ShutdownOptions>,
-    /// Counts of the last load.
+    /// How many keys the last load has stored, and how many it found expired, for INFO.
     pub last_load: LoadCounts,
     /// How long the last fork blocked the process, in microseconds.
     pub last_fork_us: u64,
@@ -202,12 +202,13 @@ pub struct Persist {
     pub verify_checksums: VerifyChecksum,
     /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
     pub flush_delay_us: u64,
-    /// The longest sync of the append-only file that replies have waited for since the last report.
+    /// The longest fsync of the append-only file that has delayed replies, since the latency monitor last read this
+    /// value.
     pub slowest_sync: Micros,
 }
 
 impl Persist {
-    /// Opens the implementation in `members` that `config` selects, on `disk`.
+    /// Creates the persistence state, with the implementation that `config` selects from the list `members`.
     #[must_use]
     pub fn new(
         members: &'static [PersistenceEntry],
@@ -302,7 +303,7 @@ impl Persist {
         &self.progress
     }
 
-    /// The save in the background.
+    /// The background save that is running, if any.
     #[must_use]
     pub const fn running_save(&self) -> Option<&RunningSave> {
         self.running.as_ref()
@@ -322,7 +323,7 @@ impl Persist {
         self.running.is_some() && !self.is_saving_snapshot()
     }
 
-    /// Which commands are refused.
+    /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
     #[must_use]
     #[inline]
     pub const fn restriction(&self) -> PersistRestriction {
@@ -335,13 +336,14 @@ impl Persist {
         changes.saturating_sub(self.saved_changes)
     }
 
-    /// Whether the last snapshot has succeeded and has all changes. `changes` is the dataset's change counter.
+    /// Whether nothing is left to save: the last snapshot succeeded, and the change counter `changes` has not grown
+    /// since.
     #[must_use]
     pub const fn has_saved(&self, changes: u64) -> bool {
         self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
     }
 
-    /// Whether a snapshot is saved before the process ends.
+    /// Whether a shutdown saves a snapshot: with SAVE, or if save points are configured and NOSAVE is not given.
     #[must_use]
     pub fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
         options.save || !(options.nosave || self.save_points(config).is_empty())
@@ -369,7 +371,7 @@ impl Persist {
         self.store.find_files()
     }
 
-    /// The files of the append-only file, even if it is switched off in the configuration.
+    /// The files that make up the AOF, for DEBUG LOADAOF. Finds them even if `appendonly` is off.
     ///
     /// # Errors
     /// As [`Self::stored`].
@@ -528,7 +530,7 @@ impl Persist {
             && self.snapshots.failure.is_some()
     }
 
-    /// The error for refused writes.
+    /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
     #[must_use]
     pub fn restriction_error(&self) -> String {
         let text = |error: &DiskError, more: &str| {
@@ -679,7 +681,7 @@ impl Persist {
     }
 }
 
-/// The implementation that `config` selects.
+/// Selects the persistence implementation from `members`, by `keeps_log` and `aof-use-rdb-preamble`.
 fn choose(
     members: &'static [PersistenceEntry],
     keeps_log: bool,
@@ -726,7 +728,7 @@ fn settings(config: &Config, pid: u32) -> Settings {
     }
 }
 
-/// The path of the data directory, or "." if the path is not UTF-8. That works because it is the working directory.
+/// The path of the directive `dir`. If it is not UTF-8, returns ".", which is the same directory.
 fn folder(config: &Config) -> PathBuf {
     let name = str::from_utf8(config.process.dir.as_bytes());
     PathBuf::from(name.unwrap_or("."))

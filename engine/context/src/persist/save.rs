@@ -41,7 +41,7 @@ pub struct FinishedSave {
     pub save: Option<Save>,
     /// The error, if the save failed.
     pub failure: Option<String>,
-    /// How long it took to give the file its final name and place.
+    /// How long it took to put the finished file in place under its final name.
     pub taken_over_in: Micros,
 }
 
@@ -95,7 +95,7 @@ impl SaveContext<'_> {
     }
 }
 
-/// Applies the delays of `rdb-key-save-delay` to a blocking save. There is no progress to report.
+/// The progress reporter of a blocking save. It reports nothing, and only sleeps for `rdb-key-save-delay`.
 struct BlockingReporter<'h>(&'h mut dyn Host);
 
 impl ProgressReporter for BlockingReporter<'_> {
@@ -271,7 +271,7 @@ impl Persist {
         failure
     }
 
-    /// Records why a child's save has failed, and logs what was not logged yet.
+    /// Records and logs the failure of a child's save. A child that SIGUSR1 has ended does not count as failed.
     fn note_failed_child(
         &mut self,
         purpose: SaveKind,

@@ -73,8 +73,8 @@ impl Persist {
         &config.persistence.save.0
     }
 
-    /// The disk error that would make a rewrite fail now, if any. Changes that the log could not write, usually
-    /// because the disk is full, must reach its current file before a rewrite.
+    /// The write error of the append-only file, if any. It prevents a rewrite: the unwritten changes must first
+    /// reach the current file. The usual cause is a full disk.
     pub(super) fn obstacle_to_rewrite(&self) -> Option<&DiskError> {
         match &self.progress.failure {
             Some(LogFailure::Write(error)) => Some(error),
@@ -82,12 +82,13 @@ impl Persist {
         }
     }
 
-    /// Whether the server refuses writes until there is a new base file.
+    /// Whether the append-only file has failed, so that writes are refused until a rewrite creates a new base file.
     fn is_base_urgent(&self) -> bool {
         self.progress.needs_base && self.progress.failure.is_some()
     }
 
-    /// Whether the append-only file lacks its base file, and the delay after the last failed attempt is over.
+    /// Whether a rewrite must start now because the AOF lacks its base file. False during the delay after a failed
+    /// attempt.
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
@@ -117,7 +118,7 @@ impl Persist {
             .cloned()
     }
 
-    /// Whether the retry delay after the last snapshot is over.
+    /// Whether enough time has passed since the last snapshot began to try again after a failure.
     fn may_retry_snapshot(&self, now: Now) -> bool {
         let rested = |last| now.monotonic.minus(last) > RETRY;
         self.snapshots.last_try.is_none_or(rested)
@@ -129,7 +130,7 @@ impl Persist {
         self.refuses_for_snapshot(config) && self.may_retry_snapshot(now)
     }
 
-    /// By how many percent the append-only file has grown, if that is enough for a rewrite.
+    /// The growth of the append-only file in percent, if it is enough for an automatic rewrite. Otherwise `None`.
     fn growth(&self, now: Now, config: &Config) -> Option<u64> {
         let this = &config.persistence;
         let percentage = u64::from(this.auto_aof_rewrite_percentage);
@@ -166,7 +167,8 @@ impl Persist {
         Some(delay.as_secs() / 60)
     }
 
-    /// Whether the log was just switched on, and its first rewrite has failed.
+    /// Whether the first rewrite after `appendonly yes` has failed, so that the incremental file has no base and is
+    /// useless.
     pub(super) const fn has_useless_increment(&self) -> bool {
         let has_failed = self.rewrites.failures_in_a_row > 0;
         self.progress.needs_base && self.progress.failure.is_none() && has_failed

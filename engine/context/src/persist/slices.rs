@@ -31,7 +31,7 @@ const WAITING_BYTES_MAX: usize = 2 << 20;
 struct Encoded {
     /// The RDB encoder. `None` once the snapshot is completely encoded.
     writer: Option<Writer<Pieces>>,
-    /// The encoded data that remain to be taken after `writer` has finished.
+    /// The encoded data that the disk or the replicas have not taken yet, once `writer` has finished.
     rest: RawData,
     /// The database of the last record.
     db: Option<DbIndex>,
@@ -41,7 +41,7 @@ struct Encoded {
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
     keys: u64,
-    /// The number of captured records, or parts of long ones.
+    /// How many records, or parts of long ones, have been encoded so far.
     steps: u64,
 }
 
@@ -133,14 +133,14 @@ pub(super) struct Slices {
     encoder: Rc<Encoder>,
     /// The file that is written in the background. `None` if the snapshot is streamed to replicas.
     file: Option<Box<dyn BackgroundSave>>,
-    /// The bytes that replicas get next.
+    /// The encoded data that are being handed to the replicas, piece by piece.
     sending: Bytes,
     is_captured: bool,
     /// Whether all data of the snapshot have been passed to the disk.
     is_handed_over: bool,
     /// The peak number of bytes that waited for the disk or the replicas.
     peak_bytes: usize,
-    /// A pause after each key, and after each part of a long one, for tests.
+    /// `rdb-key-save-delay`: the pause after each key, or part of a long value, in microseconds. For tests.
     key_delay_us: u64,
     /// When the next slice is due.
     next_slice: Micros,
@@ -217,7 +217,7 @@ impl Slices {
         (!self.is_captured && has_room).then_some(self.next_slice)
     }
 
-    /// Captures more records, as long as `goes_on` returns true, and lets the disk write them.
+    /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
     pub(super) fn advance(
         &mut self,
         now: Micros,
@@ -262,7 +262,7 @@ impl Slices {
         self.encoder.0.borrow().keys
     }
 
-    /// The number of captured records, or parts of long ones.
+    /// How many records, or parts of long ones, have been encoded so far.
     fn steps(&self) -> u64 {
         self.encoder.0.borrow().steps
     }

@@ -33,13 +33,13 @@ pub(super) struct SnapshotOptions {
     pub(super) policy: MaxmemoryPolicy,
     /// `aof-timestamp-enabled`: whether an AOF base file made of commands begins with a timestamp.
     pub(super) timestamps: bool,
-    /// See the directive `rdb-key-save-delay`.
+    /// `rdb-key-save-delay`: slows the save down by a pause between keys, for tests.
     pub(super) key_delay_us: i32,
     /// The position of this dataset in the replication stream, if there is one.
     pub(super) position: Option<StreamPosition>,
     /// The format of an RDB file. What it cannot store is left out.
     pub(super) format: RdbFormat,
-    /// What the snapshot contains.
+    /// Whether the snapshot includes the function libraries, the keys, or both.
     pub(super) parts: SnapshotParts,
 }
 
@@ -83,8 +83,8 @@ impl Sink for PipeSink<'_, '_> {
     }
 }
 
-/// Whether each record is freed after it is written. Only a forked child, which has its own copy of the memory, does
-/// so.
+/// Decides whether records are freed as they are saved: only in a forked child, which has its own copy of the
+/// memory.
 fn after_visit_for(reporter: &dyn ProgressReporter) -> AfterVisit {
     match reporter.owns_memory() {
         true => AfterVisit::Free,

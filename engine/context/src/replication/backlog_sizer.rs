@@ -8,7 +8,7 @@ use dovetail_base::Micros;
 
 /// The minimum size of the backlog in bytes. It takes precedence over `MEMORY_SHARE`.
 const BYTES_MIN: u64 = 1 << 20;
-/// The backlog may take 1/100 of the memory.
+/// An `auto` backlog is capped at the server's memory divided by this number.
 const MEMORY_SHARE: u64 = 100;
 /// The backlog is capped at the size of the dataset, but never below this, so that a short disconnection during
 /// heavy writes needs no full resync.

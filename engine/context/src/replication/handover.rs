@@ -25,11 +25,11 @@ pub struct PendingShutdown {
     pub options: ShutdownOptions,
     /// When the wait ends.
     pub deadline: Micros,
-    /// The end offset of the stream when the final snapshot began. `None` if no such snapshot has begun.
+    /// The end offset of the replication stream when the shutdown's snapshot began. `None` if it has not begun.
     pub saved_at: Option<u64>,
 }
 
-/// At the end of a FAILOVER, whether the new primary has been asked to promote itself.
+/// The last step of a FAILOVER: the state of this server's request that the target become the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Promotion {
     /// The target is a primary already, or this server has asked for no promotion.

@@ -11,7 +11,7 @@ use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;
 
-/// The reply of a restarted primary to a replica that offers its data, when the primary has lost no writes.
+/// The reply of a restarted primary that has lost no writes, when a replica offers to give its data back.
 pub const COMPLETE: &str = "+COMPLETE";
 /// The end of a line.
 const LINE_BREAK: &[u8] = b"\r\n";
@@ -59,7 +59,7 @@ enum Request {
     Snapshot,
 }
 
-/// The result of a reply line.
+/// The outcome of parsing one reply line of the primary during the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// More replies are expected.
@@ -91,7 +91,7 @@ pub struct Handshake {
     /// How many bytes of the current bulk string are still to come, including its line break. 0 outside a bulk
     /// string.
     missing: usize,
-    /// The primary's reply to INFO, if this replica is allowed to ask.
+    /// The primary's parsed reply to INFO. `None` before the reply, or if the primary has refused the command.
     pub report: Option<ServerReport>,
     /// The primary's cluster node ID, from CLUSTER MYID.
     pub node_id: Option<Vec<u8>>,
@@ -297,7 +297,7 @@ impl Handshake {
     }
 }
 
-/// Whether an error reply to PING is acceptable: the following AUTH can still succeed.
+/// Whether an error reply to PING only says that a login or permission is missing, so that the handshake can go on.
 fn is_auth_required(line: &[u8]) -> bool {
     let known: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
     known.iter().any(|known| line.starts_with(known))

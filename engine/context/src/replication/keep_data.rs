@@ -161,8 +161,8 @@ pub struct Holdings {
     pub ancestors: Ancestors,
     /// Keys that have not expired.
     pub keys: u64,
-    /// If the replication IDs do not show who has more data, the other server must have at least this percentage of
-    /// `keys`.
+    /// `replica-min-keys-percent`: if the replication IDs do not show who has more data, the other server must have
+    /// at least this percentage of `keys`.
     pub keys_min_percent: u64,
     /// Whether writes were confirmed to clients only after replicas had them. Then no write may be lost, so a
     /// primary with an unknown replication history is refused.
@@ -180,7 +180,8 @@ pub struct Objection {
 }
 
 impl Holdings {
-    /// The earlier replication IDs of `other`'s data: those that it reports, completed by what this server knows.
+    /// The earlier replication IDs of the data of server `other`: those in its INFO, plus those that this server can
+    /// infer.
     #[must_use]
     pub fn ancestors_of(&self, other: &ServerReport) -> Ancestors {
         let mut known = other.ancestors;
@@ -197,8 +198,8 @@ impl Holdings {
         known
     }
 
-    /// The minimum number of keys that a primary must have to replace this dataset, if the replication IDs prove
-    /// nothing.
+    /// How many keys a primary must have at least to replace this dataset, if the replication IDs do not show who is
+    /// ahead.
     #[must_use]
     pub const fn keys_min(&self) -> u64 {
         self.keys
@@ -206,8 +207,8 @@ impl Holdings {
             .div_ceil(100)
     }
 
-    /// The replication IDs of `other` to compare with this server's. Omits its previous ID, which proves nothing, if
-    /// its data have an unknown origin and none of its earlier IDs is one of this server's.
+    /// The replication IDs of `other` that can be compared with this server's. Leaves out its previous ID if the
+    /// origin of its data is unknown and it shares no earlier ID with this server: that ID then proves nothing.
     fn comparable_history(&self, other: &ServerReport) -> History {
         let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
         let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);

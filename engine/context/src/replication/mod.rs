@@ -39,7 +39,7 @@ use dovetail_seam::replication::{
     ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
 };
 
-/// The value of `stall-guard-ms auto` if replies to writes wait for replicas.
+/// The milliseconds that `stall-guard-ms auto` stands for when replies to writes wait for replicas.
 const STALL_GUARD_MS: u32 = 2000;
 
 /// A position in a replication stream.
@@ -47,7 +47,7 @@ const STALL_GUARD_MS: u32 = 2000;
 pub struct StreamPosition {
     /// The replication ID of the stream.
     pub id: ReplicationId,
-    /// Number of bytes executed.
+    /// The replication offset: how many bytes of the stream have been executed.
     pub offset: u64,
     /// The selected database at this offset.
     pub db: DbIndex,
@@ -55,7 +55,7 @@ pub struct StreamPosition {
     pub ancestors: Ancestors,
 }
 
-/// What commands replication refuses at the moment.
+/// The commands that this server refuses now because of its replication state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicationRestriction {
     /// No command is refused.
@@ -78,7 +78,8 @@ pub enum ReplicationRestriction {
     BehindReplica,
 }
 
-/// The process was suspended, for example by a paused virtual machine.
+/// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
+/// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
     /// When the process resumed.
@@ -137,7 +138,8 @@ pub struct Replication {
     pub handover: Option<Handover>,
     /// A shutdown that waits for the replicas.
     pub pending_shutdown: Option<PendingShutdown>,
-    /// The end of the stream while writes are paused for a failover or a shutdown. Replicas must reach this offset.
+    /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
+    /// must reach it.
     pub sealed_offset: Option<u64>,
     /// The fence that Sentinel has set.
     pub fence: Fence,
@@ -146,10 +148,11 @@ pub struct Replication {
     pub stalled: Option<Stall>,
     /// Set after a restart, until it is known whether other servers have data that this one has lost.
     pub restart_check: Option<RestartCheck>,
-    /// Whether this primary has loaded, at its start, every write that it had acknowledged to a client.
+    /// Whether this primary is known to have lost no acknowledged write in its restart, and so needs no data from
+    /// replicas.
     pub is_complete: bool,
-    /// Whether this primary may lack changes that are in the log shared between the servers. The replication link
-    /// must then first compare that log with the dataset.
+    /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
+    /// may hold changes that it lacks.
     pub must_compare: bool,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this turn.
     pub replica_only: Vec<u8>,
@@ -293,7 +296,8 @@ impl Replication {
         self.replicas.iter().filter(is_behind)
     }
 
-    /// Whether replicas that request a sync must wait, because this primary may lack data that they have.
+    /// Whether PSYNC and SYNC must wait, because this restarted primary may have lost data that its replicas still
+    /// have.
     #[must_use]
     pub fn delays_replicas(&self) -> bool {
         let check = self.restart_check.as_ref();
@@ -307,14 +311,14 @@ impl Replication {
         check.is_some_and(|check| check.gives_way_since.is_some())
     }
 
-    /// Whether this server writes its own changes to the replication stream.
+    /// Whether this server is a primary that appends its changes to the replication backlog.
     #[must_use]
     #[inline]
     pub const fn streams(&self) -> bool {
         self.is_streaming && self.primary.is_none()
     }
 
-    /// Whether changes must be recorded because they travel to other servers.
+    /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot move.
     #[must_use]
     pub fn has_active_link(&self) -> bool {
         self.is_active()
@@ -322,7 +326,8 @@ impl Replication {
             || self.added_links.iter().any(|link| link.is_active())
     }
 
-    /// Gives the changes to all links.
+    /// Passes the changes to the backlog for replicas, to the other active replication links, and to running slot
+    /// moves.
     pub fn send_changes(&mut self, changes: ChangeBatch<'_>) {
         if self.is_active() {
             self.send(changes);
@@ -337,28 +342,29 @@ impl Replication {
         }
     }
 
-    /// Whether replies wait for acknowledgements of replicas.
+    /// Whether this server is a primary that delays replies until replicas have acknowledged the writes.
     #[must_use]
     #[inline]
     pub const fn waits_for_acks(&self) -> bool {
         self.policy_waits && self.primary.is_none()
     }
 
-    /// Whether replies would wait for acknowledgements of replicas if this server were a primary.
+    /// Whether the configuration delays replies until replicas acknowledge the writes. Also true on a replica.
     #[must_use]
     #[inline]
     pub const fn would_wait_for_acks(&self) -> bool {
         self.policy_waits
     }
 
-    /// Which commands are refused.
+    /// The commands that this server refuses now because of its replication state.
     #[must_use]
     #[inline]
     pub const fn restriction(&self) -> ReplicationRestriction {
         self.restriction
     }
 
-    /// Whether commands that show data are refused, because the data may be too old.
+    /// Whether reads are refused because the data may be outdated: on a replica out of sync, or a primary that has
+    /// lost data.
     #[must_use]
     pub const fn has_stale_data(&self) -> bool {
         matches!(
@@ -381,8 +387,8 @@ impl Replication {
         (guard > 0).then(|| Micros::from_millis(u64::from(guard)))
     }
 
-    /// Whether a command needs the full checks: it may be refused, or its reply may have to wait. `writes`
-    /// tells whether the command may write.
+    /// Whether the replication state may refuse a command or delay its reply, so that it cannot take the fast path.
+    /// `writes` tells whether the command may write.
     #[must_use]
     #[inline]
     pub fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
@@ -509,8 +515,8 @@ impl Replication {
         })
     }
 
-    /// The end of the stream, if the replica `conn` has been sent everything up to there. Otherwise `None`, because
-    /// its output may stop in the middle of a change.
+    /// The offset and database at the end of the stream, if the replica `conn` has been sent all of it. Otherwise
+    /// `None`, because its output may stop in the middle of a change.
     #[must_use]
     pub fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
         let (offset, db) = (self.backlog.end(), self.db);
@@ -574,8 +580,8 @@ impl Replication {
         self.no_replicas_since = None;
     }
 
-    /// The offset of the recorded changes up to which enough replicas have acknowledged, so that replies may be
-    /// sent.
+    /// The offset up to which enough replicas have acknowledged the recorded changes. Replies that wait for it may
+    /// be sent.
     #[must_use]
     pub fn released(&self) -> u64 {
         if self.primary.is_some() {
@@ -591,7 +597,7 @@ impl Replication {
         }
     }
 
-    /// The size of the backlog for replicas that reconnect.
+    /// The size of the backlog in bytes: `repl-backlog-size`, or the computed size if that is `auto`.
     #[must_use]
     pub fn backlog_bytes(&self, config: &Config) -> u64 {
         let memory = match config.memory.maxmemory.bytes {

@@ -100,7 +100,7 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// How many times the time until the next attempt may double.
+    /// How many times the delay before reconnecting may double after repeated failures of this kind.
     const fn doublings_max(self) -> u32 {
         match self {
             Self::Transient => 3,
@@ -141,7 +141,7 @@ impl SyncFailures {
 /// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loan {
-    /// The replication ID of the data.
+    /// The replication ID of the lost data that this server gets back.
     pub id: ReplicationId,
     /// The offset at which this server has all the lost data back.
     pub offset: u64,
@@ -166,8 +166,7 @@ pub struct Primary {
     pub down_since: Micros,
     /// When the replica last came online.
     pub online_since: Micros,
-    /// The changes after this replica's offset cannot be executed here, so the next attempt asks for a
-    /// snapshot.
+    /// Whether the next connection must ask for a full resync, because this replica cannot execute the next changes.
     pub needs_snapshot: bool,
     /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
     /// every write that it has acknowledged.
@@ -181,7 +180,7 @@ pub struct Primary {
     pub failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     pub unapplied: Vec<u8>,
-    /// Whether the primary must promote itself first, as part of a FAILOVER.
+    /// During a FAILOVER: the state of this server's request that its new primary promote itself.
     pub promotion: Promotion,
     /// How much of its own data this replica may lose when it syncs with the primary.
     pub sacrifice: Sacrifice,
@@ -191,7 +190,8 @@ pub struct Primary {
     pub ancestors: Ancestors,
     /// Why this replica keeps its data and does not follow the primary.
     pub objection: Option<Objection>,
-    /// A snapshot with fewer keys than this does not replace the data of this server.
+    /// The minimum number of keys in the primary's snapshot. A smaller one is refused, so that this replica keeps
+    /// its data.
     pub keys_min: u64,
     /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
     pub loan: Option<Loan>,
@@ -225,8 +225,8 @@ impl Primary {
         }
     }
 
-    /// Whether this replica refuses to sync and can offer its data instead, because the primary would lose nothing
-    /// by taking them.
+    /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
+    /// syncing.
     #[must_use]
     pub fn needs_data(&self) -> bool {
         let objection = self.objection.as_ref();

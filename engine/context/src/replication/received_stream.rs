@@ -12,7 +12,7 @@ pub struct Stream {
     pub reader: Reader,
     /// An unfinished transaction: the offset of its MULTI, and the commands so far.
     pub queue: Option<(u64, Vec<OwnedArgs>)>,
-    /// The offset of a change that waits for a long computation, and its words.
+    /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
     pub postponed: Option<(u64, OwnedArgs)>,
     /// The offset of the primary's last GETACK, until it is answered.
     pub ack_requested_at: Option<u64>,

@@ -83,7 +83,7 @@ impl Stage {
         }
     }
 
-    /// Whether the replica has an offset in the replication stream.
+    /// Whether the replica has been assigned an offset in the replication stream: true once its snapshot has begun.
     #[must_use]
     pub const fn has_offset(self) -> bool {
         matches!(
@@ -120,11 +120,12 @@ pub struct Replica {
     pub follows_slot_changes: bool,
     /// The replica wants a snapshot but no changes after it.
     pub wants_snapshot_only: bool,
-    /// What the replica wants in the snapshot.
+    /// Whether the replica wants the function libraries, the keys, or both in its snapshot.
     pub parts: SnapshotParts,
     /// The stream up to this offset has been written to the output of the replica's connection.
     pub sent_offset: u64,
-    /// This many bytes before `sent_offset` still wait in the buffers of its connection.
+    /// How many of the bytes before `sent_offset` are still in the connection's buffers, not written to the socket
+    /// yet.
     pub unsent_bytes: u64,
     /// The replica has acknowledged everything before this offset.
     pub acked_offset: u64,
@@ -156,13 +157,15 @@ impl Replica {
         }
     }
 
-    /// Whether the replica receives changes.
+    /// Whether the replica is online and receives the replication stream, unlike a client that only wanted a
+    /// snapshot.
     #[must_use]
     pub fn is_follower(&self) -> bool {
         self.stage == Stage::Online && !self.wants_snapshot_only
     }
 
-    /// The backlog must keep everything after this offset for the replica. `None` if it needs nothing.
+    /// The offset from which on the backlog must be kept for this replica. `None` if it needs no changes yet, or
+    /// none at all.
     #[must_use]
     pub fn needed_offset(&self) -> Option<u64> {
         (self.stage.has_offset() && !self.wants_snapshot_only).then_some(self.sent_offset)
@@ -209,7 +212,7 @@ impl Replicas {
         self.rows.iter_mut().find(|row| row.conn == conn)
     }
 
-    /// The replicas that have requested a sync, without the replication links, which have rows here but are not
+    /// The replicas that have requested a sync. Omits replication links, such as a shared log, which are not
     /// servers.
     pub fn servers(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|row| !row.conn.is_link())

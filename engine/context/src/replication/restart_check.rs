@@ -18,18 +18,18 @@ pub struct Offer {
     pub id: ReplicationId,
     /// The offset up to which the other server has the data.
     pub offset: u64,
-    /// Its address.
+    /// The address of the server that has the data.
     pub host: Text,
-    /// Its port.
+    /// The port of the server that has the data.
     pub port: u16,
 }
 
 /// The state of a restarted primary while it checks whether its replicas have data that it has lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestartCheck {
-    /// When it began.
+    /// When the check began.
     pub since: Micros,
-    /// The change counter of the dataset when the check began.
+    /// The dataset's change counter when the check began, to tell whether clients have written since.
     pub changes: u64,
     /// Whether writes wait until the check is over. A server that started empty accepts writes, because it cannot
     /// know whether it ever had data.
@@ -64,7 +64,7 @@ impl RestartCheck {
         }
     }
 
-    /// How many servers have more data than this one.
+    /// How many servers have reported that they have data which this server has lost.
     #[must_use]
     pub const fn offers(&self) -> usize {
         self.offers.len()

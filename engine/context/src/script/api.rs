@@ -20,18 +20,18 @@ const REPL_AOF: i64 = 1;
 /// The bit of `redis.set_repl` for the replicas.
 const REPL_REPLICA: i64 = 2;
 
-/// Below this stack depth, a script is far from Lua's limit of 200 nested C calls, so the remaining depth is not
-/// tested.
+/// While the Lua stack has fewer levels than this, the script is far from Lua's limit of 200 nested C calls: no test
+/// is needed.
 const SHALLOW_LEVELS: usize = 100;
-/// The memory limit is turned off for a Rust callback only if Lua still allows this many more nested calls.
+/// How many more nested calls Lua must still allow before a Rust callback may run; with fewer, the script gets an
+/// error.
 const SPARE_LEVELS: usize = 10;
 
 /// The state that the callbacks of one VM share.
 pub(super) struct Api<'a> {
     link: &'a EngineLink<'a>,
     pub(super) fields: FieldNames,
-    /// `Some` after an error has ended the script. The value says whether the error statistics already count that
-    /// error.
+    /// Set when an error has ended the script: true if the error statistics already include that error.
     pub(super) failure: Cell<Option<bool>>,
     random: Random,
     /// A table that tests the remaining call depth: reading its field `n` makes `n` nested calls.
@@ -79,7 +79,8 @@ impl<'a> Api<'a> {
         }
     }
 
-    /// Copies the arguments of a call to the shared buffers.
+    /// Copies the arguments of `redis.call` or a similar function to the shared buffer `words`, as a request for the
+    /// executor.
     pub(super) fn store_words(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
         let mut words = self.link.buffers.words.borrow_mut();
         words.clear();

@@ -33,7 +33,8 @@ struct Script {
     source: Bytes,
     declared: Declared,
     origin: Origin,
-    /// The value of `Scripts::uses` when the script last ran.
+    /// When the script last ran, as a value of the counter `Scripts::uses`. The least recently used script is
+    /// evicted first.
     used: u64,
 }
 
@@ -56,8 +57,8 @@ pub struct Scripts {
     pub is_running: bool,
     /// Whether scripts may call DEBUG. DEBUG SET-DISABLE-DENY-SCRIPTS sets this.
     pub may_call_debug: bool,
-    /// An unknown command that a script from the log or the primary has called. If set, replaying that script has
-    /// not reproduced its original changes.
+    /// The name of an unknown command that a script called while it was replayed from the log or the primary. If
+    /// set, the replay has not reproduced the script's original changes.
     pub unknown_command: Option<Box<[u8]>>,
     /// The slow script that blocks the server, if any.
     pub busy: Option<BusyScript>,
@@ -130,7 +131,8 @@ impl Scripts {
         sources + self.len() * (size_of::<Script>() + size_of::<(Sha, ScriptId)>())
     }
 
-    /// The VM that has the code of `callee`. `None` while the executor runs something in it.
+    /// The VM for `callee`: that of the scripts or that of the functions. `None` while the executor has taken it to
+    /// run code.
     pub const fn vm_of(&mut self, callee: &Callee) -> &mut Option<Box<LuaVm>> {
         match callee {
             Callee::Script(_) => &mut self.vm,

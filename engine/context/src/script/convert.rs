@@ -51,12 +51,12 @@ impl FieldNames {
         })
     }
 
-    /// The text in `err` of an error table.
+    /// The string in the field `err` of a Lua table, if there is one.
     pub(super) fn err_of(&self, table: &Table) -> Option<LuaString> {
         string_field(table, &self.err)
     }
 
-    /// The text in `err` of a table that was raised as an error; a number is converted to text.
+    /// The field `err` of a Lua table that a script has raised as an error; a number is converted to text.
     pub(super) fn raised_err(&self, table: &Table) -> Option<Vec<u8>> {
         match table.raw_get::<Value>(&self.err).ok()? {
             Value::String(text) => Some(text.as_bytes().to_vec()),
@@ -64,7 +64,7 @@ impl FieldNames {
         }
     }
 
-    /// Whether the error statistics already include the error of a table.
+    /// Whether the error in this Lua table is marked as already counted in the error statistics.
     pub(super) fn is_counted(&self, table: &Table) -> bool {
         table.raw_get::<bool>(&self.counted).unwrap_or(false)
     }
@@ -357,7 +357,7 @@ impl Writer<'_, '_> {
         true
     }
 
-    /// Notes an error that the error statistics do not include yet.
+    /// Remembers the first word of an error inside the script's reply, so that it is added to the error statistics.
     fn note_error(&mut self, line: &[u8]) {
         let is_space = |byte: &u8| matches!(byte, b' ' | b'\r' | b'\n');
         let mut words = line.split_inclusive(is_space);

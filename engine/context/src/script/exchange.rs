@@ -29,11 +29,11 @@ pub enum Yield {
     /// The debugged script has stopped at a line, and waits for a debugger command. The buffer `transcript` has the
     /// output.
     Stopped,
-    /// Check whether the user may run the command in `words`.
+    /// Asks the executor whether the ACL rules allow the command in the shared buffer `words`.
     AclCheck,
     /// Asks the executor for the time used, for `os.clock`.
     Clock,
-    /// Whether the source was compiled; if not, the error is in `text`.
+    /// The result of compiling a script: true on success. Otherwise the error is in the shared buffer `text`.
     Compiled(bool),
     /// The script has ended, or the library is loaded.
     Finished(ScriptOutcome),
@@ -75,9 +75,9 @@ pub enum Resume {
     Continue,
     /// Continue, and yield more often: the script ran too long before the last `Yield::Tick`.
     Hurry,
-    /// Whether the command is allowed; `None` if there is no such command.
+    /// The answer to `Yield::AclCheck`: whether the ACL rules allow the command; `None` if there is no such command.
     Permission(Option<bool>),
-    /// The time used, in nanoseconds.
+    /// The answer to `Yield::Clock`: the time used, in nanoseconds, for `os.clock`.
     Clock(u64),
     /// End the script with an error that it cannot catch.
     Kill(KillReason),
@@ -108,7 +108,7 @@ pub enum Resume {
         id: usize,
         /// How many of the words are keys.
         keys: usize,
-        /// See [`Registration::may_keep_arguments`].
+        /// Whether the function may keep its tables of keys and arguments; see [`Registration::may_keep_arguments`].
         may_keep_arguments: bool,
         /// The protocol of the client.
         protocol: Protocol,

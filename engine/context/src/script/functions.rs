@@ -35,7 +35,7 @@ pub struct Function {
     pub description: Option<Bytes>,
     /// The flags of the function.
     pub flags: Declared,
-    /// See [`Registration::may_keep_arguments`].
+    /// Whether the function may keep its tables of keys and arguments; see [`Registration::may_keep_arguments`].
     pub(super) may_keep_arguments: bool,
     /// The name of the library that has the function.
     library: Bytes,
@@ -65,7 +65,7 @@ pub enum RestorePolicy {
 
 /// The context for loading a library: where it comes from, and where its log lines go.
 pub struct Loader<'l> {
-    /// The library comes from a snapshot, the log or the primary, so another server has loaded it before.
+    /// Whether the library is replayed from a snapshot, the log or the primary. It may then take longer to load.
     pub is_replay: bool,
     /// Gets the lines that the library logs.
     pub log: &'l mut dyn FnMut(LogLevel, &str),
@@ -281,7 +281,7 @@ impl Functions {
         *self = self.successor();
     }
 
-    /// Makes the VM forget the code of these libraries.
+    /// Removes the compiled functions of these libraries from the VM.
     fn forget<'l>(&mut self, libraries: impl IntoIterator<Item = &'l Library>) {
         let functions = libraries.into_iter().flat_map(|library| &library.functions);
         for id in functions.map(|function| function.id) {

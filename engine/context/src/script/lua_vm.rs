@@ -28,7 +28,7 @@ use std::rc::Rc;
 const STACK_BYTES: usize = 16 << 20;
 /// The memory limit for all scripts together, in bytes.
 pub const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// How many bytes a Lua function that a hook calls may allocate beyond the memory already in use.
+/// How many more bytes a Lua function may allocate when a hook calls it.
 const SPARE_BYTES: usize = 1 << 20;
 
 /// Whether a VM runs scripts or functions. Scripts find their keys and arguments in global variables; functions get
@@ -166,7 +166,7 @@ impl EngineLink<'_> {
         }
     }
 
-    /// Makes the VM yield as often as possible, because the next instructions may be slow.
+    /// Makes the script yield to the executor at the shortest interval, because its next instructions may be slow.
     pub(super) fn hurry(&self, lua: &Lua) -> mlua::Result<()> {
         match self.interval.get() {
             Some(_) => self.tick_every(lua, pace::INSTRUCTIONS_MIN),

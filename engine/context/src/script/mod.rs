@@ -50,7 +50,7 @@ pub struct BusyScript {
     /// The real current time, which only TIME returns, so that a script can wait for the clock to advance. The
     /// script's other commands see a frozen time.
     pub now: Now,
-    /// What FUNCTION STATS shows. `None` for a script.
+    /// The details of the running function for FUNCTION STATS. `None` for an EVAL script.
     pub function: Option<BusyFunction>,
 }
 
@@ -101,7 +101,7 @@ pub struct ScriptRun {
 }
 
 impl ScriptRun {
-    /// Whether a script runs, and not a function.
+    /// Whether this is an EVAL script rather than a function of FCALL.
     #[must_use]
     pub const fn is_script(&self) -> bool {
         matches!(self.callee, Callee::Script(_))

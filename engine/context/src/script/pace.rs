@@ -19,7 +19,8 @@ pub(super) const LONG_BYTES: usize = 128 * 1024;
 pub(super) const COROUTINES: u32 = 32;
 /// How many steps a library function written in Rust makes between two ticks (yields to the executor).
 const STEPS: usize = 16 * 1024;
-/// The registry name of the function that yields a tick. Its argument says whether the next one must come soon.
+/// The name in the Lua registry of the function that yields to the executor. Its argument asks for the next yield
+/// soon.
 pub(super) const TICK: &str = "tick";
 
 /// Counts the work of one call of a Rust library function, so that it yields regularly. A step is one byte matched,

@@ -136,7 +136,8 @@ fn place_of_caller(lua: &Lua) -> String {
     }
 }
 
-/// The stack level of the function that the script has called: the running function, or its wrapper in the prelude.
+/// The stack level of the built-in function that the script called: the running function, or its wrapper in
+/// prelude.lua.
 fn called_level(lua: &Lua) -> usize {
     let is_prelude = |level: &usize| {
         let is_prelude = lua.inspect_stack(*level, |debug| {
@@ -235,7 +236,7 @@ fn caller_of_prelude(lua: &Lua) -> Option<usize> {
     Some(failed + 2)
 }
 
-/// Whether the function at this stack level has made a tail call, so that Lua no longer knows its position.
+/// Whether this stack level is a placeholder left by a tail call, for which Lua knows no source position.
 fn is_tail_call(lua: &Lua, level: usize) -> bool {
     let is_tail = lua.inspect_stack(level, |debug| debug.source().what == "tail");
     is_tail.unwrap_or(false)

@@ -8,12 +8,13 @@ use std::cell::Cell;
 #[derive(Debug)]
 pub(super) struct Random {
     state: Cell<u64>,
-    /// The state from before the script's `math.randomseed`. It is restored for the next script.
+    /// The generator's state before a script called `math.randomseed`, saved so that it can be restored for the next
+    /// script.
     shared: Cell<Option<u64>>,
 }
 
 impl Default for Random {
-    /// The state before the first call of `math.randomseed`.
+    /// Creates the generator in its fixed initial state.
     fn default() -> Self {
         Self {
             state: Cell::new(0x1234_abcd_330e),
@@ -23,7 +24,7 @@ impl Default for Random {
 }
 
 const MASK: u64 = (1 << 48) - 1;
-/// The divisor for fractions in `math.random()`.
+/// `math.random()` divides a random integer by this to get a fraction between 0 and 1.
 const RANGE: u64 = 0x7fff_ffff;
 const _: () = assert!(
     MASK >> 17 == RANGE,

@@ -171,8 +171,8 @@ impl Job {
         }
     }
 
-    /// Whether this node may have received keys of this move: it imports, and the source has connected or the job is
-    /// inherited.
+    /// Whether this node may hold keys of this move: it is the target and the source has connected, or it is the
+    /// target's replica.
     const fn has_keys(&self) -> bool {
         matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
     }
@@ -190,12 +190,12 @@ pub struct SlotMigrations {
     jobs: VecDeque<Job>,
     /// The number of jobs that have not ended.
     running: usize,
-    /// Whether jobs were added or ended since the executor last processed them.
+    /// Whether the executor has work to do here, for example because a job was added or has ended.
     pub has_news: bool,
-    /// Whether the replicas were told that this node takes over a slot, but the takeover failed. The running imports
-    /// must then be announced to them again.
+    /// Whether the running imports must be announced to the replicas again, because they were told that this node
+    /// takes over a slot, and that takeover failed.
     pub has_misled_replicas: bool,
-    /// For each slot, the state of the keys that moves have left on this node.
+    /// For each hash slot, whether a move has left keys on this node that it does not serve.
     pub slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub flushes: VecDeque<u16>,
@@ -207,7 +207,7 @@ impl SlotMigrations {
         self.jobs.iter()
     }
 
-    /// Whether no slots move.
+    /// Whether no slot move is running.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         self.running == 0

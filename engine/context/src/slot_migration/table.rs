@@ -74,7 +74,7 @@ impl SlotTable {
         }
     }
 
-    /// Whether the keys of a slot belong to another node.
+    /// Whether the keys stored here for `slot` are left over from a move, and this node does not own them.
     #[must_use]
     pub fn is_foreign(&self, slot: u16) -> bool {
         matches!(self.state(slot), SlotState::Emptying | SlotState::Orphaned)

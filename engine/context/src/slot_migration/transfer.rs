@@ -36,7 +36,7 @@ pub struct ChangedKey<'a> {
     pub place: Place,
 }
 
-/// Whether the target has a key.
+/// Whether the target node of a slot move has a certain key already, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Presence {
     /// The key is not in a slot that moves.
@@ -75,7 +75,7 @@ pub struct Transfer {
     unread: Vec<u16>,
     /// The database and the cursor at which the scan of the current slot continues.
     next: (DbIndex, u64),
-    /// Keys that the target lacks, and whether it may have an older value of them.
+    /// The keys that must still be sent. The flag is true if the target may have an older value of the key.
     missing: BTreeMap<KeyName, bool>,
     /// The key that is partly sent, and where its next part begins.
     begun: Option<(KeyName, PartStart)>,
@@ -102,7 +102,7 @@ impl Transfer {
         &self.slots
     }
 
-    /// Whether the target has everything.
+    /// Whether all keys of the moving slots have been sent to the target node.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty() && self.unread.is_empty() && self.begun.is_none()
@@ -162,7 +162,8 @@ impl Transfer {
         self.begun = Some((key, from));
     }
 
-    /// Whether a command that has changed `keys` must be forwarded to the target.
+    /// Returns whether to forward a command that has changed `keys`: only if the target node already has all of
+    /// them.
     pub fn needs_change(&mut self, keys: &[ChangedKey<'_>]) -> bool {
         let is_begun = |((db, name), _): &(KeyName, PartStart)| {
             let mut keys = keys.iter();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The changed keys of each database, each with the client that changed it.
 pub type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
 
-/// Who has changed a key in this turn, for NOLOOP.
+/// The origin of a key's changes in this turn. With NOLOOP, a client gets no invalidation for its own changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// Only this client.
@@ -39,7 +39,7 @@ pub struct Broadcast {
 #[derive(Debug, Default)]
 pub struct Broadcasts {
     audiences: BTreeMap<Box<[u8]>, Audience>,
-    /// How many prefixes have each length: the prefixes of a key are looked up by length.
+    /// The number of prefixes of each length. To find the prefixes that match a key, only these lengths are tried.
     lengths: BTreeMap<usize, usize>,
     has_changes: bool,
 }
@@ -51,13 +51,13 @@ impl Broadcasts {
         self.audiences.len()
     }
 
-    /// Whether no client asks for broadcasts.
+    /// Whether no client uses CLIENT TRACKING BCAST.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.audiences.is_empty()
     }
 
-    /// Whether [`Self::take`] returns anything.
+    /// Whether a key with a tracked prefix has changed since the last [`Self::take`].
     #[must_use]
     pub const fn has_changes(&self) -> bool {
         self.has_changes

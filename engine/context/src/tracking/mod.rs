@@ -86,13 +86,13 @@ impl CachingClient {
         self.options.mode == Mode::Broadcast
     }
 
-    /// Whether the client may have a copy of any key.
+    /// Whether the client may have cached keys: it uses BCAST, or has read a tracked key.
     #[must_use]
     pub fn has_cached_keys(&self) -> bool {
         self.is_broadcast() || !self.dbs.is_empty()
     }
 
-    /// Whether CLIENT CACHING still has an effect.
+    /// Whether a CLIENT CACHING YES or NO applies to the current or the next request.
     #[must_use]
     pub fn has_exception(&self) -> bool {
         self.exception != Exception::None
@@ -131,7 +131,7 @@ impl CachingClient {
 #[derive(Debug)]
 pub struct Tracking {
     clients: Map<ConnId, CachingClient>,
-    /// Maps each reader number in `read_keys` to its client.
+    /// Finds a client by its reader number, the short id under which `read_keys` stores it.
     by_number: Map<ReaderNumber, ConnId>,
     /// The keys that clients have read.
     pub read_keys: ReadKeys,

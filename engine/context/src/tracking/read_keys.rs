@@ -168,7 +168,7 @@ impl ReadKeys {
         taken
     }
 
-    /// A random key.
+    /// Picks a random tracked key, using the random number `random`. `None` if there are no keys.
     #[must_use]
     pub fn sample(&self, random: u64) -> Option<KeyName> {
         let len = u64::try_from(self.len()).ok().filter(|len| *len > 0)?;

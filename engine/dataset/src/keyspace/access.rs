@@ -32,7 +32,7 @@ const _: () = assert!(
     "a clock that counts seconds would wrap around before it is converted to hours"
 );
 
-/// The clock value of a key that is used at `secs`.
+/// The value to store in the access clock of a key that is used at time `secs`.
 fn current_clock(secs: u64) -> u16 {
     low_u16(secs & MASK)
 }
@@ -45,7 +45,7 @@ fn low_u16(number: u64) -> u16 {
     number as u16
 }
 
-/// Seconds since the last use.
+/// The idle time in seconds of a key whose access clock is `clock`.
 pub(super) fn idle_secs(clock: u16, now_secs: u64) -> u64 {
     let shown = u64::from(clock) & MASK;
     if clock & HOURS == 0 {
@@ -66,7 +66,7 @@ fn last_used_secs(clock: u16, now_secs: u64) -> u64 {
     now.saturating_sub(idle)
 }
 
-/// The clock value of a key that has been idle for `secs`.
+/// The value to store in the access clock of a key so that its idle time reads as `secs`.
 pub(super) fn clock_for_idle(secs: u64, now_secs: u64) -> u16 {
     if secs <= RECENT_SECS {
         return current_clock(now_secs.wrapping_sub(secs));
@@ -91,7 +91,7 @@ pub fn refreshed_clock(clock: u16, now_secs: u64) -> u16 {
 /// Access to the eviction data of a key: its access clock, and its mark, whose meaning the eviction policy defines.
 /// Implemented by records and by the entries of a simulated cache.
 pub trait AccessFields {
-    /// The access clock.
+    /// The key's access clock: a 16-bit time from which its idle time is computed.
     fn clock(&self) -> u16;
     /// Sets the access clock.
     fn set_clock(&self, clock: u16);
@@ -128,7 +128,7 @@ impl<T> AccessFields for EntryRef<'_, T> {
 pub struct AccessTracker {
     /// Monotonic time in units of 1/65,536 s.
     now: Cell<u64>,
-    /// The clock value for keys that are used now.
+    /// The value to store in the access clock of a key that is used now.
     clock: Cell<u16>,
     touch: Cell<Touch>,
     /// `lfu-log-factor`.
@@ -205,7 +205,7 @@ impl AccessTracker {
         }
     }
 
-    /// The number of hits stored in `mark` if the policy uses [`Touch::Count`]; else 0.
+    /// Extracts the hit count from a key's eviction data `mark`. Returns 0 unless the policy uses [`Touch::Count`].
     pub(super) fn policy_hits(&self, mark: u16) -> u16 {
         match self.touch.get() {
             Touch::Count { most } => mark & most,
@@ -213,7 +213,8 @@ impl AccessTracker {
         }
     }
 
-    /// The eviction data of a new key. It takes the idle time or LFU counter in `usage` if the policy tracks that.
+    /// The eviction data for a new key. It starts with the idle time or LFU counter in `usage`, if the eviction
+    /// policy uses that kind of data.
     pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {
         let mut access_bits = self.initial_bits();
         let counts = self.touch.get() == Touch::Frequency;
@@ -283,7 +284,8 @@ impl AccessTracker {
         }
     }
 
-    /// Whether a key's access clock holds the time of its last use. Under [`Touch::Age`] it holds its creation time.
+    /// Whether the idle time of keys is known. It is not under [`Touch::Age`], which stores their creation time
+    /// instead.
     pub(super) fn tracks_idle_time(&self) -> bool {
         self.touch.get() != Touch::Age
     }
@@ -296,7 +298,7 @@ impl AccessTracker {
         (entry.mark() & COUNTER_MASK).saturating_sub(falls)
     }
 
-    /// The LFU counter after one more hit.
+    /// Returns the LFU `counter` after one more hit. As in Redis, the higher it is, the less likely it is to grow.
     fn incremented_frequency(&self, counter: u16) -> u16 {
         debug_assert!(
             counter <= COUNTER_MASK,
@@ -321,7 +323,7 @@ impl AccessTracker {
         incremented_hits.clamp(counter, HITS_MASK)
     }
 
-    /// 64 random bits.
+    /// Returns the next 64 pseudo-random bits.
     pub fn bits(&self) -> u64 {
         let mut x = self.random.get();
         debug_assert_ne!(x, 0, "this generator would return 0 forever");

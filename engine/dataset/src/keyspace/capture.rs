@@ -21,7 +21,7 @@ pub trait DatasetCapture {
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
 }
 
-/// Forwards the captured records of one database to the [`DatasetCapture`].
+/// Passes the records of one database to the [`DatasetCapture`] that takes a point-in-time copy of the dataset.
 pub(super) struct DbCapture {
     db: DbIndex,
     to: Rc<dyn DatasetCapture>,
@@ -31,7 +31,7 @@ pub(super) struct DbCapture {
 }
 
 impl DbCapture {
-    /// Captures the database `db` as it is now.
+    /// Starts a point-in-time copy of database `db`. Its records go to `to`.
     pub(super) fn new(db: DbIndex, to: Rc<dyn DatasetCapture>, common: Rc<Common>) -> Self {
         let at_ms = common.clock.get();
         Self {
@@ -42,7 +42,8 @@ impl DbCapture {
         }
     }
 
-    /// Calls `take` with the clock set back to the time when the capture began.
+    /// Calls `take` with the clock set back to the start of the capture, so that data which expired since is
+    /// visible.
     fn at_instant<R>(&self, take: impl FnOnce() -> R) -> R {
         let now_ms = self.common.clock.replace(self.at_ms);
         let taken = take();

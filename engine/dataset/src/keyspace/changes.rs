@@ -65,7 +65,7 @@ impl KeyEvent {
 /// The changes of keys in all databases that the executor has not processed yet.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// Whether any other field of this struct holds a change that the executor must process.
+    /// Set while changes wait for the executor, so that it needs to test only this flag after a command.
     is_unread: Cell<bool>,
     list: RefCell<Vec<Change>>,
     /// Expired keys that lookups found. A lookup cannot change the store: the keyspace removes them when
@@ -74,7 +74,7 @@ pub(super) struct Changes {
     /// Changed keys that blocked clients wait for, numbered in the order of their first change. The executor reads
     /// them only when the whole transaction or script has ended, not after each of its commands.
     ready: RefCell<BTreeMap<KeyName, usize>>,
-    /// See [`super::Keyspace::collect_until_end_of_turn`].
+    /// Keeps `is_unread` set until the turn ends; see [`super::Keyspace::collect_until_end_of_turn`].
     is_collecting: Cell<bool>,
 }
 
@@ -160,9 +160,9 @@ pub(super) struct Observers {
     pub(super) watch: Watch,
     /// Blocked clients, by the keys that they wait for.
     pub(super) waiters: Waiters,
-    /// Whether clients cache keys (client-side caching), so that every change must be noted.
+    /// Set while any client uses client-side caching. Every changed key is then noted, for invalidation messages.
     has_copies: bool,
-    /// Whether a client watches, waits for or caches any key. Most writes test only this flag.
+    /// Set if any client watches, is blocked on or caches a key. If it is not set, writes skip all three checks.
     any: bool,
 }
 
@@ -227,8 +227,8 @@ impl Observers {
         }
     }
 
-    /// Adds the enabled notifications for a command that has replaced the whole value of `key`. The tags name the
-    /// types of the old and the new value.
+    /// Adds the keyspace notifications `overwritten` and `type_changed`, if enabled, after a command has replaced
+    /// the value of `key`. `old_tag` and `tag` give the old and the new type.
     #[cold]
     pub(super) fn overwritten(&self, key: &[u8], old_tag: u8, tag: u8) {
         let has_changed = kind_of_tag(old_tag) != kind_of_tag(tag);
@@ -247,7 +247,7 @@ impl Observers {
         }
     }
 
-    /// Notes for client-side caching that the whole contents of the database are removed or replaced.
+    /// Notes that the database was flushed or replaced, so that clients which cache its keys are told.
     pub(super) fn all_replaced(&self) {
         if self.has_copies {
             self.common.changes.add(Change::Replaced(self.db));

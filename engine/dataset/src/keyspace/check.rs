@@ -28,8 +28,8 @@ impl Keyspace {
         }
     }
 
-    /// Asserts that no command has left unfinished work, and that the databases know exactly the watching clients in
-    /// `watched` and the blocked clients in `waiters`. The caller collects both from the clients.
+    /// Asserts that no command has left unfinished work, and that the databases' lists of watching and blocked
+    /// clients equal `watched` and `waiters`, which the caller collects from the clients.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -23,17 +23,17 @@ pub struct SlowestRemovals {
 /// State that all databases share.
 #[derive(Debug)]
 pub(super) struct Common {
-    /// Unix milliseconds.
+    /// The current time in unix milliseconds, against which deadlines are compared.
     pub(super) now_ms: Cell<u64>,
     /// The current time, shared with the stores: code that reads a value needs it to hide expired elements.
     pub(super) clock: Rc<Cell<u64>>,
-    /// See [`super::Keyspace::has_expired_elements`].
+    /// Set if a hash or set may still store an expired field or member.
     pub(super) has_expired_elements: Cell<bool>,
     /// Updates the eviction data of a key on every access.
     pub(super) access: AccessTracker,
     /// The changes that the databases have noted, and that the executor has not read yet.
     pub(super) changes: Changes,
-    /// Number of changes since the server started.
+    /// The number of changes to the dataset since the server started.
     pub(super) change_count: Cell<u64>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
@@ -41,10 +41,10 @@ pub(super) struct Common {
     pub(super) notify: Cell<EventClasses>,
     /// Large values that were deleted or overwritten, and wait to be freed.
     discarded: RefCell<Vec<Value>>,
-    /// See [`super::Keyspace::time_removals`].
+    /// The clock (in nanoseconds) that times the freeing of expired and evicted values; `None` if timing is off.
     pub(super) stopwatch: Cell<Option<fn() -> u64>>,
     pub(super) slowest_removals: Cell<SlowestRemovals>,
-    /// See [`super::Keyspace::note_own_deadlines`].
+    /// On a writable replica, the deadlines that its own clients have set; `None` on other servers.
     pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
 }
 
@@ -153,7 +153,8 @@ impl Common {
         self.slowest_removals.set(slowest);
     }
 
-    /// Frees up to `budget` allocations of large values. Returns how many values are completely destroyed.
+    /// Frees up to `budget` allocations of the large values that wait to be freed. Returns how many values it
+    /// finished.
     pub(super) fn free_objects(&self, budget: &mut u32) -> u64 {
         let mut discarded = self.discarded.borrow_mut();
         let mut gone = 0;
@@ -173,7 +174,8 @@ impl Common {
         gone
     }
 
-    /// Passes each queued value with more than `allocations` allocations to `take`. Returns how many it passed.
+    /// Hands each discarded value with more than `allocations` allocations to `take`, which frees it. Returns their
+    /// number.
     pub(super) fn offload_objects(
         &self,
         allocations: usize,

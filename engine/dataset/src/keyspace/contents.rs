@@ -37,8 +37,8 @@ impl Contents {
 }
 
 impl Db {
-    /// Removes a key, signals the clients that watch it, and returns its value and deadline. Does not count the
-    /// change: [`Self::place`] does.
+    /// Removes a key, signals the clients that watch it, and returns its value and deadline. The change is counted
+    /// later, when [`Self::place`] stores them under the new key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
         let (tag, deadline) = (entry.tag(), entry.deadline());

@@ -35,11 +35,11 @@ pub type Edited<'a> = EntryMut<'a, Value>;
 /// How a write changes the key's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// Remove it.
+    /// Removes the deadline, as SET does.
     Clear,
-    /// Keep the old one.
+    /// Keeps the current deadline, as SET with KEEPTTL does.
     Keep,
-    /// Set it, in unix milliseconds.
+    /// Sets the deadline to this time, in unix milliseconds.
     At(u64),
 }
 
@@ -270,7 +270,7 @@ impl Db {
         self.common.access.tracks_idle_time()
     }
 
-    /// Seconds since the last use, if [`Self::tracks_idle_time`].
+    /// The idle time of a key in seconds. Only meaningful if [`Self::tracks_idle_time`] is true.
     #[must_use]
     pub fn idle_secs(&self, entry: Entry<'_>) -> u64 {
         access::idle_secs(entry.access_clock(), self.common.access.now_secs())
@@ -317,7 +317,7 @@ impl Db {
         object
     }
 
-    /// The key's record, to be changed in place. The caller reports a change with [`Self::changed`].
+    /// Looks a key up for a change in place. If the caller changes it, it must call [`Self::changed`].
     #[inline]
     pub fn edit(&mut self, key: &Key<'_>) -> Option<Edited<'_>> {
         let now_ms = self.now_ms();
@@ -336,8 +336,7 @@ impl Db {
         Some(entry)
     }
 
-    /// The key's record, or a vacant entry to create it. The caller reports a change with
-    /// [`Self::changed`].
+    /// Looks a key up in order to change or create it. If the caller does either, it must call [`Self::changed`].
     #[inline]
     pub fn entry<'a>(&'a mut self, key: &Key<'a>) -> Lookup<'a, Value> {
         self.clear_expired(key);
@@ -509,7 +508,7 @@ impl Db {
         self.common.discard(object);
     }
 
-    /// Whether an expired key is still stored.
+    /// Whether the key named `bytes` has expired but is still stored.
     pub(super) fn holds_expired(&self, bytes: &[u8]) -> bool {
         let key = Key::new(bytes, &self.hasher);
         let found = self.store.find(key.hash, bytes);
@@ -517,7 +516,7 @@ impl Db {
         deadline.is_some_and(|deadline| deadline <= self.now_ms())
     }
 
-    /// Removes an expired key, unless a write has replaced it since.
+    /// Removes the key named `bytes` if it is still expired: a write may have replaced it since a lookup found it.
     pub(super) fn remove_expired(&mut self, bytes: &[u8]) {
         if self.holds_expired(bytes) {
             let object = self.remove_uncounted(&Key::new(bytes, &self.hasher.clone()));

@@ -13,8 +13,8 @@ use dovetail_seam::eviction::{
 };
 use std::rc::Rc;
 
-/// In each turn, the eviction policy is told about at least 1/128 of the queued new keys, so that the queue cannot
-/// grow without end.
+/// In each turn, at least 1/128 of the queued new keys are registered with the eviction policy, so that the queue
+/// cannot grow without end.
 const NEWCOMERS_SHARE: usize = 128;
 
 /// When the eviction policy is replaced, its state is freed later instead of at once if it has more bytes than this.
@@ -34,14 +34,16 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Whether a change between this policy and `other` can keep the policy's state, because it is the same policy.
+    /// Whether this and `other` are the same eviction policy, so that CONFIG SET need not rebuild the policy's
+    /// state.
     fn can_continue(&self, other: &Self) -> bool {
         std::ptr::eq(self.entry, other.entry)
             && self.scope == other.scope
             && (self.entry.enters || self.settings == other.settings)
     }
 
-    /// Whether the per-key eviction data (marks) written under `other` is valid for this policy as it is.
+    /// Whether this policy can use the per-key eviction data (marks) that `other` has written, without converting
+    /// it.
     fn can_reuse_marks(&self, other: &Self) -> bool {
         self.entry.touch == other.entry.touch && !self.entry.enters && !other.entry.enters
     }
@@ -52,7 +54,7 @@ impl Policy {
 pub enum Evicted {
     /// A key of this database was evicted.
     Key(DbIndex),
-    /// The allowed amount of work was used up before a key was chosen.
+    /// The work budget ran out before a key to evict was found.
     OutOfSteps,
     /// There is no key that may be evicted.
     Nothing,
@@ -83,7 +85,7 @@ pub(super) struct Eviction {
     has_unregistered_keys: bool,
     /// Where the next call of `refresh_clocks` continues: a database, and a position in its table of keys.
     refresh_cursor: (usize, u32),
-    /// The database that the next eviction tries first. `next_tidy_db` is the same for `tidy`.
+    /// The database in which the next eviction looks first. `next_tidy_db` is where the next call of `tidy` begins.
     next_evict_db: usize,
     next_tidy_db: usize,
     /// The large states of replaced eviction policies, waiting to be freed.
@@ -115,7 +117,7 @@ impl Eviction {
         self.policies = policies;
     }
 
-    /// Applies the policy that the configuration names to `dbs`.
+    /// Puts `maxmemory-policy` and its settings from `memory` into force in all of `dbs`.
     pub(super) fn configure<'a>(&mut self, memory: &Memory, dbs: impl Iterator<Item = &'a mut Db>) {
         let wanted = parse_policy(memory.maxmemory_policy).and_then(|(scope, name)| {
             let entry = self.policies.iter().find(|row| row.name == name)?;
@@ -158,7 +160,7 @@ impl Eviction {
         self.common.access.set_touch(touch, factor, minutes);
     }
 
-    /// Replaces the current policy of each of `dbs` with the given one.
+    /// Replaces the eviction policy of all of `dbs` by `policy`. `None` turns eviction off.
     pub(super) fn change_policy<'a>(
         &mut self,
         policy: Option<Policy>,

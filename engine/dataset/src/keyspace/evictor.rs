@@ -23,18 +23,18 @@ const SAMPLES_MAX: u32 = 1024;
 /// The eviction policy of one database, with its state.
 pub(super) struct Evictor {
     policy: Box<dyn EvictionPolicy>,
-    /// The next key to evict, and its access data when it was chosen.
+    /// The next key to evict, and its eviction data when it was chosen. A key that was used since is not evicted.
     candidate: Option<(Victim, Resident)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
     next_samples: [Cell<u64>; 2],
-    /// Some keys are not registered with this eviction policy yet, or still have data of the previous policy.
+    /// Set after a change of eviction policy, until all existing keys are registered with the new policy.
     has_unregistered_keys: bool,
     enters: bool,
     weighs: bool,
 }
 
 impl Evictor {
-    /// Whether some keys are not registered with this eviction policy yet, or have data of the previous policy.
+    /// Whether existing keys still have to be registered with this eviction policy, after a change of policy.
     pub(super) fn has_unregistered_keys(&self) -> bool {
         self.has_unregistered_keys
     }

@@ -47,8 +47,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether the names of expired keys are needed: for propagation, notifications, or clients that watch
-    /// or wait for keys.
+    /// Whether expiry must copy the name of each removed key, because the log, replicas or clients must be told.
     fn needs_expired_keys(&self, index: DbIndex) -> bool {
         self.needs_removals(EventClasses::EXPIRED) || self.dbs[index.index()].observers.has_any()
     }
@@ -138,8 +137,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether database `index` may have an expired key, or a value with expired elements. May return true when it
-    /// has none, but never false when it has one.
+    /// Whether active expiry may have work in database `index`: an expired key, field or member. May return true
+    /// when there is none, but never false when there is one.
     #[must_use]
     #[inline]
     pub fn may_be_due(&self, index: DbIndex) -> bool {
@@ -186,7 +185,7 @@ impl Keyspace {
     }
 }
 
-/// Copies the name of an expired key that is about to be removed. Returns `None` unless `is_needed`.
+/// Copies the name of an expired key before the key is removed. Returns `None` if `is_needed` is false.
 fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box<[u8]>> {
     debug_assert!(
         entry.deadline().is_some_and(|at| at <= now_ms),

@@ -35,7 +35,7 @@ pub struct ExpiredElements {
     pub elements: Vec<Box<[u8]>>,
 }
 
-/// Which elements of a key a command uses.
+/// Which fields or members of a key a command uses. This decides which expired ones are removed before it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementUse {
     /// The command uses only the fields or members that its arguments name.
@@ -63,7 +63,7 @@ fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
 }
 
 impl Keyspace {
-    /// Whether an element of any value has a deadline.
+    /// Whether any hash field or set member in any database has a deadline.
     #[must_use]
     pub fn has_element_deadlines(&self) -> bool {
         let mut stores = self.dbs.iter().map(super::Db::store);
@@ -134,7 +134,7 @@ impl Keyspace {
                 note_stored(&mut entry);
             }
         }
-        // The update checks all databases, so skip it if nothing was removed.
+        // Recomputing the flag checks all databases, so do it only if an element was removed.
         if has_removed {
             self.update_expired_elements();
         }

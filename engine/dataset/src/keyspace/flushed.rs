@@ -16,12 +16,12 @@ struct Flushed {
 }
 
 impl Flushed {
-    /// Whether a running snapshot needs some of the records.
+    /// Whether a running snapshot still has to read some of these records, so that they cannot be freed yet.
     fn is_needed(&self) -> bool {
         self.store.is_capturing()
     }
 
-    /// Measures the memory of large values for up to `steps` steps, and subtracts the steps used.
+    /// Adds the memory of more large values to `weighed_bytes`. Does up to `steps` scan steps, and subtracts them.
     fn weigh(&mut self, steps: &mut u32) {
         while *steps > 0
             && let Some(cursor) = self.next
@@ -63,8 +63,8 @@ impl FlushedStores {
         needed.map(bytes).sum()
     }
 
-    /// Measures large values in the stores that a snapshot needs, in up to `steps` steps. Returns whether there was
-    /// something to measure.
+    /// Measures the memory of large values in flushed databases that a snapshot still needs, in up to `steps` steps.
+    /// Returns false if all were measured already.
     pub(super) fn weigh_needed(&mut self, steps: &mut u32) -> bool {
         let is_unweighed = |flushed: &&mut Flushed| flushed.is_needed() && flushed.next.is_some();
         let found = self.0.iter_mut().find(is_unweighed);

@@ -13,7 +13,7 @@ pub struct KeyHasher {
 }
 
 impl KeyHasher {
-    /// The hasher for `seed`. `knows_slots`: whether the server is a node of a cluster.
+    /// Creates a hasher from `seed`. Set `knows_slots` on a cluster node, so that each hash contains the key's slot.
     #[must_use]
     pub fn new(seed: u64, knows_slots: bool) -> Self {
         Self {
@@ -33,7 +33,7 @@ impl KeyHasher {
         }
     }
 
-    /// The plain hasher, which adds no hash slot. For maps, and for fields and members.
+    /// The underlying hasher, which does not add the hash slot. Use it for maps, hash fields and set members.
     #[must_use]
     pub fn state(&self) -> &RandomState {
         &self.state

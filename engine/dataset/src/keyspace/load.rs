@@ -24,7 +24,7 @@ pub enum Expired {
     Kept,
 }
 
-/// The numbers of loaded and skipped keys of a batch.
+/// How many keys of one batch from a snapshot were loaded, and how many were skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadCounts {
     /// Keys that were loaded.
@@ -185,7 +185,7 @@ impl Keyspace {
         self.eviction.close_policy(&mut db);
     }
 
-    /// The database into which the keys of database `index` are loaded: a separate one during an asynchronous load.
+    /// The database that receives loaded keys for `index`: the live one, or its replacement in an asynchronous load.
     fn load_target(&mut self, index: DbIndex) -> &mut Db {
         debug_assert!(
             self.async_load.is_empty() || self.async_load.len() == self.dbs.len(),

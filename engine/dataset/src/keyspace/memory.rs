@@ -13,7 +13,7 @@ use dovetail_seam::eviction::{PolicyEntry, PolicyMemory};
 use std::rc::Rc;
 
 impl Keyspace {
-    /// Sets the table of policies from which the configuration chooses.
+    /// Sets the eviction policies from which `maxmemory-policy` can choose.
     pub fn set_available_policies(&mut self, policies: &'static [PolicyEntry]) {
         self.eviction.set_available(policies);
     }
@@ -25,7 +25,7 @@ impl Keyspace {
             .configure(memory, self.dbs.iter_mut().chain(&mut self.async_load));
     }
 
-    /// Whether the configured policy is in the table of available policies. `noeviction` is always available.
+    /// Whether the `maxmemory-policy` in `memory` is `noeviction` or an available policy. CONFIG SET checks this.
     #[must_use]
     pub fn is_policy_available(&self, memory: &Memory) -> bool {
         self.eviction.is_available(memory)
@@ -62,7 +62,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether existing keys still have to be registered with the policy.
+    /// Whether existing keys still have to be registered with the eviction policy, after a change of policy.
     #[must_use]
     pub fn has_unregistered_keys(&self) -> bool {
         self.eviction.has_unregistered_keys()
@@ -104,14 +104,15 @@ impl Keyspace {
         sum
     }
 
-    /// Whether snapshots store the idle time or LFU counter of each key under `policy`.
+    /// Whether `policy` is an LRU or LFU policy. Snapshots then store each key's idle time or LFU counter.
     #[must_use]
     pub fn records_usage(policy: MaxmemoryPolicy) -> bool {
         let counts_recency = || parse_policy(policy).is_some_and(|(_, name)| name.ends_with("lru"));
         policy.counts_frequency() || counts_recency()
     }
 
-    /// Returns a function that reads a key's idle time or LFU counter, whichever snapshots store under `policy`.
+    /// Returns a function that reads the usage to store with a key in a snapshot: its LFU counter under an LFU
+    /// `policy`, its idle time under an LRU one, else nothing.
     pub fn usage_reader(
         &self,
         policy: MaxmemoryPolicy,
@@ -191,7 +192,7 @@ impl Keyspace {
         self.has_pages_to_return = self.pages.return_pages(bytes);
     }
 
-    /// Whether unused memory remained after the last call of [`Self::return_pages`].
+    /// Whether [`Self::return_pages`] should be called again, because its last call left unused memory to return.
     #[must_use]
     pub fn has_pages_to_return(&self) -> bool {
         self.has_pages_to_return

@@ -65,7 +65,7 @@ pub struct KeyspaceStats {
     pub lazily_freed: u64,
 }
 
-/// Whether [`Keyspace::walk`] keeps a record after `visit` has seen it.
+/// Tells [`Keyspace::walk`] what to do with each record after visiting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterVisit {
     /// Keep the record.
@@ -84,22 +84,22 @@ pub struct Keyspace {
     now: Now,
     hasher: KeyHasher,
     pages: Rc<dyn PageSource>,
-    /// Whether unused memory remained after the last call of `return_pages`.
+    /// Set if the last call of `return_pages` left unused memory that is still to be returned to the system.
     has_pages_to_return: bool,
     /// Counters for INFO. Each [`Db`] counts its own lookups.
     pub stats: KeyspaceStats,
-    /// See [`Self::set_notify`].
+    /// The event classes that `notify-keyspace-events` enables.
     notify: EventClasses,
     /// Expired keys are invisible but are not removed: on a replica, during a pause, and with `import-mode`.
     pub keeps_expired: bool,
-    /// See [`Self::suspend_expiry`].
+    /// Set while no key may expire, as when the log is loaded; see [`Self::suspend_expiry`].
     is_expiry_suspended: bool,
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
     /// The contents of flushed databases, which are freed over several turns.
     flushed: FlushedStores,
-    /// Whether the log, replicas or client-side caching must be told about keys and elements that the server removes
-    /// by itself, such as expired ones.
+    /// Set if keys and elements that expire or are evicted must be reported to the log, to replicas, or to clients
+    /// that cache keys.
     pub records_removed: bool,
     eviction: Eviction,
     hidden_slots: HiddenSlots,
@@ -114,7 +114,7 @@ impl std::fmt::Debug for Keyspace {
 }
 
 impl Keyspace {
-    /// Makes `count` empty databases. `seed` decides the hashing.
+    /// Creates `count` empty databases. `seed` seeds the hash function for keys.
     #[must_use]
     pub fn new(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
         Self::build(count, (seed, false), pages)
@@ -234,7 +234,7 @@ impl Keyspace {
         self.hasher.state()
     }
 
-    /// Sets whether lookups update the access clock.
+    /// Sets whether lookups update the idle time and LFU counter of keys. CLIENT NO-TOUCH turns this off.
     pub fn set_touching(&self, touching: bool) {
         self.common.touching.set(touching);
     }
@@ -314,8 +314,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether the names of keys that the server removes by itself are needed: for the log, replicas or client-side
-    /// caching, or for notifications of `class`.
+    /// Whether expired or evicted keys must be reported by name: to the log, to replicas, to clients that cache
+    /// keys, or as keyspace notifications of `class`.
     fn needs_removals(&self, class: EventClasses) -> bool {
         self.records_removed || self.notify.contains(class)
     }
@@ -389,8 +389,8 @@ impl Keyspace {
         }
     }
 
-    /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Code that batches changes during a
-    /// turn sets it, so that the executor calls that code again when the turn ends.
+    /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Client-side caching sets it while it
+    /// collects invalidations, so that the executor calls it again when the turn ends.
     pub fn collect_until_end_of_turn(&self, is_collecting: bool) {
         self.common.changes.set_collecting(is_collecting);
     }

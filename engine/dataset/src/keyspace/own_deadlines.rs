@@ -8,7 +8,7 @@ use dovetail_base::DbIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Stale recorded deadlines are dropped when the recorded ones outnumber the keys with a deadline by this many.
+/// Outdated deadlines are dropped once there are this many more recorded deadlines than keys with a deadline.
 const STALE_NOTES_MAX: usize = 1024;
 
 /// The deadlines that clients have set on a writable replica, in unix milliseconds.
@@ -19,7 +19,7 @@ pub(super) struct OwnDeadlines {
 }
 
 impl OwnDeadlines {
-    /// Notes the new deadline of a key.
+    /// Records that `key` expires at `at`, replacing any deadline that was recorded for it before.
     pub(super) fn note(&mut self, db: DbIndex, key: &[u8], at: u64) {
         let key: Rc<[u8]> = key.into();
         if let Some(before) = self.by_key.insert((db, Rc::clone(&key)), at) {

@@ -15,7 +15,8 @@ pub(super) struct Waiters {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The blocked clients by ticket (queue position), each with whether deleting the key unblocks it.
+    /// The clients blocked on this key, by ticket (queue position). The flag is set if deleting the key unblocks
+    /// one.
     clients: BTreeMap<u64, (ConnId, bool)>,
     watching_removal: usize,
 }
@@ -59,7 +60,7 @@ impl Waiters {
     pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
         let queue = self.queues.entry(key.into()).or_default();
         let before = queue.clients.insert(ticket, (conn, watches_removal));
-        // A command may name the same key twice.
+        // The client may be in this queue already, because a command may name the same key twice.
         debug_assert!(
             before.is_none_or(|before| before.0 == conn),
             "two clients have the ticket {ticket}"

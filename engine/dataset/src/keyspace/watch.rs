@@ -11,7 +11,7 @@ pub struct Watched {
     pub db: DbIndex,
     /// The key.
     pub key: Box<[u8]>,
-    /// Whether the key existed when the watch began.
+    /// Whether the key existed at WATCH. If it did and has expired since, EXEC fails.
     pub was_there: bool,
 }
 

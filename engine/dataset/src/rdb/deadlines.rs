@@ -11,7 +11,7 @@ use crate::value::restore::{BuiltValue, InvalidValue, Limits};
 use crate::value::{Item, Kind, hash, with_text};
 use dovetail_memory::listpack::{Listpack, foreign};
 
-/// Whether the elements of a value of this type may have deadlines.
+/// Whether the RDB type byte `kind` stands for a hash or set whose elements may have deadlines.
 pub(super) const fn may_have_deadlines(kind: u8) -> bool {
     matches!(
         kind,
@@ -50,7 +50,7 @@ impl ElementReader {
         Ok(u64::try_from(i64::from_le_bytes(input.array()?)).unwrap_or(0))
     }
 
-    /// A reader for `left` elements.
+    /// Creates a reader for a hash or set of which `left` elements are to be read.
     pub(super) fn new(collection: Kind, left: u64, earliest: u64, limits: &Limits) -> Self {
         let limits = limits_of(collection, limits);
         Self {
@@ -98,7 +98,8 @@ impl ElementReader {
         })
     }
 
-    /// Returns the collection. A compact encoding is appended to `out`.
+    /// Returns the finished hash or set. If it is small enough for a compact encoding, its bytes are appended to
+    /// `out`.
     pub(super) fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
         self.loader.finish(out)
     }

@@ -32,7 +32,7 @@ const STEP_BYTES: u64 = 64 << 10;
 
 const _: () = assert!(FOOTER_BYTES == size_of::<u16>() + CHECKSUM_BYTES);
 
-/// The payload for the value of `entry`.
+/// Serializes the value of `entry` into the payload that DUMP returns.
 #[must_use]
 pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
     let options = WriteOptions {
@@ -197,9 +197,9 @@ impl Restored {
 /// The checks that a payload must pass before its value is decoded.
 #[derive(Clone, Copy, Debug)]
 pub struct FooterCheck {
-    /// Whether the checksum must be right.
+    /// Says whether a payload with a wrong checksum is refused.
     pub checksum: VerifyChecksum,
-    /// Whether the version of the payload may be newer than this server.
+    /// Says whether a payload with an RDB version newer than this server supports is refused.
     pub versions: RdbVersionCheck,
 }
 
@@ -235,7 +235,7 @@ pub fn restore(
 #[derive(Debug)]
 pub struct PartialRestore {
     payload: Bytes,
-    /// The checksum of the first `summed` bytes of the payload.
+    /// The checksum so far: it covers the first `summed` bytes of the payload.
     crc: Crc64,
     summed: usize,
     reader: ValueReader<Bytes>,
@@ -362,7 +362,7 @@ fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)
 #[derive(Debug)]
 struct ValueReader<S> {
     input: Input<S>,
-    /// The length of the data.
+    /// The length of the serialized value in bytes. The value must end exactly there.
     len: usize,
     context: DecodeContext,
     /// The buffer for a value that is small enough to be stored in the record of its key.

@@ -62,7 +62,7 @@ impl Format {
         Self::oldest_for(has_deadlines && is_hash, has_deadlines && !is_hash)
     }
 
-    /// The number in the header of a file and at the end of a DUMP payload.
+    /// The RDB version of this format, as written in the header of a file and at the end of a DUMP payload.
     #[must_use]
     pub const fn version(self) -> u16 {
         match self {
@@ -115,7 +115,8 @@ impl Format {
         !matches!(self, Self::Redis6)
     }
 
-    /// Which data of `entry` this format cannot store, and how many elements lose data. `None` if nothing is lost.
+    /// Reports the data of `entry` that would be lost in this format, and how many elements are affected. `None` if
+    /// nothing is lost.
     #[must_use]
     pub fn omission(self, entry: EntryRef<'_, Value>) -> Option<(Omission, u64)> {
         if let Body::Object(Value::Stream(stream)) = entry.body() {

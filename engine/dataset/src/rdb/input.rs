@@ -92,7 +92,8 @@ pub(crate) struct Input<S> {
 }
 
 impl<S: Source> Input<S> {
-    /// Reads from `source`. `len` is the length of all its data, if known, and limits the buffer.
+    /// Creates a buffered reader for `source`. If the total length `len` is known, a short input gets a small
+    /// buffer.
     pub(crate) fn new(source: S, crc: Option<Crc64>, len: Option<usize>) -> Self {
         let room = len.map_or(BUFFER_BYTES, |len| {
             len.clamp(BUFFER_BYTES_MIN, BUFFER_BYTES)

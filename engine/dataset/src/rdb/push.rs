@@ -101,7 +101,7 @@ impl PushReader {
         Self::with(move |source| Reader::new(source, options))
     }
 
-    /// A reader for a caller that only wants to know whether the snapshot can be read; see [`Reader::for_check`].
+    /// Creates a reader that only validates the snapshot, without keeping large values; see [`Reader::for_check`].
     #[must_use]
     pub fn for_check(options: ReadOptions) -> Option<Self> {
         Self::with(move |source| Reader::new(source, options).for_check())
@@ -156,7 +156,7 @@ impl PushReader {
         self.offset
     }
 
-    /// See [`Reader::empty_keys_skipped`]; set at the end of the snapshot.
+    /// The keys that were skipped because their collections were empty. Valid once the snapshot has ended.
     #[must_use]
     pub const fn empty_keys_skipped(&self) -> &SkippedKeys {
         &self.skipped

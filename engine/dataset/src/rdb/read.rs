@@ -254,9 +254,9 @@ pub struct Reader<S> {
     state: State,
     version: u16,
     batch: Batch,
-    /// Whether the last event lent `batch` to the caller. It is cleared before the next event.
+    /// Set while the caller borrows `batch` through the last event. The batch is emptied before the next event.
     is_batch_lent: bool,
-    /// Offset of the first attribute of the next key (deadline, idle time, frequency).
+    /// The file offset at which the current key begins, including its deadline, idle time or LFU counter.
     start: Option<u64>,
     deadline: Option<u64>,
     usage: Option<Usage>,
@@ -266,7 +266,7 @@ pub struct Reader<S> {
     /// The value of the current key, as far as it has been read.
     partial: Option<PartialValue>,
     skipped: SkippedKeys,
-    /// `name` and `value` own the bytes that the last event lent to the caller.
+    /// `name` and `value` hold the bytes that the last returned event borrows.
     name: Vec<u8>,
     value: Vec<u8>,
 }

@@ -37,7 +37,7 @@ impl Templates {
     }
 }
 
-/// Whether a hash of this type takes its field names from a template.
+/// Whether the RDB type byte `kind` stands for a hash whose field names are stored apart from its values.
 pub(super) const fn is_template_hash(kind: u8) -> bool {
     matches!(
         kind,

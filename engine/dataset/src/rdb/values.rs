@@ -36,8 +36,8 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// Whether Redis or Valkey writes this RDB version. `None` if the version is newer than this server supports and
-    /// `versions` is strict.
+    /// Tells from the RDB `version` whether Redis or Valkey wrote the data. `None` if the version is newer than this
+    /// server supports and `versions` is strict.
     pub(crate) fn of(version: u16, versions: RdbVersionCheck) -> Option<Self> {
         let (dialect, newest) = match version < VALKEY_VERSION {
             true => (Self::Redis, VERSION_MAX),
@@ -54,8 +54,8 @@ pub(crate) struct DecodeContext {
     pub(crate) seen: DuplicateFinder,
     pub(crate) dialect: Dialect,
     pub(crate) templates: Templates,
-    /// The caller only wants to know whether the data can be read: a large collection is decoded piece by
-    /// piece and not kept.
+    /// Set if the data is only being validated. The elements of a large collection are then discarded once they are
+    /// decoded.
     pub(crate) is_check: bool,
 }
 
@@ -187,7 +187,7 @@ fn unsupported<S: Source>(
     })
 }
 
-/// Whether a value of this type is encoded as a single string.
+/// Whether the RDB type `kind` stores a whole collection in one string, such as a listpack or an intset.
 fn is_blob(kind: u8) -> bool {
     matches!(
         kind,
@@ -368,8 +368,8 @@ fn add_to_list<S: Source>(
     Ok(())
 }
 
-/// Reads a string, then calls `with`, which reads the data after it. Meanwhile a copy of the string is kept at the
-/// end of `out`, because the next read overwrites the buffer of `input`.
+/// Reads a string and passes it to `with`, which may read further data. The string is first copied to the end of
+/// `out`, because the next read overwrites the buffer of `input`.
 pub(super) fn with_copied_string<S: Source, T>(
     input: &mut Input<S>,
     out: &mut Vec<u8>,

@@ -63,7 +63,7 @@ pub trait Sink {
             .try_for_each(|chunk| self.chunk(chunk))
     }
 
-    /// Announces a string of `len` bytes that will come in parts.
+    /// Tells the sink that a string of `len` bytes will follow in several calls of `long_text`.
     fn expect_long_text(&mut self, _len: usize) {}
 }
 
@@ -154,7 +154,7 @@ pub struct Writer<S> {
     hidden_until: u64,
     /// The ids of the pending entries of each consumer in the group that is being written.
     pending_ids: Vec<Vec<StreamId>>,
-    /// Whether clients are served between the parts of a value, so that no step may take long.
+    /// Set if the server handles clients between the parts of a long value. Each part must then be quick to write.
     serves_clients: bool,
 }
 
@@ -182,8 +182,8 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Makes the writer omit expired fields and members from now on. Call it if the format may drop their deadlines
-    /// and no primary will delete them on the server that loads the snapshot.
+    /// Makes the writer omit expired fields and members. Needed if the format cannot store their deadlines and no
+    /// primary will delete them after loading: they would otherwise never expire.
     pub fn leave_out_expired_elements(&mut self) {
         self.expired = Expired::Skipped;
     }
@@ -270,7 +270,7 @@ impl<S: Sink> Writer<S> {
         self.write_body(entry)
     }
 
-    /// Writes everything of a key that precedes its value.
+    /// Writes what precedes a key's value in a snapshot: its deadline, its usage, its type and its name.
     #[inline]
     fn key_head(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) -> WriteResult<S> {
         if entry.tag() == TAG_STREAM {
@@ -589,7 +589,7 @@ fn push_compressed(out: &mut Vec<u8>, packed: usize, len: usize) {
     push_length(out, len as u64);
 }
 
-/// An RDB file without keys, marked as the base file of a log.
+/// Builds an RDB file without keys, for use as the base file of the append-only log.
 #[must_use]
 pub fn empty_snapshot(now: Now) -> Vec<u8> {
     let options = WriteOptions {

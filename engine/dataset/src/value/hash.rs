@@ -190,7 +190,7 @@ pub fn create<'w>(
     }
 }
 
-/// Calls `set` for each pair of words. Returns how often it returned true.
+/// Calls `set` with each field and value in `words`. Returns how many calls returned true.
 fn each_pair<'w>(
     mut words: impl ExactSizeIterator<Item = &'w [u8]>,
     mut set: impl FnMut(&'w [u8], &'w [u8]) -> bool,

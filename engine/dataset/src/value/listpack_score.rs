@@ -16,7 +16,7 @@ pub(super) fn read(item: Item<'_>) -> Option<f64> {
     }
 }
 
-/// Whether `item` is the encoding that this server itself uses for `score`.
+/// Whether `item` encodes `score` exactly as this server would, so that it need not be encoded again.
 #[must_use]
 pub(super) fn is_canonical(item: Item<'_>, score: f64) -> bool {
     match (item, integral(score)) {

@@ -115,7 +115,7 @@ impl Kind {
         }
     }
 
-    /// Whether a new value of this type can unblock clients: commands such as BLPOP wait for one.
+    /// Whether blocking commands such as BLPOP wait for values of this type: lists, sorted sets and streams.
     #[must_use]
     pub const fn unblocks_clients(self) -> bool {
         match self {
@@ -279,8 +279,8 @@ pub const fn kind_of_tag(tag: u8) -> Kind {
     }
 }
 
-/// Whether the type tag `tag` matches the value in `body`. A wrong tag would change the type of a large value later,
-/// when it shrinks and moves into its record.
+/// For assertions: whether the type tag `tag` matches the value in `body`. With a wrong tag, a large value would
+/// change its type when it shrinks and moves into its record.
 #[must_use]
 pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {

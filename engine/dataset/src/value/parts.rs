@@ -32,7 +32,7 @@ pub enum StreamPart {
     Entries(StreamId),
     /// In the group with this number.
     Group(usize, GroupPart),
-    /// After the groups. Deleted entries that were re-added for XCLAIM are deleted again, from this id on.
+    /// After the groups, at this id: the placeholder entries that were added for XCLAIM are being deleted.
     Rest(StreamId),
 }
 
@@ -49,7 +49,7 @@ impl PartStart {
     /// The beginning of any value.
     pub const BEGINNING: Self = Self::Element(0);
 
-    /// This position as an index into a value that is not a stream.
+    /// Converts this position to an index of a byte, node, bucket or member. Not for positions in a stream.
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
@@ -60,7 +60,7 @@ impl PartStart {
         }
     }
 
-    /// This position as a position in a stream. `Element` means the beginning of the stream.
+    /// Converts this position to a position in a stream. `Element` becomes the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
             Self::Element(_) => StreamPart::Entries(StreamId::MIN),

@@ -14,7 +14,7 @@ const PART_ELEMENTS: usize = 64;
 /// The number of buckets of a hash or a set in one part. A bucket has at most nine elements on average.
 const PART_BUCKETS: usize = PART_ELEMENTS / 9;
 
-/// Whether the order of the elements matters when values are compared.
+/// Says whether the order of the elements is part of a value. DEBUG DIGEST needs this to compare values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// The order matters, as in a list.
@@ -27,11 +27,11 @@ pub enum Order {
 /// A command that adds elements to a key. Its arguments are the key and the words of all elements.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AddCommand {
-    /// The name.
+    /// The name of the command, such as `RPUSH`.
     pub name: &'static str,
     /// The number of elements.
     pub elements: usize,
-    /// Whether the order of the elements matters.
+    /// Says whether the order of the elements is part of the value, as in a list, or arbitrary, as in a set.
     pub order: Order,
 }
 
@@ -39,7 +39,7 @@ pub struct AddCommand {
 /// milliseconds, the keyword, the number of elements, and the elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadlineCommand {
-    /// The name.
+    /// The name of the command, such as `HPEXPIREAT`.
     pub name: &'static str,
     /// The keyword before the number of elements: `FIELDS` or `MEMBERS`.
     pub keyword: &'static str,

@@ -41,7 +41,7 @@ pub struct Limits {
     pub hash: hash::Limits,
     /// Sets.
     pub set: set::Limits,
-    /// Sorted sets.
+    /// The limits for sorted sets.
     pub zset: zset::Limits,
 }
 
@@ -209,8 +209,7 @@ pub struct DuplicateFinder {
 }
 
 impl DuplicateFinder {
-    /// Whether all fields or members of `pack` are different. `step`: 2 if each has a value or score after
-    /// it, else 1.
+    /// Checks that no field or member occurs twice in `pack`. `step` is 2 if a value or score follows each, else 1.
     fn has_no_duplicates(&mut self, pack: Listpack<'_>, step: usize, hasher: &RandomState) -> bool {
         let bytes = pack.as_bytes();
         let count = pack.len() / step;
@@ -257,14 +256,13 @@ impl DuplicateFinder {
 pub(super) struct CanonicalListpack<'a> {
     pub(super) pack: Cow<'a, [u8]>,
     pub(super) count: usize,
-    /// The length of the longest element. Integers count only if the size limit is so low that their text may exceed
-    /// it.
+    /// The length of the longest element. Integers are measured only if their text could exceed the length limit.
     longest: usize,
 }
 
 impl<'a> CanonicalListpack<'a> {
-    /// Validates a listpack from [`foreign::strip`], and re-encodes it if needed. `limit`: the maximum length of an
-    /// element that [`Self::fits`] will be asked about.
+    /// Validates a listpack from [`foreign::strip`], and re-encodes it if needed. `limit` is the configured maximum
+    /// length of an element, as later passed to [`Self::fits`].
     pub(super) fn of(pack: &'a [u8], limit: usize) -> Result<Self, InvalidValue> {
         let mut longest = 0;
         let spells = |text: &[u8]| text.len() <= INT_TEXT_MAX && parse_i64(text).is_some();
@@ -304,8 +302,8 @@ impl<'a> CanonicalListpack<'a> {
         Listpack::new(&self.pack)
     }
 
-    /// Whether the collection can stay a listpack. `elements`: its fields or members; `most` and `longest`: the
-    /// limits for their number and their bytes.
+    /// Whether the collection can stay a listpack: its number of `elements` is at most `most`, and none is longer
+    /// than `longest` bytes.
     fn fits(&self, elements: usize, most: usize, longest: usize) -> bool {
         elements <= most && self.longest <= longest && self.pack.len() <= PACK_BYTES_MAX
     }

@@ -18,7 +18,7 @@ pub struct SelectionSampler {
 }
 
 impl SelectionSampler {
-    /// Selects `wanted` of `len` elements.
+    /// Creates a sampler that will select `wanted` of `len` elements.
     #[must_use]
     pub fn new(wanted: usize, len: usize) -> Self {
         debug_assert!(
@@ -28,7 +28,7 @@ impl SelectionSampler {
         Self { wanted, left: len }
     }
 
-    /// Whether the next element is selected.
+    /// Decides at random whether the next element is selected. Call it once for each element, in order.
     pub fn selects(&mut self, random: Random<'_>) -> bool {
         debug_assert!(
             self.left > 0,

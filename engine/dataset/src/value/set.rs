@@ -129,7 +129,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Whether the set has `member`. The text of an integer must be given as `Item::Int`.
+    /// Whether the set has `member`. The caller must pass an integer as `Item::Int`, never as text.
     #[inline]
     fn contains_canonical(self, member: Item<'_>) -> bool {
         match (self, member) {
@@ -352,7 +352,7 @@ fn is_canonical(member: Item<'_>) -> bool {
     }
 }
 
-/// Whether the limits allow adding `member` to a listpack.
+/// Whether the set can stay a listpack if `member` is added to `pack`.
 fn fits(pack: Listpack<'_>, member: Item<'_>, limits: &Limits) -> bool {
     let len = text_len(member);
     pack.len() < limits.entries && len <= limits.value_bytes && pack.end() + len <= PACK_BYTES_MAX

@@ -51,7 +51,7 @@ impl Table {
         self.fields.is_empty()
     }
 
-    /// How many buckets have 0, 1, 2 and so on fields.
+    /// A histogram of the hash table: item `n` is the number of buckets with `n` fields.
     #[must_use]
     pub(super) fn bucket_fill(&self) -> Vec<usize> {
         self.fields.bucket_fill()

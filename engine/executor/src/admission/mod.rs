@@ -97,10 +97,11 @@ impl From<CmdError> for Refusal {
     }
 }
 
-/// Whether a command may run, for all sources other than the request of a client.
+/// Checks that a command may run. For every source except a client's request, which `admit_client` checks.
 ///
 /// # Errors
-/// Why it may not.
+///
+/// The reason why the command is refused.
 pub(crate) fn admit(
     ctx: &mut Ctx<'_>,
     source: Source<'_>,
@@ -178,7 +179,8 @@ pub(crate) fn admit_client(
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
-    // A pause holds back only the writes of a replica: its acknowledgements concern changes from before the pause.
+    // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
+    // pause.
     if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
         && (must_wait_for_pause(ctx, request)
             || writes_held_slot(ctx, request, command, args)
@@ -290,7 +292,8 @@ fn check_persistence(
     }
 }
 
-/// Whether this server's role, and the state of its replicas, allow the command.
+/// Refuses a command that the replication state forbids, such as a write on a read-only replica or with too few
+/// replicas.
 fn check_role(ctx: &Ctx<'_>, request: RequestFlags) -> Result<(), CmdError> {
     let writes = request.any.intersects(Flags::WRITE);
     let is_refused = match ctx.replication.restriction() {
@@ -309,7 +312,8 @@ fn check_role(ctx: &Ctx<'_>, request: RequestFlags) -> Result<(), CmdError> {
     }
 }
 
-/// Whether there is memory for the command. Evicts keys first.
+/// Evicts keys if memory is over `maxmemory`. Returns the OOM error if the command needs memory and none can be
+/// freed.
 fn check_memory(
     ctx: &mut Ctx<'_>,
     eviction: &mut Eviction,
@@ -415,8 +419,8 @@ fn admit_script(
     Ok(())
 }
 
-/// Whether a script may begin to write. A writable replica that has stale data refuses all commands, not only
-/// writes.
+/// Refuses a script's first write if the disk or the replication state forbids writes. Stale data on a writable
+/// replica is not checked here, because that forbids reads too.
 fn check_first_write(ctx: &Ctx<'_>) -> Result<(), CmdError> {
     if ctx.persist.restriction() == PersistRestriction::ReadOnly {
         return Err(CmdError::text(ctx.persist.restriction_error()));
@@ -444,7 +448,7 @@ fn check_is_change(
     if !row.spec.accepts(args) {
         return Err(CmdError::Arity(row.full_name.clone()));
     }
-    // PFDEBUG is an admin command, but writes. CLUSTER SETSLOT prepares replicas to replace their primary.
+    // Allow admin commands that write or are replicated, such as PFDEBUG and CLUSTER SETSLOT.
     let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let refused = match row.flags.intersects(changes) {
         true => refused.without(Flags::ADMIN),
@@ -462,8 +466,8 @@ fn check_is_change(
     Ok(())
 }
 
-/// Whether a request would change a string that a long computation uses. The request would first have to copy the
-/// string, and the computation would begin again.
+/// Whether a request would change a string that another client's long computation (such as a large BITOP) is
+/// reading. Such a request waits: it would have to copy the string, and the computation would begin again.
 fn changes_computed_string(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     let Some(computation) = ctx.clients.computation() else {
         return false;

@@ -1,4 +1,4 @@
-//! Whether the ACL rules of a user allow a command.
+//! Checks commands against the ACL rules of the client's user.
 
 use dovetail_acl::{DeniedIn, User};
 use dovetail_context::command::rights::{Denial, Request, error_at_exec};
@@ -8,7 +8,7 @@ use dovetail_context::conn::SessionFlags;
 use dovetail_resp::Args;
 use std::rc::Rc;
 
-/// Whether the ACL rules of the client's user allow the command.
+/// Refuses a command that the ACL rules of the client's user do not allow.
 pub(crate) fn check_rules(
     ctx: &mut Ctx<'_>,
     flags: SessionFlags,

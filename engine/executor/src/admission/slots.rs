@@ -57,8 +57,8 @@ struct Presence {
     missing: usize,
 }
 
-/// Whether the request has one key, and this node serves its slot without further checks. The slot was computed
-/// together with the key's hash, when the key was prefetched.
+/// A shortcut for the cluster checks: true if the request has one key, this node serves its slot, and ASKING is not
+/// in effect. It reuses the slot that was computed when the key was prefetched.
 #[inline]
 pub(crate) fn serves_only_key(ctx: &Ctx<'_>, flags: SessionFlags, command: CommandId) -> bool {
     let (Some(bus), Some((_, hash))) = (ctx.cluster.as_deref(), ctx.first_key_hash) else {
@@ -119,7 +119,8 @@ pub(super) fn check_slots_in_script(
     }
 }
 
-/// Whether ASKING applies to this request: the client has sent it before the request, or before its transaction.
+/// Consumes the client's ASKING flag. Returns whether the client sent ASKING just before this request, or before its
+/// MULTI.
 fn take_asking(ctx: &mut Ctx<'_>, flags: SessionFlags) -> bool {
     if !flags.intersects(SessionFlags::ASKING_STATE) {
         return false;

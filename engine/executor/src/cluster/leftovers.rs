@@ -22,10 +22,11 @@ const KEYS_PER_TURN: u32 = 256;
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     pace: Pace,
-    /// When this node became a primary. It keeps the keys of interrupted moves (orphaned slots), which may be the
-    /// only copies, until the owner claims the slots after this time.
+    /// When this node became a primary. Keys left by an interrupted move of slots may be the only copies, so they
+    /// are kept until the slots' owner announces its ownership after this time.
     orphaned_since: Micros,
-    /// When to check next whether the owners have claimed the orphaned slots, whose keys can then be deleted.
+    /// When to check next whether the keys kept from interrupted moves can be deleted, because their slots' owner
+    /// has them.
     next_check: Micros,
 }
 
@@ -91,8 +92,8 @@ impl Leftovers {
         }
     }
 
-    /// When keys of lost slots must be deleted next. Not before `nodes.conf` is saved: after a restart, this node
-    /// must know that it has lost the slots.
+    /// When to delete the next keys of slots that this node no longer owns. Not before `nodes.conf` is saved: after
+    /// a restart, this node must know that it has lost the slots.
     pub(super) fn due(&self, world: &World, is_view_current: bool) -> Micros {
         match world.migrations.slots.emptying().is_empty()
             || is_replica_node(world)
@@ -106,7 +107,7 @@ impl Leftovers {
         }
     }
 
-    /// Deletes some keys of lost slots, if it is time.
+    /// Deletes some keys of the slots that this node no longer owns, if a deletion is due.
     pub(super) fn delete_lost_keys(&mut self, world: &mut World, is_view_current: bool) {
         let slots = &world.migrations.slots;
         let has_foreign_keys = !slots.emptying().is_empty() || !slots.orphaned().is_empty();

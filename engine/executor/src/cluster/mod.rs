@@ -38,7 +38,7 @@ use std::rc::Rc;
 /// This server as a node of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
-    /// The view that the engine follows. `None` until the dataset was loaded.
+    /// The view of the cluster that the engine has applied last. `None` until the dataset is loaded.
     view: Option<Rc<ClusterView>>,
     /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
@@ -123,7 +123,8 @@ impl Node {
         }
     }
 
-    /// Returns "at once" if the bus has a new view that the engine can apply now, and "never" otherwise.
+    /// When a view of the cluster must be applied next: at once if the bus has a new one and no dataset is loading,
+    /// otherwise never.
     pub(crate) fn next_view(&self, world: &World) -> Micros {
         let Some(bus) = world.cluster.as_deref().filter(|_| !world.is_loading()) else {
             return NEVER;
@@ -207,7 +208,7 @@ impl Node {
             None => roles::become_primary(ctx),
         });
         if let Some(primary) = world.replication.primary.as_deref_mut() {
-            // If only the primary's address has changed, keep the history of the connection to it.
+            // If only the primary's address has changed, remember that this replica has synced with it before.
             primary.was_online |= had_data;
             primary.predecessor_contact = contact;
         }
@@ -247,7 +248,7 @@ fn end_without_bus(world: &mut World, why: String) {
     let options = ShutdownOptions {
         now: true,
         force: true,
-        // A suspended script has made only some of its changes.
+        // Do not save while a script is suspended: it has made only some of its changes.
         nosave: world.scripts.busy.is_some(),
         ..ShutdownOptions::default()
     };

@@ -9,7 +9,7 @@ const ACTIVITY_TICK: Micros = Micros(2_000);
 /// Counts the distinct connections that have sent something recently.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// Turns so far.
+    /// The number of turns of the event loop so far.
     turns: u64,
     /// The number of the last turn before the current counting period.
     tick_began: u64,

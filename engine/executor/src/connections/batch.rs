@@ -35,7 +35,7 @@ impl Frame {
     }
 }
 
-/// A large word of an unfinished request.
+/// An argument of an unfinished request that is so large that it is received into a buffer of its own.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LargeWord {
     /// The offset at which the request of this word begins.

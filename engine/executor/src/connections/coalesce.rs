@@ -36,7 +36,7 @@ pub(super) struct CoalescedRequests {
 #[derive(Debug)]
 struct Chunk {
     conn: ConnId,
-    /// The end of the requests in the common buffer.
+    /// The offset at which this connection's requests end in the buffer that all chunks share.
     end: usize,
     frames: Range<usize>,
 }
@@ -85,7 +85,8 @@ impl CoalescedRequests {
         self.chunks.clear();
     }
 
-    /// Whether these bytes of `id` may wait to run together with requests of others.
+    /// Whether the bytes received from `id` may be put aside, to run later in this turn together with other clients'
+    /// requests.
     pub(super) fn may_take(&self, world: &World, id: ConnId, bytes: &[u8]) -> bool {
         let unfit = SessionFlags(
             SessionFlags::WAITING.0

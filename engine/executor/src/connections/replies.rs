@@ -120,7 +120,7 @@ pub(super) fn is_close_delayed(world: &World, id: ConnId) -> bool {
     })
 }
 
-/// Whether the output of this connection is a snapshot.
+/// Whether `id` is a replica that is still in its resync, so that its output is a snapshot and not the stream.
 fn is_sending_snapshot_to(world: &World, id: ConnId) -> bool {
     let mut rows = world.replication.replicas.iter();
     let row = rows.find(|row| row.conn == id);
@@ -209,7 +209,7 @@ fn send_replies(
     );
     if conn.unsent == 0 {
         if was_unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES {
-            // Reset the timer of the soft output limit. Short output is never checked, so it cannot have started it.
+            // All output is sent: reset the timer of the soft output limit. Short output never starts that timer.
             conn.over_soft_limit_since = Micros::NEVER;
         }
         if was_unsent > 0 {

@@ -168,7 +168,7 @@ impl Requests {
         }
     }
 
-    /// Ends a pause that has timed out. If a reason to wait is over, tries the postponed requests again.
+    /// Retries the postponed requests if CLIENT PAUSE has timed out, or if another reason for their wait has ended.
     pub(crate) fn resume_postponed(&mut self, world: &mut World) {
         let now = world.now.monotonic;
         let has_timed_out = world
@@ -303,7 +303,7 @@ impl Requests {
     ) -> RunEnd {
         let mut output = world.take_output(id);
         let mut frames = std::mem::take(&mut self.frames);
-        // An unfinished request is kept from its beginning: it begins at offset 0.
+        // If the parser is in the middle of a request, that request begins at offset 0 of the stored input.
         let mut begun = if parser.is_idle() {
             parser.position()
         } else {

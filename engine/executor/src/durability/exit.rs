@@ -39,7 +39,7 @@ pub(crate) fn prepare_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> R
     Ok(())
 }
 
-/// Whether hash slots of a cluster depend on this server.
+/// Whether this server is a cluster primary that owns at least one hash slot.
 fn serves_slots(ctx: &Ctx<'_>) -> bool {
     let view = ctx.cluster.as_ref().map(|bus| bus.present_view());
     view.is_some_and(|view| view.me().primary.is_none() && !view.slots_of_me().is_empty())

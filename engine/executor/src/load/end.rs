@@ -9,7 +9,7 @@ use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, LogStart, StoredFile};
 
-/// Serves the dataset that was loaded. `None` if the process must end instead.
+/// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
 pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Loaded> {
     end_loading(world, &loading);
     if loading.reason == LoadReason::Start {

@@ -59,7 +59,7 @@ impl LogPart {
         }
     }
 
-    /// The offset after the last complete item.
+    /// The offset in the file up to which the log has been parsed.
     pub(super) fn offset(&self) -> u64 {
         self.reader.offset()
     }

@@ -150,7 +150,7 @@ impl std::fmt::Debug for Loading {
     }
 }
 
-/// The error is a sentence for the server's log that says why loading has failed.
+/// The result of a step of loading. An error is a sentence for the server's log.
 type LoadResult<T> = Result<T, String>;
 
 /// The result of loading. Replication uses it to decide how to continue.
@@ -279,7 +279,7 @@ impl Loader {
         }
     }
 
-    /// Asserts that the other parts know when a dataset is being loaded.
+    /// Asserts that the loading flags of the `World` match the state of this loader.
     pub(crate) fn check(&self, world: &World) {
         let is_beside = self
             .loading

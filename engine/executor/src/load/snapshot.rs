@@ -41,7 +41,7 @@ impl SnapshotReader {
         }
     }
 
-    /// The next event; `None` if its bytes were not received yet.
+    /// Reads the next item of the snapshot; `None` if its bytes have not arrived yet.
     fn next(&mut self) -> LoadResult<Option<Event<'_>>> {
         match self {
             Self::File(reader) => reader.next().map(Some).map_err(|error| error.to_string()),
@@ -166,7 +166,8 @@ pub(super) fn load_keys(
     end_snapshot(world, loading, part)
 }
 
-/// The rule for keys that have expired since the snapshot was written.
+/// Decides whether keys that have expired since the snapshot was written are loaded, skipped, or skipped with a DEL
+/// for replicas.
 fn rule_for_expired_keys(world: &World, loading: &Loading) -> Expired {
     let is_own = matches!(loading.reason, LoadReason::Start | LoadReason::Reload);
     let is_snapshot = loading.parts[loading.index].role == FileRole::Snapshot;

@@ -22,7 +22,7 @@ pub(crate) struct ClientLimit {
 }
 
 impl Default for ClientLimit {
-    /// No limit, until the first turn has ended.
+    /// Starts without a limit; the limit is first computed at the end of the first turn.
     fn default() -> Self {
         Self {
             bytes: usize::MAX,
@@ -125,7 +125,7 @@ fn present_limit(world: &mut World) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Whether the server, and not the operator, has chosen the value of `maxmemory-clients`.
+/// Whether `maxmemory-clients` is automatic: the server computes the limit, because the operator has set none.
 fn is_chosen(config: &Config) -> bool {
     matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
 }

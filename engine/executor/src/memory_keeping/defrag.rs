@@ -13,7 +13,7 @@ use dovetail_context::observe::jobs::Job;
 
 /// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;
-/// The maximum number of batches of a slice.
+/// The maximum number of batches of compaction steps in one turn.
 const BATCHES_MAX: u32 = 32;
 /// The pause after a pass that has freed little memory. It ends early if the idle memory grows noticeably.
 const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
@@ -30,7 +30,7 @@ struct Pass {
     next_slice: Micros,
     /// The database that is being compacted.
     db: DbIndex,
-    /// The share of the time that the slices take, in percent.
+    /// The percentage of CPU time that this pass may use.
     cpu_percent: u32,
     /// The idle memory at the beginning, in bytes.
     idle_before: u64,
@@ -59,8 +59,8 @@ impl Failure {
     }
 }
 
-/// The share of the time for slices, in percent: between `cycle-min` at the lower threshold and `cycle-max` at the
-/// upper one.
+/// The percentage of CPU time for defragmentation. It grows from `active-defrag-cycle-min` to `-max` as
+/// `idle_percent` goes from the lower threshold to the upper one.
 fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
     let (low, high) = (
         u64::from(config.active_defrag_threshold_lower),

@@ -15,7 +15,7 @@ use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_seam::log_event;
 
-/// Steps of eviction that a command does for each point of tenacity, up to ten points.
+/// The eviction steps that a command may use per point of `maxmemory-eviction-tenacity`, for the first ten points.
 const STEPS_PER_POINT: u32 = 512;
 /// The minimum number of eviction steps that a command may use.
 const STEPS_MIN: u32 = 64;
@@ -23,9 +23,9 @@ const STEPS_MIN: u32 = 64;
 const PERCENT_PER_POINT: u64 = 15;
 /// From this `maxmemory-eviction-tenacity` on, a command evicts without a limit on steps.
 const TENACITY_UNBOUNDED: u32 = 100;
-/// The steps that removing a key counts for, in addition to finding it.
+/// The cost of removing one key, in eviction steps. Finding the key is counted separately.
 const STEPS_PER_KEY: u32 = 8;
-/// Pieces of deleted values that are freed at a time.
+/// How many allocations of deleted values eviction frees at a time.
 const PIECES: u32 = 512;
 /// Steps of eviction in the background per turn.
 const STEPS_PER_SLICE: u32 = 2048;
@@ -59,7 +59,7 @@ pub(crate) struct Eviction {
 }
 
 impl Eviction {
-    /// Whether the last request has found memory over the limit, and no key to evict.
+    /// Whether memory was over `maxmemory`, with no key to evict, when the last request began.
     pub(crate) const fn has_found_no_room(&self) -> bool {
         self.is_out_of_memory
     }
@@ -295,7 +295,7 @@ pub(crate) fn has_eviction_work(world: &World) -> bool {
 
 /// Checks the limit periodically, because the dataset can also grow without a command that checks it.
 pub(crate) fn check_memory_limit(world: &mut World) {
-    // The access clocks of all keys are aged once in an hour.
+    // Visit all keys once an hour, to convert the access clocks of idle keys before they wrap around.
     let cycles_per_hour = world.config.network.hz.clamp(1, 500) * 3600;
     world.keyspace.refresh_clocks(cycles_per_hour);
     world.keyspace.tidy_policies(TIDY_PER_CYCLE);

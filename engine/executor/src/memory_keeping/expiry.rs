@@ -12,7 +12,7 @@ use dovetail_config::ExpiryCycle;
 use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::expire::Sampled;
 
-/// How many steps in the index the removal of one key counts as.
+/// The budget of steps through the expiry index for each key that is to be removed.
 const STEPS_PER_KEY: u32 = 16;
 /// Keys that are removed between two readings of the stopwatch.
 const BATCH_KEYS: u32 = 16;
@@ -22,7 +22,7 @@ const BATCHES_MAX: u32 = 16;
 const SLICE_NS_MIN: u64 = 50_000;
 /// The maximum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
 const SLICE_NS_MAX: u64 = 200_000;
-/// A slice may take this many percent of the time since the last one.
+/// Expiry may use this percentage of the time since its last slice; more if many keys are due.
 const SHARE_PERCENT: u64 = 10;
 /// For every this many keys that are due to expire, a slice may take one more percent of the time.
 const SHARE_KEYS: usize = 16_384;
@@ -54,7 +54,7 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Whether there are keys to remove at once.
+    /// Whether expired keys are left over from the last slice, so that another turn is needed at once.
     pub(crate) fn has_work(&self) -> bool {
         self.has_more_due
     }

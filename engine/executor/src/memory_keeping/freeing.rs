@@ -4,9 +4,9 @@ use crate::world::World;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::host::Host;
 
-/// A deleted value with more pieces than this is freed by a background thread, not by the event loop.
+/// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
-/// Pieces of deleted values that are freed in a turn.
+/// How many allocations of deleted values are freed in a turn.
 const FREE_PER_TURN: u32 = 512;
 /// Bytes of empty pages that are returned to the system in a turn.
 const RETURNED_BYTES_PER_TURN: usize = 128 << 10;

@@ -107,12 +107,13 @@ fn send_to_all(
 /// Sends a message to a connection. If that connection is running the current command, the message follows its
 /// reply.
 pub(super) fn send_message(ctx: &mut Ctx<'_>, to: ConnId, message: &ReplyBuf) {
-    // Only the slow path sends `own_messages`. On the fast path, a client can cause a message to itself only through
-    // CLIENT TRACKING REDIRECT.
+    // `own_messages` is sent only for clients with a `SLOW_PATH` flag. Any other client can cause a message to
+    // itself only through CLIENT TRACKING REDIRECT.
     if to == ctx.conn && ctx.clients.has_flag(to, SessionFlags::SLOW_PATH) {
         ctx.own_messages.append_copy(message);
     } else if let Some(conn) = ctx.clients.conn_to_write_to(to) {
-        // If this is the running connection, the message follows all replies to the present batch.
+        // If `to` is the client whose command is running, the message follows the replies to its whole batch of
+        // requests.
         let before = conn.output.capacity();
         conn.output.append_copy(message);
         let now = conn.output.capacity();

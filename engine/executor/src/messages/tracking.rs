@@ -62,7 +62,7 @@ pub(crate) fn note_read_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<
     let no_loop = client.options.no_loop;
     let row = ctx.commands.row(command);
     if row.flags.intersects(Flags::SKIP_MONITOR) {
-        // The command has run a script, whose commands were noted one by one.
+        // The command ran a script. The keys were already tracked for each command that the script called.
         return;
     }
     let only_reads = row.flags.intersects(Flags::READONLY);

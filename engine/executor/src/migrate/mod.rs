@@ -38,7 +38,7 @@ use std::collections::VecDeque;
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces of a payload below this size are copied, so that the RESTORE of a small key is one buffer.
 const COPIED_BYTES: usize = 16 << 10;
-/// Longer replies are an error; the expected ones have one line.
+/// The maximum length of a reply from the target, in bytes. The expected replies have only one line.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// The step at which the connection to the target server failed. It decides the text of the error.

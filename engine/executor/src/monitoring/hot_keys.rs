@@ -63,7 +63,7 @@ pub(super) fn count_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>,
     }
 }
 
-/// Reduces the weight of old requests, and ends a HOTKEYS session whose time is over.
+/// Ages the hot-key counts, so that old requests weigh less, and ends a HOTKEYS session whose time is over.
 pub(crate) fn age_hot_keys(world: &mut World) {
     let (hot_keys, now) = (&mut world.observed.hot_keys, world.now.monotonic);
     hot_keys.tick(world.observed.stats.commands, now);
@@ -72,7 +72,8 @@ pub(crate) fn age_hot_keys(world: &mut World) {
     }
 }
 
-/// Counts a sampled request as incompatible with a cluster if its keys are in different hash slots.
+/// If this request is sampled and its keys are in different hash slots, counts it as one that a cluster would
+/// refuse.
 pub(crate) fn count_if_incompatible(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.observed.samples_compatibility() && first_slot(ctx, command, args).1 {
         ctx.observed.count_incompatible();

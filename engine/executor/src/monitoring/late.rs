@@ -16,7 +16,7 @@ pub(crate) fn begin_late_requests(world: &mut World, client: ConnId) {
     world.observed.late.paused = world.now.monotonic.minus(since).0;
 }
 
-/// Counts the requests of a resumed client as late, if they have run and had waited too long.
+/// Records a late reply for a client whose postponed requests have now run, if they had waited too long.
 pub(crate) fn end_late_requests(world: &mut World, client: ConnId) {
     let queue = std::mem::take(&mut world.observed.late.paused);
     let conn = world.clients.get(client);

@@ -16,7 +16,7 @@ const ERROR_LOGGED_MAX: usize = 256;
 /// Values noted before a command runs. Its statistics are computed from them afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandStart {
-    /// The stopwatch, in nanoseconds.
+    /// The stopwatch reading when the command began, in nanoseconds.
     pub(crate) began_ns: u64,
     /// The length of the connection's replies, in bytes.
     pub(crate) reply_bytes: usize,
@@ -88,8 +88,8 @@ pub(crate) fn reply_with_error(ctx: &mut Ctx<'_>, error: &CmdError) {
     ctx.reply.error(&line);
 }
 
-/// Reports a call that has exceeded a threshold: to the slow log and similar logs, and to the server's log if the
-/// watchdog is on.
+/// Reports a command that has exceeded a threshold to the slow log and similar logs. If the watchdog is on and the
+/// command took too long, also writes to the server's log.
 #[cold]
 fn report_run(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>, cost: RunCost) {
     let Some(conn) = ctx.clients.get(ctx.conn) else {

@@ -128,7 +128,7 @@ fn apply_commands(runner: &mut Runner<'_>, stream: &mut Stream) -> Result<(), St
     }
     loop {
         if let Some(word) = runner.ctx.scripts.unknown_command.take() {
-            // The script may have made some of its changes.
+            // Report `Malformed`, not `Unsupported`: the script may have made some of its changes already.
             return Err(StreamError::Malformed(format!(
                 "MASTER runs a script that calls '{}', which this version does not support",
                 shown(&word)
@@ -181,7 +181,7 @@ fn apply_lone_change(
     if let Some(conn) = runner.ctx.clients.get_mut(PRIMARY) {
         conn.session.flags.clear(SessionFlags::LONE_CHANGE);
     }
-    // A command that fails has changed nothing.
+    // Report a failure as `Unsupported`: a single command that fails leaves the dataset unchanged.
     done.map_err(unsupported)?;
     Ok(runner.ctx.clients.computation().is_some())
 }

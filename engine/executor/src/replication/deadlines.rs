@@ -13,10 +13,10 @@ use dovetail_dataset::value::expiring::{is_expiring_tag, scan_deadlines};
 use dovetail_dataset::value::rebuild::DeadlineCommand;
 use dovetail_dataset::value::{Kind, kind_of};
 
-/// Buckets of keys or elements that are visited in a turn.
+/// How many hash-table buckets, of keys or of elements, the search for deadlines visits in a turn.
 const STEPS_PER_TURN: u32 = 64;
 
-/// The position of the scan that sends the deadlines of all elements to the replicas.
+/// The position of the scan that sends replicas the expiry times of hash fields and set members.
 #[derive(Debug, Default)]
 struct DeadlineWalk {
     /// The database where the search for keys continues.
@@ -37,7 +37,7 @@ struct FoundKey {
     cursor: u64,
 }
 
-/// Sends the deadlines of elements.
+/// Sends the expiry times of hash fields and set members to replicas whose snapshot has left them out.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     walk: Option<DeadlineWalk>,
@@ -96,7 +96,7 @@ impl Deadlines {
     }
 }
 
-/// Whether a replica can still receive the deadlines of elements that have not been sent yet.
+/// Whether this server is a primary with a replication stream, through which the deadlines of elements can be sent.
 fn has_deadline_stream(world: &World) -> bool {
     let replication = &world.replication;
     replication.streams() && !replication.is_replica() && world.propagation.is_recording()

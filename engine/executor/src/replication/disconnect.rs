@@ -15,7 +15,8 @@ pub(super) struct PrimaryLost {
 }
 
 impl PrimaryLost {
-    /// A failure that may be temporary, and after which a partial resync is possible.
+    /// Describes a failure that may be temporary and allows a partial resync. `line` is the text for the server's
+    /// log.
     pub(super) fn new(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),

@@ -30,7 +30,8 @@ impl LoggedOffsets {
         self.marks.push_back((end, place));
     }
 
-    /// The offset up to which the stream is on disk, if the log is on disk up to `durable`.
+    /// Returns the offset up to which the primary's stream is on disk, given that the log is on disk up to its own
+    /// offset `durable`.
     pub(super) fn durable(&mut self, durable: u64) -> u64 {
         while let Some((end, place)) = self.marks.front()
             && *end <= durable

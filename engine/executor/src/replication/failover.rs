@@ -23,7 +23,7 @@ pub(super) fn note_final_offset(world: &mut World) {
         world.clients.are_writes_paused(),
         "the stream has no end while clients write"
     );
-    // A running MIGRATE will still remove keys: the stream has not ended.
+    // The offset is not final while a MIGRATE runs, because that will still remove keys.
     let is_first = world.replication.sealed_offset.is_none()
         && !world.clients.has_write_pause(WritePause::Migration);
     if is_first {
@@ -43,7 +43,7 @@ pub(super) fn continue_failover(world: &mut World) {
     );
     let (line, heir) = match (heir, handover.target) {
         (Some(_), _) if !world.outputs.delayed.is_empty() && !is_late => {
-            // Wait until the delayed replies are sent: a replica has acknowledged their writes now.
+            // Send the delayed replies before failing over: a replica has now acknowledged their writes.
 
             return;
         }

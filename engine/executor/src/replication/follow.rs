@@ -196,8 +196,8 @@ impl Follower {
                 PrimaryConn::Online(_, stream) => {
                     stream.take(bytes);
                     bytes = &[];
-                    // Changes cannot be executed during a pause, for example. Stop reading after a while,
-                    // so that the primary buffers them instead of this server.
+                    // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
+                    // are buffered, so that the primary buffers the rest.
                     if is_held && !stream.is_paused && stream.pending_bytes() > PENDING_BYTES_MAX {
                         stream.is_paused = true;
                         world
@@ -355,7 +355,7 @@ fn apply_handshake_step(
         Step::FullResync(id, offset) => {
             end_promotion(world);
             if let Some(primary) = world.replication.primary.as_deref_mut() {
-                // With another replication id, the old offsets cannot be compared with the primary's.
+                // With a new replication id, this replica no longer counts as having synced with this primary.
                 primary.was_online &= id == world.replication.history.id;
             }
             let line = format!("Full resync from master: {id}:{offset}");

@@ -37,7 +37,7 @@ struct Open {
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     open: Vec<Open>,
-    /// How many connections there have been.
+    /// The number of connections opened so far; it gives each new one its id.
     count: u32,
     /// The role of this server as last reported to the links. `None` before the dataset is loaded.
     role: Option<LinkRole>,
@@ -85,7 +85,7 @@ impl Links {
         self.actions.extend(actions.extract_if(.., is_for_link));
     }
 
-    /// Carries out the actions of the last turn. Returns the connections that are closed now.
+    /// Carries out the last turn's requests to pause or close connections of links. Returns the closed connections.
     pub(crate) fn close_requested(&mut self) -> Vec<ConnId> {
         let mut closed = Vec::new();
         for action in std::mem::take(&mut self.actions) {
@@ -161,7 +161,7 @@ impl Links {
         });
     }
 
-    /// The next event that reports a change in the length of a connection's unsent output.
+    /// Returns `Stalled` or `Drained` for the next connection whose amount of unsent output has changed.
     pub(crate) fn next_unsent(&mut self) -> Option<Event<'static>> {
         self.open.iter_mut().find_map(|open| {
             let unsent = open.connection.unsent();
@@ -184,7 +184,7 @@ impl Links {
         open.unsent
     }
 
-    /// Due at once if events or actions of links are left over from this turn.
+    /// When links must be served next: at once if events or actions are left over from this turn, otherwise never.
     pub(crate) fn due(&self) -> Micros {
         match self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
             true => AT_ONCE,

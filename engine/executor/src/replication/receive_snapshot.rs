@@ -148,7 +148,7 @@ impl Follower {
         world.replication.backlog = Backlog::new(offset);
         world.replication.last_change = place.map(|(_, offset)| offset);
         world.replication.is_streaming = true;
-        // The log on disk belongs to the old replication id.
+        // Forget which stream offsets are in the log: they belong to the old replication id.
         self.logged = LoggedOffsets::default();
     }
 

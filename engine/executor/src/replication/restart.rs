@@ -44,7 +44,7 @@ pub(crate) fn primary_in_cluster(world: &World) -> Option<(Text, u16)> {
 /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
 fn begin_restart_check(world: &mut World) {
     let is_empty = world.keyspace.iter().all(Db::is_empty);
-    // If none of these holds, the data was loaded from the log, or was never sent to a replica.
+    // Otherwise nothing can be missing: the data was loaded from the log, or was never sent to a replica.
     let may_lack_data =
         is_empty || world.replication.last_change.is_some() || world.replication.waits_for_acks();
     let bus = world.cluster.as_deref();
@@ -78,7 +78,7 @@ pub(super) fn continue_restart_check(world: &mut World) {
     hold_writes(world);
 }
 
-/// Whether the wait is over, or enough replicas have reported their data.
+/// Whether a restarted primary can stop waiting: enough replicas have reported their data, or the time is up.
 fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
     let awaits_log = awaits_log(world, check);
     let heard = world.replication.replicas.iter().count() + check.offers();
@@ -93,7 +93,7 @@ fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
             .is_none_or(|at| world.now.monotonic >= at.plus(WAIT_FOR_OTHERS))
 }
 
-/// Whether there is a log between the servers that has not reported its data yet.
+/// Whether a restarted primary still waits for the log between the servers (a link) to report which changes it has.
 fn awaits_log(world: &World, check: &RestartCheck) -> bool {
     let links = world.replication.added_links.iter();
     let mut states = links.filter_map(|link| Some(link.status()?.state));
@@ -173,7 +173,7 @@ fn continue_loan(world: &mut World) {
     let is_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
     let has_id = world.replication.history.id == loan.id;
     if is_online && is_replica && !has_id {
-        // Meanwhile the other server has become the primary.
+        // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
         primary.loan = None;
         return world.update_restriction();
     }

@@ -52,7 +52,8 @@ impl Snapshots {
             .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .collect();
         for (id, stage, supports_psync2) in asking {
-            // A link's request shows that it has compared its data with this server's, or does not need to.
+            // A replication link sends PSYNC only after it has compared its data with this server's, if that was
+            // needed.
             world.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut world.ctx());
             let (stage, reason) = match stage {
@@ -127,7 +128,7 @@ impl Snapshots {
             true => format_for(&mut waiting, file_format),
             false => Format::Redis7,
         };
-        // Prefer diskless for an incomplete snapshot: the server would load the file at its next start.
+        // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
         let is_sent = (settings.repl_diskless_sync || !is_complete)
             && waiting.iter().all(|row| row.supports_eof);
@@ -181,8 +182,8 @@ impl Snapshots {
         }
     }
 
-    /// Starts a child that sends a snapshot through a pipe. The next change names its database, because the
-    /// replica has not seen the ones before.
+    /// Starts a child that sends a snapshot through a pipe. Forces a SELECT before the next change, because the
+    /// replica has not seen the earlier ones.
     fn start_diskless_snapshot(
         &mut self,
         world: &mut World,

@@ -103,7 +103,7 @@ impl Sender {
             (self.last_ping, self.needs_ping) = (world.now.monotonic, false);
             command(&mut replica_only, [b"PING"]);
         }
-        // A replica that takes over in a cluster waits for exactly the offset that it was told.
+        // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
         let is_final = is_last && world.clients.has_write_pause(WritePause::Takeover);
         if !is_final && std::mem::take(&mut world.replication.wants_acks) {
             command(&mut replica_only, GETACK);

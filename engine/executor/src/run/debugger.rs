@@ -53,7 +53,7 @@ impl SuspendedScript {
     }
 }
 
-/// Whether the client wants to debug this script.
+/// Whether this script must run in the debugger, because its client has turned on SCRIPT DEBUG.
 pub(super) fn is_debugged(ctx: &mut Ctx<'_>, run: &ScriptRun) -> bool {
     let flags = ctx.session().flags;
     flags.intersects(SessionFlags::DEBUGGER) && run.is_script() && !ctx.replays_records()
@@ -111,7 +111,7 @@ pub(super) fn next_debugger_step(
     Some(step)
 }
 
-/// Whether the client will send nothing more.
+/// Whether the client has closed its sending side, so that no more debugger commands can come.
 fn has_input_ended(ctx: &mut Ctx<'_>) -> bool {
     let flags = ctx.session().flags;
     flags.intersects(SessionFlags::HALF_CLOSED)

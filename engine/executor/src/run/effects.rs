@@ -73,7 +73,7 @@ impl Runner<'_> {
         flow
     }
 
-    /// Applies effects that the server itself has caused.
+    /// Carries out the effects of work that the server did without a client, such as a role change.
     pub(super) fn apply_own_effects(&mut self) {
         let mut effects = std::mem::take(self.ctx.effects);
         debug_assert!(!effects.is_unfinished(), "the server itself cannot wait");

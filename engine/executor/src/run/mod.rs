@@ -107,7 +107,8 @@ impl Runner<'_> {
         args: &Args<'_>,
     ) -> Result<Flow, CmdError> {
         if !matches!(source, Source::Import) {
-            // The cached hash is identified by the key's address, and another key may be at that address by now.
+            // Forget the cached hash of the first key: it is matched by memory address, which another key may have
+            // by now.
             self.ctx.first_key_hash = None;
         }
         admit(&mut self.ctx, source, command, args)?;

@@ -5,7 +5,7 @@ use dovetail_context::command::Ctx;
 use dovetail_context::conn::computation::Computation;
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 
-/// Lets the running request wait until `Postponed::wake`. The request has changed nothing.
+/// Postpones the current request, which has changed nothing yet. It runs again after `Postponed::wake`.
 pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
     ctx.clients.begin_wait(ctx.conn, SessionFlags::PAUSED);
     let session = ctx.session();

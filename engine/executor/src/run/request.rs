@@ -109,7 +109,7 @@ impl Runner<'_> {
             Ok(()) => {}
             Err(Refusal::Error(error)) => {
                 let flow = refuse(ctx, command, &error);
-                // Keys may have been evicted before the command was refused.
+                // The checks may have evicted keys: send the messages that this has caused for the client itself.
                 send_own_messages(ctx);
                 return flow;
             }
@@ -147,7 +147,7 @@ impl Runner<'_> {
         if let Some(start) = &mut reply_start
             && runs_queue(ctx, command)
         {
-            // An EXEC with conditions shows data: its result depends on the values of keys.
+            // An EXEC with arguments has conditions on keys, so its reply reveals data.
             start.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
         }
         let flow = self.run_admitted(Source::Client, command, args);

@@ -27,8 +27,8 @@ pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
             ctx.clients.close_now(conn);
         }
     } else {
-        // Blocked clients wait for writes, which a replica does not accept, so they would never get a reply.
-        // SHUTDOWN keeps waiting: in a cluster, it is what made another node the primary.
+        // Unblock all clients: they wait for writes, which a replica does not accept. Only callers of SHUTDOWN keep
+        // waiting: in a cluster, the shutdown itself has caused this demotion.
         let ends = blocked.waiting_for(&BlockedOn::Shutdown);
         for conn in blocked.in_order_of_arrival() {
             if !ends.contains(&conn) {

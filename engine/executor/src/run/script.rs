@@ -64,15 +64,16 @@ pub(super) struct RunningScript {
     has_written: bool,
     /// In a cluster: the hash slots that the script may use.
     pub(super) slots: ScriptSlots,
-    /// When the script began, memory was over the limit and no key could be evicted; and the script did not
-    /// declare `allow-oom`.
+    /// The script is subject to OOM errors: it began while memory was over `maxmemory` with no key to evict, and it
+    /// did not declare `allow-oom`.
     is_out_of_memory: bool,
-    /// The stopwatch when the script or its current slice began, and the ticks since then.
+    /// The stopwatch reading when the script or its current slice began, and the ticks of the Lua VM since then.
     since: u64,
     ticks: u64,
-    /// The value with which the Lua VM is resumed after its last tick, when a suspended script continues.
+    /// How the Lua VM continues after its last tick (a periodic interruption): normally, or with `Hurry` if that
+    /// tick came late.
     after_tick: Resume,
-    /// The stopwatch when the script began.
+    /// The stopwatch reading when the script began.
     begun: u64,
 }
 
@@ -124,7 +125,7 @@ pub(crate) enum ScriptClient {
     Gone(ConnId),
 }
 
-/// Whether a command that runs a script has ended.
+/// The result of starting a script: its command has ended, or the script was suspended.
 pub(super) enum ScriptEnd {
     /// The command has ended, with this outcome.
     Over(Outcome),
@@ -663,7 +664,7 @@ pub(super) fn time_of_slice(ctx: &Ctx<'_>, running: &RunningScript) -> u64 {
     }
 }
 
-/// Whether a suspended script can go on without an event.
+/// Whether there is a suspended script that can continue now: it does not wait for a debugger command.
 pub(crate) fn is_script_ready(world: &World) -> bool {
     let script = world.suspended_script.as_ref();
     script.is_some_and(|script| !script.waits_for_client())

@@ -17,7 +17,7 @@ use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
 pub(super) struct TransactionStart {
     /// The offset of the client's last write.
     pub(super) last_write: u64,
-    /// The end of the client's output.
+    /// The position in the client's output at which the reply to EXEC begins.
     pub(super) output: Mark,
 }
 

@@ -92,7 +92,7 @@ pub(crate) struct Blocked {
 }
 
 impl Blocked {
-    /// No blocked clients; `seed` is for hashing.
+    /// Creates an empty table of blocked clients; `seed` is for hashing.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             waiting: Map::with_hasher(hasher(seed)),
@@ -303,7 +303,8 @@ impl Blocked {
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// The clients that wait for replicas or the disk and for which `has` returns true, in the order of arrival.
+    /// The clients in WAIT or a similar wait for acknowledgements whose condition passes `has`, in the order of
+    /// arrival.
     pub(super) fn satisfied(&self, has: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
         if self.ack_waits == 0 {
             return Vec::new();

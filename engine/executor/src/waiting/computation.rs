@@ -8,7 +8,7 @@ use dovetail_context::replication::PrimaryConn;
 
 /// How long a computation runs in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;
-/// The maximum number of steps of a slice.
+/// The maximum number of steps that a long computation takes in one turn.
 const STEPS_MAX: u32 = 32;
 
 /// Runs a slice of the running computation. If it is complete, its client continues in this turn.
@@ -16,8 +16,8 @@ pub(crate) fn continue_computation(world: &mut World) {
     if is_computing_for(world, PRIMARY)
         && (world.clients.has_result_for(PRIMARY) || !has_postponed_change(world))
     {
-        // Cancel it: the primary's change cannot use the result, because writes are paused or the connection was
-        // lost.
+        // Cancel the computation for the primary's command: its result cannot be used, because writes are paused or
+        // the connection was lost.
         cancel_computation(world, PRIMARY);
     }
     if world
@@ -40,7 +40,7 @@ pub(crate) fn continue_computation(world: &mut World) {
     slice.finish(world);
 }
 
-/// Whether a change of the primary waits for a computation.
+/// Whether a command from the primary waits for the result of a long computation, such as a large BITOP.
 fn has_postponed_change(world: &World) -> bool {
     let connection = world
         .replication

@@ -51,7 +51,7 @@ fn classify_noted_reply(ctx: &mut Ctx<'_>, command: CommandId, start: ReplyStart
         return;
     };
     if conn.session.flags.intersects(SessionFlags::SILENT) {
-        // The client gets no reply at all.
+        // Nothing to classify: this client's reply is suppressed.
         return;
     }
     debug_assert!(

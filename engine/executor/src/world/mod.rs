@@ -111,7 +111,7 @@ pub(crate) struct World {
     pub(crate) orders: Orders,
 
     pub(crate) outputs: Outputs,
-    /// A snapshot of the primary is being loaded while the old dataset stays.
+    /// The primary's snapshot is being loaded while the old dataset is still served.
     pub(crate) is_loading_beside: bool,
     /// The reply buffer for when the server acts without a client. It stays empty.
     no_replies: ReplyBuf,
@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    /// Turns the recording of changes on or off.
+    /// Turns on or off the recording of writes for the log and the replicas.
     pub(crate) fn set_recording(&mut self, is_wanted: bool) {
         self.propagation.set_recording(is_wanted);
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
@@ -292,18 +292,18 @@ impl World {
         self.is_loading() || self.is_loading_beside
     }
 
-    /// `repl-timeout`.
+    /// The value of `repl-timeout`, as a duration.
     pub(crate) fn repl_timeout(&self) -> Micros {
         Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
     }
 
-    /// Whether the changes that another server sends must wait. If the cause is a long computation, the wait is
-    /// short: they are executed before the next computation begins.
+    /// Whether changes from the primary or from a move of slots must wait: for a slow script, a pause, or a long
+    /// computation. They run before the next long computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
         self.scripts.busy.is_some()
             || (self.clients.pause.is_some() && self.replication.is_replica())
-            // Ignore the pause after a restart: it holds back clients while the server receives the changes that it
-            // has lost.
+            // The write pause after a restart does not count: it holds back only clients, while the server gets its
+            // lost changes back.
             || self.clients.has_other_write_pause(WritePause::RestartCheck)
             || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
     }

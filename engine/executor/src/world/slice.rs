@@ -11,7 +11,7 @@ use dovetail_config::Config;
 use dovetail_context::command::ctx::Stopwatch;
 use dovetail_context::observe::jobs::Job;
 
-/// The pause after a slice, for the jobs that have a [`Pace`].
+/// How long a job with a [`Pace`] pauses between two of its slices.
 const REST: Micros = Micros(100);
 
 /// The jobs that compete for time: a bit for each [`Job`].
@@ -24,7 +24,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Begins the next turn.
+    /// Starts the count for a new turn: the jobs that used up their slice in this turn share the time of the next.
     pub(crate) fn renew(&mut self) {
         self.busy = std::mem::take(&mut self.busy_now);
     }
@@ -42,11 +42,11 @@ pub(crate) struct Slice {
     job: Job,
     stopwatch: Stopwatch,
     shares: u32,
-    /// The stopwatch when the slice began.
+    /// The stopwatch reading when the slice began.
     begun: u64,
-    /// The stopwatch after the last step.
+    /// The stopwatch reading after the last step.
     reading: u64,
-    /// The stopwatch when the slice must end.
+    /// The stopwatch reading at which the slice must end.
     ends: u64,
     steps_left: u32,
     is_used_up: bool,
@@ -94,7 +94,7 @@ impl Slice {
         self.is_used_up = true;
     }
 
-    /// The stopwatch after the last step, or at the beginning.
+    /// The stopwatch reading after the last step, or at the beginning of the slice if there was no step yet.
     pub(crate) const fn reading(&self) -> u64 {
         self.reading
     }

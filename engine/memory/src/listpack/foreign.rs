@@ -31,8 +31,8 @@ pub enum Unreadable {
 pub struct Readable {
     /// The number of elements.
     pub count: usize,
-    /// Whether the listpack has the same bytes as one that this server writes. Only then can it be kept as it
-    /// is; else its elements must be encoded again.
+    /// Set if the listpack is encoded exactly as this server would encode it, so that it can be kept as it is.
+    /// Otherwise its elements must be encoded again.
     pub is_canonical: bool,
 }
 
@@ -112,7 +112,7 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
     Ok((step(bytes).0, len + width))
 }
 
-/// Whether `item`, which is at the beginning of `bytes`, has the encoding that this server uses.
+/// Whether `item`, decoded from the start of `bytes`, is encoded there exactly as this server would encode it.
 #[inline]
 fn has_own_encoding(item: Item<'_>, bytes: &[u8], is_integer: &dyn Fn(&[u8]) -> bool) -> bool {
     match (bytes[0], item) {

@@ -85,7 +85,7 @@ impl<'a> Encoded<'a> {
         to[text_end..].copy_from_slice(&self.back[..back_len]);
     }
 
-    /// Whether the element at the beginning of `bytes` is this one.
+    /// Whether `bytes` begin with this encoded element. A search uses it to compare without decoding.
     #[inline]
     pub(super) fn is_at(&self, bytes: &[u8]) -> bool {
         let head_len = usize::from(self.head_len);

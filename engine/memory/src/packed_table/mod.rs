@@ -24,7 +24,7 @@ use std::ops::Range;
 const AHEAD: usize = 4;
 const LINE: usize = 64;
 
-/// Whether fields have values.
+/// Says whether the table stores a set (members only) or a hash (fields with values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// Only fields: a set.
@@ -55,7 +55,7 @@ pub struct PackedTable {
     block_bytes: usize,
 }
 
-/// The byte of a hash that is stored with the element.
+/// The byte of `hash` that is stored with an element, so that a lookup can skip most others without comparing them.
 #[inline]
 const fn tag(hash: u64) -> u8 {
     (hash >> 56) as u8
@@ -72,7 +72,7 @@ impl PackedTable {
         }
     }
 
-    /// Whether fields have values.
+    /// Whether this table stores a set (members only) or a hash (fields with values).
     pub const fn shape(&self) -> Shape {
         self.shape
     }
@@ -99,7 +99,7 @@ impl PackedTable {
         self.table.bucket_fill(fill(self.shape))
     }
 
-    /// The number of steps of [`Self::prefetch`].
+    /// How many times to call [`Self::prefetch`] for one lookup, with `step` counting from 0.
     pub const PREFETCH_STEPS: usize = 2;
 
     /// Prefetches the memory for a lookup of `hash`. Each step needs what the step before has loaded, so do

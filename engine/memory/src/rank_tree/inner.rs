@@ -131,7 +131,7 @@ impl InnerNode {
         low + first_false(ties, |at| *self.members[1 + low + at] <= *member)
     }
 
-    /// The position of the child with the first member for which `holds` is false.
+    /// Binary search: the position of the child in which the predicate `holds` turns from true to false.
     pub(super) fn partition(&self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
         first_false(self.len() - 1, |at| {
             holds(self.scores[at + 1], &self.members[at + 1])

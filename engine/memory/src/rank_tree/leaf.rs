@@ -216,7 +216,7 @@ impl Leaf {
         (self.score(at), self.member(at, longs))
     }
 
-    /// The position of the first member with this tag, at position `from` or later.
+    /// The position of the first member, at `from` or later, whose stored hash byte is `tag`.
     #[inline]
     fn next_tagged(&self, tag: u8, from: usize) -> Option<usize> {
         let tags = self.tags();
@@ -235,7 +235,7 @@ impl Leaf {
         found.map(|found| at + found)
     }
 
-    /// The positions of all members with this tag.
+    /// The positions of all members whose stored hash byte is `tag`: the candidates of a lookup.
     #[inline]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> {
         let first = self.next_tagged(tag, 0);
@@ -423,7 +423,7 @@ impl Leaf {
         self.cut(0..at);
     }
 
-    /// Whether member `at` is greater than the one before it, and less than the one after it.
+    /// For assertions: whether member `at` sorts strictly between its neighbours.
     pub(super) fn is_in_order(&self, at: usize, longs: &LongStrings) -> bool {
         let is_less = |at: usize| compare(self.pair(at, longs), self.pair(at + 1, longs)).is_lt();
         (at == 0 || is_less(at - 1)) && (at + 1 == self.len() || is_less(at))
@@ -444,7 +444,7 @@ impl Leaf {
         }
     }
 
-    /// The tag of member `at`.
+    /// The hash byte that the leaf stores for member `at`.
     pub(super) fn tag(&self, at: usize) -> u8 {
         self.tags()[at]
     }

@@ -82,7 +82,7 @@ impl RankTree {
         self.index.bucket_fill()
     }
 
-    /// The number of steps of [`Self::prefetch`].
+    /// How many times to call [`Self::prefetch`] for one lookup, with `step` counting from 0.
     pub const PREFETCH_STEPS: usize = 4;
 
     /// Prefetches the memory for a lookup of `hash`. Each step needs what the step before has loaded, so do

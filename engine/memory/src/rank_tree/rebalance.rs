@@ -34,7 +34,7 @@ impl Tree {
         self.block_bytes += leaf.bytes();
     }
 
-    /// Whether the leaf needs no rebalancing after losing one member.
+    /// Whether the leaf has more than the minimum number of members, so that removing one needs no rebalancing.
     #[inline]
     pub(super) fn can_lose_member(&self, leaf: u32) -> bool {
         self.leaf(leaf).len() > LEAF_MIN

@@ -32,8 +32,8 @@ pub(super) struct Moved {
     pub(super) range: Range<usize>,
 }
 
-/// Whether a member is inserted at an end of the tree or inside it. At an end, a full node is not split in half but
-/// stays full, because ascending or descending insertions will not return to it.
+/// The position of an insertion: at the start of the tree, inside it, or at its end. At the start or end, a full
+/// node is not split in half but stays full, because sorted insertions will not return to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Edge {
     First,

@@ -82,7 +82,7 @@ impl Bucket {
         None
     }
 
-    /// Whether any item of this home bucket has overflowed to the next bucket or the stash.
+    /// Whether items that hash to this bucket have overflowed elsewhere, so that a lookup must search there too.
     #[inline]
     pub(super) fn has_displaced(&self) -> bool {
         self.meta() >> NEXT_COUNT_SHIFT != 0
@@ -100,7 +100,7 @@ impl Bucket {
         self.meta() >> STASH_COUNT_SHIFT
     }
 
-    /// The used slots whose prefix has a 1 at `bit`, as a bit set.
+    /// A bit set of the used slots whose key has a 1 at position `bit` of its hash prefix.
     #[inline]
     pub(super) fn slots_with_bit(&self, bit: u32) -> u8 {
         let tags = self.meta();

@@ -24,11 +24,11 @@ use crate::prefetch::line;
 use crate::radix_queue::Locator;
 use crate::slab::EntryId;
 
-/// All buckets of a segment.
+/// The number of buckets in a segment, including the overflow buckets (the stash).
 pub(crate) const BUCKETS: usize = 64;
-/// Slots of one bucket.
+/// The number of slots in a bucket. A slot refers to one record.
 pub(crate) const BUCKET_SLOTS: usize = 7;
-/// All slots of a segment.
+/// The number of slots in a segment.
 pub(crate) const SLOTS: usize = BUCKETS * BUCKET_SLOTS;
 
 const COUNT_MASK: u64 = 0x1ff;
@@ -74,7 +74,7 @@ pub(crate) const SEGMENT_BYTES: usize = size_of::<Segment>();
 const _: () = assert!(SEGMENT_BYTES == 5056 && SLOTS == 7 * 64);
 
 impl Segment {
-    /// Initialises a zeroed segment with this depth.
+    /// Initialises a zeroed segment. `depth` is the number of leading hash bits that its keys will share.
     pub(crate) fn init(&self, depth: u32) {
         debug_assert_eq!(self.count(), 0, "a new segment has no items");
         self.head.set(u64::from(depth) << DEPTH_SHIFT);
@@ -123,7 +123,7 @@ impl Segment {
         self.marks.get()
     }
 
-    /// Prefetches the slots and access clocks at `place` and next to it, without the marks.
+    /// Prefetches the bucket of `place`, the next bucket and the access clocks, but not the eviction marks.
     pub(crate) fn prefetch_around(&self, place: Place) {
         let bucket: *const Bucket = &raw const self.buckets[place.bucket];
         line(bucket.cast());
@@ -143,14 +143,15 @@ impl Segment {
         self.marks.replace(marks)
     }
 
-    /// The bit set of the home buckets that capture `number` has captured.
+    /// A bit set of the home buckets that the capture (point-in-time copy) with this `number` has already read.
     #[inline]
     pub(crate) fn captured(&self, number: u64) -> u64 {
         let (last, homes) = self.captured.get();
         if last == number { homes } else { 0 }
     }
 
-    /// Sets the bit set of the home buckets that capture `number` has captured.
+    /// Records that the capture (point-in-time copy) with this `number` has read the home buckets in the bit set
+    /// `homes`.
     pub(crate) fn set_captured(&self, number: u64, homes: u64) {
         self.captured.set((number, homes));
     }

@@ -95,12 +95,12 @@ impl Slab {
         self.link(number);
     }
 
-    /// Whether any page that was chosen to be emptied still has records.
+    /// Whether a compaction still has records to move out of the pages that it has chosen to empty.
     pub(crate) fn has_leaving_pages(&self) -> bool {
         self.classes.iter().any(|class| class.leaving != NO_PAGE)
     }
 
-    /// Whether the page of `id` was chosen to be emptied.
+    /// Whether the record `id` is in a page that a compaction is emptying, so that it should be moved.
     #[inline]
     pub(crate) fn is_leaving(&self, id: EntryId) -> bool {
         self.pages[id.page()].is_leaving

@@ -110,7 +110,7 @@ struct Page {
     fresh: u16,
     end: u16,
     live: u16,
-    /// Whether a compaction is emptying this page. It then gets new records only if its class has no other room.
+    /// Set while a compaction empties this page. It then gets new records only if its size class has no other room.
     is_leaving: bool,
     previous: u32,
     next: u32,
@@ -135,7 +135,7 @@ struct Class {
     held: u32,
 }
 
-/// Whether a large record gets spare capacity, because it is expected to grow again.
+/// Says how to allocate a large record: with its exact size, or with spare capacity because it is likely to grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Room {
     Exact,

@@ -19,7 +19,7 @@ pub enum Lookup<'a, T> {
     Vacant(VacantEntry<'a, T>),
 }
 
-/// A key that does not exist and can be inserted.
+/// A handle for inserting a key that a lookup has not found.
 pub struct VacantEntry<'a, T> {
     store: &'a mut Store<T>,
     probe: Probe,

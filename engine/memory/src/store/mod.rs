@@ -35,7 +35,7 @@ pub struct Store<T> {
     table: Table<T>,
     deadlines: Deadlines,
     inner_deadlines: InnerDeadlines,
-    /// The index by group, if the owner needs it.
+    /// The index of keys by group, such as their hash slot in a cluster; `None` unless it was enabled.
     groups: Option<Groups>,
     captures: Captures<T>,
 }
@@ -73,7 +73,7 @@ impl<T> Store<T> {
         self.table.slab().page_bytes() + self.table_memory() + indexes
     }
 
-    /// Bytes of everything that the store has, except for objects. Cost: O(1).
+    /// All memory that the store has allocated, used or not, in bytes. Boxed objects do not count. Cost: O(1).
     pub fn total_memory(&self) -> usize {
         self.table.chunk_bytes()
             + self.table.slab().large().1
@@ -206,8 +206,8 @@ impl<T> Store<T> {
         Some(self.show_and_remove((NonNull::from(segment), place), seen))
     }
 
-    /// Sets whether entries have marks, and which new entries are queued for the eviction policy.
-    /// [`Self::update_marks`] then adds or removes the marks step by step.
+    /// Configures the store for an eviction policy: `wanted` enables the 16-bit mark of each entry, and `newcomers`
+    /// says which new entries are queued. [`Self::update_marks`] then adds or removes the marks step by step.
     pub fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
         self.table.set_marks(wanted, newcomers);
     }

@@ -15,7 +15,7 @@ const LINE: usize = 64;
 /// A record that starts at this offset in a cache line, or later, often ends in the next line.
 const SECOND_LINE_FROM: usize = 28;
 
-/// Which entries a lookup by locator considers.
+/// A filter for lookups by locator: all entries, or only those with a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Among {
     /// All entries.

@@ -31,7 +31,7 @@ pub struct AccessBits {
 pub(super) struct Marking {
     cells: CellPool,
     is_on: bool,
-    /// The progress of adding or removing marks: segments before this prefix have marks exactly if `is_on` is set.
+    /// The hash prefix up to which the segments have got or lost their marks since `is_on` last changed.
     done: u32,
     tells: Newcomers,
     newcomers: VecDeque<Locator>,
@@ -84,7 +84,8 @@ impl Marking {
         self.newcomers = VecDeque::new();
     }
 
-    /// Asserts that the segment at `prefix`, if it has been updated already, has marks exactly if marks are on.
+    /// Asserts that the segment at `prefix` has marks exactly if they are enabled, unless it still awaits its
+    /// update.
     pub(super) fn check_segment(&self, prefix: u32, has_marks: bool) {
         assert!(
             prefix >= self.done || has_marks == self.is_on,
@@ -107,7 +108,7 @@ impl Marking {
     }
 }
 
-/// Which entries are queued as new for the eviction policy.
+/// Selects the entries that the store queues so that the eviction policy can register them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Newcomers {
     /// None.
@@ -119,7 +120,7 @@ pub enum Newcomers {
 }
 
 impl<T> Table<T> {
-    /// Whether eviction marks are enabled. Some segments may not have got theirs yet.
+    /// Whether entries should have eviction marks. Just after they are enabled, some segments do not have them yet.
     #[inline]
     pub(crate) fn has_marks(&self) -> bool {
         self.marking.is_on

@@ -33,7 +33,7 @@ pub use marking::{AccessBits, Newcomers};
 
 /// Two neighbouring segments merge when together they have at most this many items: a quarter of a segment.
 const MERGE_COUNT: usize = SLOTS / 4;
-/// A shrinking segment tries to merge each time this many items were removed.
+/// While a segment loses items, the table tries to merge it with its neighbour once every this many removals.
 const MERGE_LOOK: usize = 8;
 /// `reserve` plans for at most this many items in each segment.
 const RESERVE_FILL: usize = 340;
@@ -55,7 +55,7 @@ pub struct Table<T> {
     len: usize,
     objects: usize,
     requested: usize,
-    /// The prefix at which [`Self::drain`] continues.
+    /// The hash prefix at which [`Self::drain`] continues to free records.
     drained: u32,
     splits: u64,
     merges: u64,
@@ -63,7 +63,7 @@ pub struct Table<T> {
     owned: PhantomData<Box<T>>,
 }
 
-/// The facts about a removed record that the store needs.
+/// The remains of a removed record: its object, and the data with which the store updates its indexes.
 pub(crate) struct Freed<T> {
     pub(crate) object: Option<Box<T>>,
     pub(crate) tag: u8,

@@ -17,7 +17,8 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
                               the deny-scripts-reconfig configuration directive in your Sentinel \
                               configuration";
 
-/// The option of SENTINEL CONFIG for the log level. The host process stores it, unlike the other options.
+/// The name of the log level in SENTINEL CONFIG GET and SET. Unlike the other options, it is stored by
+/// `SentinelHost`.
 const LOGLEVEL: &str = "loglevel";
 
 fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {

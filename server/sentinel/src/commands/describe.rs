@@ -12,7 +12,7 @@ use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_resp::Reply;
 
-/// Names and values.
+/// The field names and values that describe one server or sentinel in a reply.
 pub(super) type Fields = Vec<(&'static str, String)>;
 
 /// Writes fields as a map.
@@ -37,7 +37,7 @@ fn flags(words: &[(bool, &str)]) -> String {
     said.collect::<Vec<_>>().join(",")
 }
 
-/// The fields that all kinds of nodes have.
+/// The reply fields that primaries, replicas and sentinels have in common, such as `ip`, `port` and `flags`.
 fn common(node: &Node, run_id: &str, flags: String, refcount: usize, world: &World) -> Fields {
     let since = |at: Micros| millis(world.since(at));
     let pending = node.pending_commands(world);
@@ -181,7 +181,7 @@ pub(super) fn replica(watch: &Watch, id: ReplicaId, world: &World) -> Fields {
     fields
 }
 
-/// Whether this sentinel cannot send commands to a node.
+/// Whether a node gets the flag `disconnected`: it has no command connection, or it refuses this sentinel's login.
 fn is_disconnected(node: &Node, world: &World) -> bool {
     node.is_login_refused || !node.is_connected(world)
 }

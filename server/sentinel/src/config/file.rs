@@ -10,7 +10,7 @@ use dovetail_seam::log_event;
 /// The pause before the next attempt after the file could not be written.
 const RETRY_PAUSE: Micros = Micros::from_secs(1);
 
-/// Whether the configuration file is up to date.
+/// Tracks the unsaved changes to the sentinel's configuration file, and failed attempts to write it.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
     is_unsaved: bool,
@@ -36,7 +36,8 @@ impl ConfigFile {
         self.is_unsaved
     }
 
-    /// Whether this turn must write the file.
+    /// Whether to write the configuration file now: it has unsaved changes, and any pause after a failed write is
+    /// over.
     pub(crate) fn is_save_due(&self, now: Micros) -> bool {
         self.is_unsaved && self.failure.as_ref().is_none_or(|(_, at)| now >= *at)
     }

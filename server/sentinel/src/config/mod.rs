@@ -93,9 +93,10 @@ pub(crate) fn read_name(word: &[u8]) -> Result<String, ErrorText> {
     }
 }
 
-/// The default settings of a primary with this quorum.
+/// Parses the quorum of a newly monitored primary, and returns the default settings with that quorum.
 ///
 /// # Errors
+///
 /// When the quorum is not a positive number.
 pub(crate) fn begin(quorum: &[u8], timers: &Timers) -> Result<Settings, ErrorText> {
     let quorum = number(&[quorum]).ok_or(QUORUM)?;

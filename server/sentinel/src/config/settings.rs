@@ -20,7 +20,8 @@ pub(crate) struct Settings {
     pub(crate) reconfig_script: Option<String>,
     pub(crate) user: Vec<u8>,
     pub(crate) password: Vec<u8>,
-    /// A restarted primary counts as down after this long without a valid reply; 0 means never.
+    /// `master-reboot-down-after-period`: a restarted primary counts as down if it sends no PONG for this long. 0 is
+    /// off.
     pub(crate) reboot_down_after: Micros,
     /// The new names of renamed commands, by their original names in lower case.
     pub(crate) renamed: BTreeMap<String, String>,
@@ -29,7 +30,7 @@ pub(crate) struct Settings {
 /// The error text for a refused value.
 pub(crate) type ErrorText = &'static str;
 
-/// A row of the table of options.
+/// Describes one option of a watched primary: its name, and how to parse and write its value.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
@@ -38,7 +39,7 @@ pub(crate) struct Row {
     /// Whether the value of the option is the path of a script.
     pub(crate) is_script: bool,
     set: fn(&mut Settings, &[&[u8]]) -> Result<(), ErrorText>,
-    /// The values for the lines of the option in the file; empty if the value is the default.
+    /// Returns the option's values to write to the configuration file, one per line; none if it has its default.
     lines: fn(&Settings) -> Vec<Vec<u8>>,
 }
 
@@ -168,7 +169,7 @@ const SYNCS: ErrorText = "parallel-syncs must be a number of 1 or greater.";
 pub(crate) const QUORUM: ErrorText = "Quorum must be 1 or greater.";
 
 impl Settings {
-    /// The defaults with this quorum.
+    /// Creates the default settings of a primary, with the given quorum.
     pub(crate) fn new(quorum: u32, timers: &Timers) -> Self {
         Self {
             quorum,
@@ -184,7 +185,7 @@ impl Settings {
         }
     }
 
-    /// The row of an option.
+    /// Looks up an option by its name in the table of options, ignoring case.
     pub(crate) fn row(name: &[u8]) -> Option<&'static Row> {
         let name: &[u8] = match name {
             _ if name.eq_ignore_ascii_case(b"primary-reboot-down-after-period") => {

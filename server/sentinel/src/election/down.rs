@@ -14,7 +14,7 @@ use dovetail_seam::log_event;
 /// Another sentinel's report that the primary is down expires after this many times `ASK-PERIOD`.
 const DOWN_REPORT_PERIODS: u64 = 5;
 
-/// Which of the other sentinels are sent IS-MASTER-DOWN-BY-ADDR now.
+/// Selects the sentinels that get IS-MASTER-DOWN-BY-ADDR now: all of them, or only those not asked recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
     /// Only the sentinels that were not asked within the last `ASK-PERIOD`.
@@ -24,7 +24,7 @@ pub(crate) enum Urgency {
 }
 
 impl Election {
-    /// Since when the primary is objectively down.
+    /// The time at which the primary became objectively down (`+odown`); `None` if it is not.
     pub(crate) const fn odown_since(&self) -> Option<Micros> {
         self.odown_since
     }
@@ -37,7 +37,7 @@ impl Election {
         }
     }
 
-    /// Updates which of the other sentinels are down.
+    /// Marks the other sentinels as down (`+sdown`) or up again (`-sdown`), by how long they have not answered PING.
     pub(crate) fn check_voters_down(&mut self, group: &Group, peers: &Peers, world: &mut World) {
         for (id, view) in &mut self.views {
             let peer = &peers.by_id()[id];
@@ -48,7 +48,8 @@ impl Election {
         }
     }
 
-    /// Updates whether enough sentinels see the primary as down. This sentinel must be one of them.
+    /// Marks the primary as objectively down (`+odown`) while a quorum of sentinels, including this one, sees it as
+    /// down.
     pub(crate) fn check_objectively_down(&mut self, group: &Group, world: &mut World) {
         let age_max = world
             .timers

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 pub(crate) struct PeerView {
     /// When the other sentinel's last hello about this primary arrived.
     pub(crate) hello_received_at: Micros,
-    /// Since when the other sentinel is down, measured by this primary's `down-after-milliseconds`.
+    /// When the other sentinel was marked as down, by this primary's `down-after-milliseconds`; `None` if it is up.
     pub(crate) sdown_since: Option<Micros>,
     /// When the other sentinel last answered that the primary is down; `None` if its last answer was no.
     pub(crate) agreed_at: Option<Micros>,
@@ -33,7 +33,7 @@ pub(crate) struct PeerView {
 /// The vote of a sentinel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Vote {
-    /// The run id of the candidate. After a restart this sentinel knows only the epoch of its own vote.
+    /// The run id of the sentinel that got the vote. `None` after a restart, because only the vote's epoch is saved.
     pub(crate) candidate: Option<String>,
     pub(crate) epoch: u64,
 }
@@ -177,7 +177,7 @@ impl Election {
         absent.map(|(id, _)| *id).collect()
     }
 
-    /// Whether enough sentinels answer to elect a leader.
+    /// Whether enough sentinels are reachable to elect a failover leader: a majority, and at least the quorum.
     pub(crate) fn is_possible(&self, group: &Group, peers: &Peers, world: &World) -> bool {
         self.voters() - self.absent_voters(peers, world).len() >= self.votes_needed(group)
     }

@@ -42,7 +42,7 @@ enum Stage {
     ReconfigureReplicas(ReplicaId, Reconfiguration),
 }
 
-/// What has started a failover.
+/// The reason for a failover: the primary is down, or a client has sent SENTINEL FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// Enough sentinels see the primary as down.
@@ -54,7 +54,7 @@ pub(crate) enum Cause {
     CoordinatedRequest,
 }
 
-/// How an attempt goes on after a step.
+/// The result of running one stage of a failover: wait, continue at once, or done.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// The attempt must wait.
@@ -96,7 +96,7 @@ pub(crate) struct Attempt {
     started_at: Micros,
     stage: Stage,
     stage_since: Micros,
-    /// When the primary last refused to hand over for a temporary reason.
+    /// When the primary last refused FAILOVER TO for a reason that may be temporary.
     refused_at: Option<Micros>,
 }
 
@@ -162,7 +162,7 @@ impl Attempt {
         (self.stage, self.stage_since) = (stage, world.time());
     }
 
-    /// Whether a client has requested the failover: it needs no votes.
+    /// Whether a client started this failover with SENTINEL FAILOVER. Such a failover needs no votes.
     fn is_requested(&self) -> bool {
         self.cause != Cause::PrimaryDown
     }
@@ -273,8 +273,8 @@ impl Attempt {
         Ok(Step::Next)
     }
 
-    /// Whether to keep waiting for a connected server that has sent no INFO since the failover began, or since the
-    /// primary last refused FAILOVER TO.
+    /// Whether the selection of a replica must wait for fresh INFO. It waits briefly for connected servers that have
+    /// sent none since the failover began, or since the primary last refused FAILOVER TO.
     fn awaits_new_info(&self, group: &Group, world: &World) -> bool {
         let needed_since = self.refused_at.unwrap_or(self.started_at);
         let mut reachable = group
@@ -284,8 +284,8 @@ impl Attempt {
             && reachable.any(|node| node.info_received_at.is_none_or(|at| at < needed_since))
     }
 
-    /// Whether to keep waiting until the primary can take FAILOVER TO; a promotion without it would lose the latest
-    /// writes. The primary may only be slow, or the connection to it may be new after another failover.
+    /// Whether a manual failover should wait until the primary is ready for FAILOVER TO. Promoting a replica without
+    /// that command would lose the latest writes, and the primary may only be slow or newly connected.
     fn awaits_primary(&self, group: &Group, world: &World) -> bool {
         let may_recover = self.is_requested()
             && group.primary().is_up()

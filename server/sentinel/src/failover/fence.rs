@@ -29,7 +29,7 @@ pub(super) struct Fencing {
     answers: BTreeMap<ReplicaId, Option<i64>>,
     /// The number of replicas that must accept FAILOVER FENCE.
     needed: usize,
-    /// When the replicas were last asked.
+    /// When FAILOVER FENCE was last sent to the replicas.
     asked_at: Micros,
 }
 
@@ -48,7 +48,8 @@ struct Promise {
 }
 
 impl Fencing {
-    /// Sends FAILOVER FENCE to the replicas; `None` if writes do not wait for replicas.
+    /// Starts fencing: sends FAILOVER FENCE to the replicas. `None` if the primary acknowledges writes without
+    /// replicas.
     pub(super) fn ask(epoch: u64, group: &mut Group, world: &mut World) -> Option<Self> {
         let needed = match group.copies()? {
             // Any set of this many replicas overlaps with every majority that can have acknowledged a write.
@@ -156,8 +157,8 @@ impl Fencing {
     }
 }
 
-/// The address of the primary that `replica` follows, or its own if it was promoted; `None` if it follows the
-/// watched primary.
+/// Identifies the side of a split group that `replica` is on: the address of the primary that it follows, or its own
+/// if it was promoted. `None` if it follows the watched primary.
 fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
     let info = &replica.node.server_info;
     let head = match info.role {

@@ -59,7 +59,7 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// The running attempt.
+    /// The failover attempt that this sentinel is running, if there is one.
     pub(crate) const fn attempt(&self) -> Option<&Attempt> {
         self.attempt.as_ref()
     }
@@ -68,7 +68,7 @@ impl Failover {
         self.last_epoch
     }
 
-    /// Whether an automatic failover may begin now.
+    /// Whether an automatic failover may begin: none is running, and the delay after the last attempt is over.
     pub(crate) fn may_begin(&self, group: &Group, world: &World) -> bool {
         let timeout = group.settings().failover_timeout;
         let is_time = match self.next {

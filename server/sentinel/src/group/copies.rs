@@ -11,7 +11,8 @@ impl Group {
         self.nodes().find_map(|node| node.server_info.copies)
     }
 
-    /// Whether a failover sends FAILOVER FENCE to the replicas before it promotes one.
+    /// Whether a failover must stop the replicas with FAILOVER FENCE before it promotes one. True if writes wait for
+    /// replicas.
     pub(crate) fn uses_fencing(&self) -> bool {
         self.copies().is_some()
     }

@@ -48,7 +48,8 @@ pub(crate) struct Group {
     /// The epoch of the failover that gave the primary its address. If sentinels disagree on the address, the newer
     /// epoch wins.
     config_epoch: u64,
-    /// When the primary has restarted, if `master-reboot-down-after-period` is set.
+    /// When a restart of the primary was noticed; cleared by its next PONG. Used for
+    /// `master-reboot-down-after-period`.
     rebooted_at: Option<Micros>,
 }
 
@@ -293,7 +294,7 @@ impl Group {
         node.greet(kind, periods, settings, world);
     }
 
-    /// The fields of a hello message that describe this group. They name `primary` as the primary.
+    /// Builds the part of a hello message that describes this group, with the address of `primary` as its primary.
     pub(crate) fn announcement(&self, primary: ServerId, world: &World) -> Announcement<'_> {
         Announcement {
             name: &self.name,

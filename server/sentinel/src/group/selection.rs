@@ -67,7 +67,7 @@ struct ReplicaSelector<'a> {
 }
 
 impl ReplicaSelector<'_> {
-    /// For how long the primary has been down; `None` if it is up.
+    /// Estimates how long the primary has been down; `None` if it is up.
     fn down_for(self, group: &Group) -> Option<Micros> {
         let sdown_since = group.primary.sdown_since?;
         // Count from the primary's last reply. TILT delays `sdown_since`, and then all replicas would seem to have

@@ -64,12 +64,12 @@ impl Watch {
         &self.election
     }
 
-    /// The election, to record the reports of other sentinels and this sentinel's vote.
+    /// Gives mutable access to the election, to record other sentinels' down reports and this sentinel's vote.
     pub(crate) const fn election_mut(&mut self) -> &mut Election {
         &mut self.election
     }
 
-    /// The failover that this sentinel runs.
+    /// The failover attempt that this sentinel is running for the primary, if there is one.
     pub(crate) const fn running_failover(&self) -> Option<&Attempt> {
         self.failover.attempt()
     }

@@ -46,7 +46,8 @@ impl Watch {
         }
     }
 
-    /// Whether the primary is up, has lately reported the role of a primary, and no failover is likely.
+    /// Whether it is safe to point replicas at the primary: it is up, a recent INFO confirms its role, and no other
+    /// sentinel is likely to be running a failover.
     fn is_primary_stable(&self, world: &World) -> bool {
         let node = self.group.primary();
         let is_recent = |at| world.since(at).0 < world.timers.info_period.0.saturating_mul(2);

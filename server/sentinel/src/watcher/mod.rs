@@ -66,12 +66,13 @@ impl Watcher {
         }
     }
 
-    /// When the next turn is due if nothing happens.
+    /// The time of the next periodic tick. The event loop must wake up by then.
     pub(crate) const fn next_tick_at(&self) -> Micros {
         self.next_tick_at
     }
 
-    /// Does the work that is due after all events of a turn.
+    /// Ends a turn: runs the periodic tick if due, reviews the primaries whose state has changed, and saves the
+    /// state.
     pub(crate) fn finish_turn(&mut self) {
         self.world.connections.forget_failed();
         if self.world.time() >= self.next_tick_at {
@@ -87,7 +88,7 @@ impl Watcher {
         }
     }
 
-    /// The periodic work, several times a second.
+    /// Runs 10 to 19 times a second: handles signals and scripts, and sends the PING, INFO and hellos that are due.
     fn tick(&mut self) {
         let rate = TICKS_PER_SECOND_MIN + self.world.random_below(TICKS_PER_SECOND_MIN);
         self.next_tick_at = self.world.time().plus(Micros(1_000_000 / rate));

@@ -78,8 +78,8 @@ impl fmt::Display for ConvertError {
 impl std::error::Error for ConvertError {}
 
 impl ConvertError {
-    /// The status for the exit code; `None` if data would be lost without the user's consent, which has its own
-    /// code.
+    /// The status that decides the exit code. `None` for data loss without the user's consent, which has its own
+    /// exit code.
     pub(crate) fn status(&self) -> Option<Status> {
         match self {
             Self::Loss(_) => None,

@@ -67,7 +67,7 @@ impl Output {
         })
     }
 
-    /// Whether the snapshot is the base of a log.
+    /// Whether the output is a folder with a multi-part log, so that the snapshot is written as its base file.
     pub(super) fn is_log(&self) -> bool {
         self.log.is_some()
     }
@@ -140,7 +140,7 @@ pub(super) struct FileSink {
 }
 
 impl FileSink {
-    /// Writes nothing from now on: the file will not be used.
+    /// Makes the sink drop all further writes, because the output will be discarded.
     pub(super) fn discard(&mut self) {
         self.is_discarding = true;
     }

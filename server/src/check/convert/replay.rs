@@ -59,12 +59,12 @@ pub(super) fn convert_log(
     convert_with(request, source, &output, &libraries)?.finish(request, output)
 }
 
-/// A file that is removed after use.
+/// The path of a temporary file. Dropping the value removes the file.
 struct Temporary(PathBuf);
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // If the log could not be run, there is no file.
+        // Ignore an error: the file does not exist if replaying the log has failed.
         let _ignored = fs::remove_file(&self.0);
     }
 }
@@ -226,7 +226,7 @@ fn files_of(log: &Path) -> PersistResult<Vec<StoredFile>> {
     Ok(files)
 }
 
-/// The persistence of the engine that replays the log: see [`ReadOnlyLog`]. It is named `rdb`, so it is selected
+/// Plugs [`ReadOnlyLog`] into the engine that replays the log. It has the name `rdb`, so that the engine selects it
 /// when `appendonly` is off.
 const READ_ONLY: PersistenceEntry = PersistenceEntry {
     name: "rdb",
@@ -264,7 +264,7 @@ impl Persistence for ReadOnlyLog {
     }
 
     fn truncate_file(&mut self, _part: &StoredFile, _len: u64) -> PersistResult<()> {
-        // Do not truncate the user's file. The engine has skipped the torn tail anyway.
+        // Do not truncate the user's file. The engine has already skipped its incomplete end.
         Ok(())
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct Contents {
     pub(super) expired: u64,
     /// Keys that were left out because their collection is empty.
     pub(super) empty: u64,
-    /// Whether the input stored a replication id and offset.
+    /// Set if the input has a replication id and offset. The output omits them, and the report says so.
     pub(super) has_position: bool,
     left_out: BTreeMap<Omission, LeftOut>,
 }
@@ -103,7 +103,7 @@ impl Contents {
     }
 }
 
-/// Whether clients can notice the omission, so that the user must agree to it.
+/// Whether leaving out this kind of data is a loss that clients can notice. Such a loss needs the user's consent.
 const fn is_loss(what: Omission) -> bool {
     match what {
         Omission::FieldDeadlines | Omission::MemberDeadlines | Omission::Functions => true,

@@ -44,7 +44,7 @@ pub(super) fn convert_file(
 pub(super) struct Converted {
     contents: Contents,
     writer: Writer<FileSink>,
-    /// Whether commands follow the snapshot.
+    /// Set if log commands follow the snapshot in the input file, as in an AOF with an RDB preamble.
     has_commands: bool,
 }
 
@@ -115,7 +115,7 @@ struct Converter {
     contents: Contents,
     /// Holds the key that is being converted, because the writer needs values in their in-memory form.
     store: Store<Value>,
-    /// The database that the input has selected, until its header is written before its first key.
+    /// The database that the input has just selected; `None` once its header has been written to the output.
     next_db: Option<u64>,
 }
 

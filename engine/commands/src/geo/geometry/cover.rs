@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 /// How many blocks (ranges of scores) may cover a rectangle. More blocks fit more closely, but each costs a range
 /// query.
 const BLOCKS_MAX: usize = 16;
-/// The bits of a cell's number: 27 for the column, and 27 for the row.
+/// The number of bits in the number of a geohash cell: 27 for the column, and 27 for the row.
 const BITS: u32 = 54;
 
 /// A rectangle of cells. It covers the part of an area that lies on one side of the date line.

@@ -156,7 +156,7 @@ fn gather(bits: u64) -> u32 {
 #[derive(Clone, Copy, Debug)]
 struct Center {
     point: Point,
-    /// In radians.
+    /// The longitude of the center, in radians.
     longitude: f64,
     latitude: f64,
     sin_latitude: f64,
@@ -235,8 +235,8 @@ impl Center {
         north * north + self.cos_latitude * cos_latitude * east * east
     }
 
-    /// Whether `haversine`, applied to the sines of `other`, is at most `limit`. Exact sines are slow, so this
-    /// computes them only if an approximation is too close to `limit` to decide.
+    /// Whether the point `other` is within `limit`, as measured by the function `haversine`. Tries a fast
+    /// approximation first, and computes exact sines only if the result is too close to `limit` to decide.
     #[inline]
     fn is_within(&self, limit: f64, other: Point, haversine: impl Fn(Sines) -> f64) -> bool {
         if limit >= 1.0 {

@@ -23,7 +23,7 @@ enum Outline {
     Rectangle {
         /// Half the height, in meters.
         north: f64,
-        /// Half the width, as a haversine.
+        /// Half the width, converted from meters to a haversine (see `haversine_of`).
         east: f64,
     },
     /// A polygon. Neighbouring corners differ by at most 180 degrees, so a longitude may be beyond 180 or -180.
@@ -107,7 +107,7 @@ impl Shape {
             }
             Outline::Rectangle { north, east } => {
                 let to_north = (point.latitude.to_radians() - center.latitude).abs();
-                // The distance to the east is measured at the latitude of the point.
+                // Measure the east-west distance at the latitude of the point, not at that of the center.
                 let to_east = |sines: Sines| (sines.cos_latitude * sines.east).powi(2);
                 to_north * EARTH_RADIUS_METERS <= *north && center.is_within(*east, point, to_east)
             }
@@ -222,7 +222,7 @@ fn has(corners: &[Point], Bounds { west, east, .. }: Bounds, point: Point) -> bo
     false
 }
 
-/// Whether a line from the point to the east crosses an odd number of edges.
+/// Whether the polygon contains the point, by ray casting: a ray to the east crosses an odd number of edges.
 fn surrounds(corners: &[Point], longitude: f64, latitude: f64) -> bool {
     let mut is_inside = false;
     let mut from = corners[corners.len() - 1];

@@ -23,7 +23,7 @@ pub(super) fn crash_and_recover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pause = pause(args)?;
     if !ctx.identity.config_file.is_empty() {
-        // If this fails, the reason is in the server's log.
+        // Drop the error's details: the rewrite has already put them in the server's log.
         let done = config::rewrite_quietly(ctx, Config::rewrite);
         done.map_err(|_| CmdError::fixed(RESTART_FAILED))?;
     }
@@ -31,7 +31,7 @@ pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// How long to wait before the program starts again.
+/// Parses the optional delay of DEBUG RESTART or CRASH-AND-RECOVER, in milliseconds.
 fn pause(args: &Args<'_>) -> Result<Micros, CmdError> {
     let Some(word) = args.try_get(2) else {
         return Ok(Micros(0));

@@ -27,7 +27,7 @@ pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: a line for each node; with `1` also one for each element.
+/// Replies: a line for each quicklist node. If the optional argument is not 0, also a line for each element.
 pub(super) fn quicklist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_detailed = args.try_get(3).is_some_and(is_on);
     let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {

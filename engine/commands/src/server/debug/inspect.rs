@@ -52,7 +52,7 @@ pub(super) fn stored_entry<'c>(ctx: &'c Ctx<'_>, key: &[u8]) -> Result<Entry<'c>
     entry.ok_or(CmdError::NoSuchKey)
 }
 
-/// The fields that DEBUG OBJECT has for long lists only.
+/// Formats the `ql_*` fields that DEBUG OBJECT shows for a quicklist.
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn describe_nodes(ctx: &Ctx<'_>, list: &List) -> String {
     let is_compressed = |node| matches!(node, StoredNode::Compressed { .. });

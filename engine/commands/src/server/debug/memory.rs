@@ -22,7 +22,7 @@ const CLASSES: usize = 19;
 /// Replies: the number and memory of the clients that `maxmemory-clients` may evict, grouped into the size buckets
 /// of Redis. The buckets are only for display: this server always evicts the client that uses the most memory.
 pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    // `auto` counts as disabled here, because that limit measures the memory of clients differently.
+    // Treat `maxmemory-clients auto` as disabled, because that mode measures the memory of clients differently.
     let limit = ctx.config.limits.maxmemory_clients;
     if matches!(limit, MemoryOrPercent::Auto(_) | MemoryOrPercent::Bytes(0)) {
         return Err(CmdError::fixed("ERR maxmemory-clients is disabled."));

@@ -379,7 +379,7 @@ fn digest_value(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The error is written directly, so error statistics do not count it.
+/// DEBUG ERROR: replies with its argument as an error. INFO errorstats does not count it.
 fn error(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.error(args.get(2));
     Ok(())
@@ -410,7 +410,8 @@ fn pause_cron(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Existing keys stay as they are. If a size is given, values are cut or filled with zero bytes.
+/// DEBUG POPULATE: creates numbered string keys, and skips those that exist. If a size is given, values are cut to
+/// it or padded with zero bytes.
 fn populate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let positive = |word| {
         let number = parse_i64(word).and_then(|number| usize::try_from(number).ok());
@@ -503,7 +504,7 @@ const PATTERN_BYTES: usize = 32;
 /// The characters from which DEBUG STRINGMATCH-TEST builds its random patterns.
 const PATTERN_LETTERS: &[u8] = b"**?[]^-\\ab";
 
-/// Whether a word means "on": any number except 0.
+/// Parses the argument of a DEBUG switch: any integer except 0 means on.
 fn is_on(word: &[u8]) -> bool {
     parse_i64(word).is_some_and(|number| number != 0)
 }

@@ -4,7 +4,7 @@ use super::{InfoFields, View};
 use dovetail_cluster::ClusterBus;
 use dovetail_context::conn::PauseScope;
 
-/// Numbers of connections, by state.
+/// Writes the `clients` section of INFO.
 pub(super) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
     let all = view.ctx.clients.all();
@@ -40,7 +40,7 @@ pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     pause(view, out);
 }
 
-/// The current CLIENT PAUSE, if any.
+/// Writes the `paused_*` fields of INFO, which describe the current CLIENT PAUSE.
 fn pause(view: &View<'_, '_>, out: &mut InfoFields) {
     let now = view.ctx.now.monotonic;
     let running = view.ctx.clients.pause.filter(|pause| pause.until > now);

@@ -3,7 +3,7 @@
 use super::{InfoFields, View, human, ratio};
 use crate::server::memory::Usage;
 
-/// Memory use by purpose, and the figures of the allocator.
+/// Writes the `memory` section of INFO: memory use by purpose, and the allocator's statistics.
 pub(super) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
     let usage = Usage::of(view.ctx, &view.facts);
     used(view, &usage, out);
@@ -33,7 +33,7 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     out.put_size("total_system_memory", facts.total_system_memory);
 }
 
-/// Memory of scripts and functions.
+/// Writes the INFO fields about the number and the memory of scripts and functions.
 fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
     let scripts = &view.ctx.scripts;
     let functions = &scripts.functions;

@@ -73,14 +73,14 @@ impl InfoFields {
     }
 }
 
-/// When a section is included.
+/// Says which INFO requests include a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shown {
     /// The section is included even when INFO has no arguments.
     ByDefault,
     /// The section is included only if INFO names it, or is called with `all` or `everything`.
     WithAll,
-    /// Only if the request names the section.
+    /// The section is included only if INFO names it.
     ByName,
 }
 
@@ -167,14 +167,14 @@ pub(super) fn counters(view: &View<'_, '_>) -> String {
     fields.0
 }
 
-/// The conditions that need an operator's attention, the worst first.
+/// Writes an INFO field for each current problem that needs an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
     for condition in view.ctx.observed.conditions.present() {
         out.put(condition.name, &condition.text);
     }
 }
 
-/// Whether this is a node of a cluster, and the figures of CLUSTER INFO.
+/// Writes the `cluster` section of INFO: `cluster_enabled`, and the fields of CLUSTER INFO.
 fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
     let bus = view.ctx.cluster.as_deref();
     out.put("cluster_enabled", u8::from(bus.is_some()));

@@ -3,7 +3,7 @@
 use super::{InfoFields, View};
 use dovetail_context::persist::{LoadProgress, SaveHistory};
 
-/// State of snapshots, the append-only file and loading.
+/// Writes the `persistence` section of INFO: snapshots, the append-only file and loading.
 pub(super) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     let persist = &*view.ctx.persist;
     out.put("loading", u8::from(persist.load.is_some()));

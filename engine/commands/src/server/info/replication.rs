@@ -5,7 +5,7 @@ use dovetail_config::ReplicationMode;
 use dovetail_context::command::roles::replica_address;
 use dovetail_context::replication::{Primary, PrimaryConn, ReplicationId};
 
-/// The role, the primary, the replicas and their offsets.
+/// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let (replication, config) = (&view.ctx.replication, &view.ctx.config.replication);
     match &replication.primary {

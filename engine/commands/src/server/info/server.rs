@@ -3,7 +3,7 @@
 use super::{InfoFields, View};
 use dovetail_context::command::ctx::TlsCertificates;
 
-/// Version, process, uptime and listeners.
+/// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let (stats, network, identity) = (&ctx.observed.stats, &ctx.config.network, ctx.identity);
@@ -75,7 +75,7 @@ fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// The threads that receive requests and send replies. The first one also runs the commands.
+/// Writes an `io_thread_N` field of INFO for each I/O thread. Thread 0 also runs the commands.
 pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     if stats.thread_loads.is_empty() {
@@ -97,7 +97,7 @@ pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// The certificates for encrypted connections, and when they expire.
+/// Writes the INFO fields with the serial number and the remaining lifetime of each TLS certificate.
 pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
     let now = view.ctx.now.unix_secs();
     let TlsCertificates {
@@ -115,7 +115,7 @@ pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Processor time, in seconds.
+/// Writes the `cpu` section of INFO: processor time, in seconds.
 pub(super) fn cpu(view: &View<'_, '_>, out: &mut InfoFields) {
     let facts = &view.facts;
     let seconds = |time: f64| format!("{time:.6}");

@@ -7,7 +7,7 @@ use dovetail_context::pubsub::Topic;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::expire::Overdue;
 
-/// Counters since the start or the last CONFIG RESETSTAT.
+/// Writes the `stats` section of INFO: counters since the start or the last CONFIG RESETSTAT.
 pub(super) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
     traffic(view, out);
     keys(view, out);
@@ -132,7 +132,7 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("poller_cqes", counters.calls.cqes);
 }
 
-/// More counters of the event loop, for developers.
+/// Writes the `debug` section of INFO: event loop timings for developers.
 pub(super) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     out.put("eventloop_duration_aof_sum", stats.log_nanos / 1000);
@@ -167,7 +167,7 @@ fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Calls and times of every command that was called or rejected.
+/// Writes the `commandstats` section of INFO: a line for each command that was called or rejected.
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 pub(super) fn commandstats(view: &View<'_, '_>, out: &mut InfoFields) {
     for (id, row) in view.ctx.commands.rows() {
@@ -202,7 +202,7 @@ pub(super) fn hotkeys(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Error replies by their first word.
+/// Writes the `errorstats` section of INFO: the number of error replies for each prefix, such as ERR.
 pub(super) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
     let mut errors: Vec<_> = view.ctx.observed.stats.errors_by_prefix.iter().collect();
     errors.sort_unstable();
@@ -214,7 +214,7 @@ pub(super) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Percentiles of every command's times, in microseconds.
+/// Writes the `latencystats` section of INFO: percentiles of each command's duration, in microseconds.
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 pub(super) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
     let percentiles = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
@@ -231,7 +231,7 @@ pub(super) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Every database that is not empty.
+/// Writes the `keyspace` section of INFO: a line for each database that has keys.
 pub(super) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
     for (index, db) in view
         .ctx

@@ -17,7 +17,7 @@ use dovetail_context::observe::stats::CommandStats;
 use dovetail_context::replication::Replica;
 use std::fmt::{Display, Write as _};
 
-/// The text that is being written.
+/// The text of `/metrics` while it is being written.
 #[derive(Debug, Default)]
 struct MetricText {
     text: String,
@@ -72,13 +72,13 @@ impl MetricText {
         }
     }
 
-    /// A gauge with one sample.
+    /// Writes a gauge with one sample and no labels.
     fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "gauge", help);
         self.sample(&[], value);
     }
 
-    /// A counter with one sample.
+    /// Writes a counter with one sample and no labels.
     fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "counter", help);
         self.sample(&[], value);
@@ -194,7 +194,7 @@ fn seconds(micros: u64) -> String {
     format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
-/// Databases with a lower number are shown even if they are empty.
+/// `/metrics` always shows the first this many databases, and the others only if they have keys.
 const ALWAYS_SHOWN_DATABASES: usize = 16;
 
 fn databases(view: &View<'_, '_>, out: &mut MetricText) {
@@ -220,7 +220,7 @@ fn databases(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
-/// A metric with a sample for each command.
+/// Describes a Prometheus metric that has one sample for each command.
 struct PerCommand {
     name: &'static str,
     help: &'static str,
@@ -269,7 +269,7 @@ fn commands(view: &View<'_, '_>, out: &mut MetricText) {
     histograms(&timed, out);
 }
 
-/// A command with the durations of its calls.
+/// A command's name, its statistics, and the histogram of its durations.
 type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
 
 #[expect(clippy::cast_precision_loss, reason = "numbers for display")]
@@ -366,7 +366,7 @@ fn errors(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
-/// The slow log and the latency monitor.
+/// Writes the metrics of SLOWLOG and of the latency monitor.
 fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     let observed = &view.ctx.observed;
     let newest = observed.slowlog.iter().next();
@@ -432,7 +432,7 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
-/// The connection of a replica to its primary.
+/// On a replica, writes the metrics about the connection to its primary.
 fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     if view.ctx.replication.primary.is_none() {
         return;
@@ -471,7 +471,7 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
     out.sample(&[host, port, read_only], 1);
 }
 
-/// The metrics with the prefix `dovetail_`, which Redis does not have.
+/// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let (ctx, stats) = (view.ctx, &view.ctx.observed.stats);
     let labels = [

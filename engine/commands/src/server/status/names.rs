@@ -22,7 +22,7 @@ impl MetricKind {
     }
 }
 
-/// A field of INFO whose value is a number, or `ok` or `err`.
+/// Maps a field of INFO to a Prometheus metric. The field's value is a number, `ok` or `err`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NamedField {
     /// The name of the field in INFO.
@@ -55,7 +55,7 @@ const fn gauge(field: &'static str) -> NamedField {
     }
 }
 
-/// The metric of a field.
+/// Looks up the Prometheus metric for the INFO field `field`.
 pub(super) fn find(field: &str) -> Option<&'static NamedField> {
     let at = FIELDS.binary_search_by(|row| row.field.cmp(field)).ok()?;
     FIELDS.get(at)

@@ -55,7 +55,7 @@ fn server(view: &View<'_, '_>, json: &mut JsonText) {
     }
 }
 
-/// The conditions that need an operator's attention, the worst first.
+/// Writes the current problems that need an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, json: &mut JsonText) {
     json.name("conditions").open('[');
     for condition in view.ctx.observed.conditions.present() {
@@ -169,7 +169,7 @@ fn commands(view: &View<'_, '_>, json: &mut JsonText) {
     json.close(']');
 }
 
-/// The slow log without arguments, because they contain keys and values.
+/// Writes the newest SLOWLOG entries, but not their arguments, which contain keys and values.
 fn slow_log(view: &View<'_, '_>, json: &mut JsonText) {
     let ctx = view.ctx;
     let threshold = ctx.config.observe.slowlog_log_slower_than_us;
@@ -226,7 +226,7 @@ fn replication(view: &View<'_, '_>, json: &mut JsonText) {
     json.close(']');
 }
 
-/// The state of the cluster, if this server is a node.
+/// Writes the state of the cluster; nothing if cluster mode is off.
 fn cluster(view: &View<'_, '_>, json: &mut JsonText) {
     let Some(bus) = view.ctx.cluster.as_deref() else {
         return;

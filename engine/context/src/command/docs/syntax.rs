@@ -17,7 +17,7 @@ pub enum Kind {
     PureToken,
     OneOf,
     Block,
-    /// A word whose kind has not been looked up.
+    /// A value whose type has not been derived from its name yet.
     Unknown,
 }
 
@@ -193,7 +193,7 @@ struct Item {
     repeats: bool,
 }
 
-/// Joins `x [x ...]` to one repeating item.
+/// Groups `nodes` into items, turning each `x [x ...]` into one item that repeats.
 fn items(nodes: &[Node]) -> Vec<Item> {
     let mut items: Vec<Item> = Vec::new();
     for node in nodes {
@@ -353,7 +353,7 @@ fn grouped(nodes: &[Node]) -> Option<Argument> {
     }
 }
 
-/// The name of a choice, derived from its first member.
+/// The argument name for a choice such as `NX | XX` ("condition"), derived from its first keyword.
 fn choice_name(choices: &[Argument]) -> &'static str {
     let first = choices.first().and_then(|choice| choice.token.as_deref());
     match first.unwrap_or_default() {

@@ -29,7 +29,7 @@ pub struct Family {
     pub kind: Kind,
     /// The keyword before the number of elements: FIELDS or MEMBERS.
     pub keyword: &'static str,
-    /// How many words of a request one written element takes: 2 for a field with its value, 1 for a member.
+    /// The number of arguments per element in a write command: 2 for a hash field and its value, 1 for a set member.
     pub width: usize,
     /// The class of the notifications.
     pub class: EventClasses,
@@ -138,7 +138,8 @@ pub fn has_collection(ctx: &Ctx<'_>, key: &Key<'_>, family: &Family) -> Result<b
     }
 }
 
-/// The limits of the compact encodings.
+/// The configured size limits of the compact encodings: of a listpack and, for a set, also those of all set
+/// encodings.
 fn limits_of(ctx: &Ctx<'_>, family: &Family) -> (hash::Limits, Option<set::Limits>) {
     let limits = Limits::of(&ctx.config.encodings, ctx.keyspace.hasher());
     match family.kind {
@@ -265,7 +266,8 @@ fn record_deadline(
     }
 }
 
-/// Propagates the current deadlines of `fields` again, because the HSET propagated before removes them on replay.
+/// Propagates the deadlines of `fields` after a write that keeps them. The write is propagated as HSET, which would
+/// remove them on replay.
 pub fn record_kept_deadlines<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

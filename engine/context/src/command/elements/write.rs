@@ -13,7 +13,7 @@ use dovetail_dataset::value::expiring::{KeptDeadline, deadline_of, is_expiring_t
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
 
-/// What happens to the deadlines of the elements.
+/// The option of HSETEX or SADDEX that sets, keeps or removes the deadlines of the written elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum NewDeadline {
     /// The deadlines are removed.
@@ -25,7 +25,7 @@ enum NewDeadline {
     At(u64),
 }
 
-/// The arguments before the elements.
+/// The options of HSETEX or SADDEX, which precede the elements in the request.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteOptions {
     /// `Some(true)` for XX: the key must exist. `Some(false)` for NX: it must not.
@@ -147,7 +147,7 @@ pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) ->
     Ok(())
 }
 
-/// If `wanted` is true, returns whether all elements exist. If it is false, returns whether none of them exists.
+/// Checks the condition FXX or MXX (`wanted` is true: all elements exist), or FNX or MNX (false: none exists).
 fn all_exist<'a>(
     ctx: &Ctx<'_>,
     key: &Key<'_>,

@@ -36,7 +36,7 @@ pub(super) const SCRIPT: &str = "@user_script";
 const EVALUATED: &str = "@ldb_eval";
 /// Lua's name for stack values that belong to no variable. They are listed after the variables.
 const TEMPORARY: &str = "(*temporary)";
-/// The registry name of the function that the hook calls.
+/// The name in the Lua registry of the debugger's callback, which the Lua hook calls.
 const ON_EVENT: &str = "debugger";
 /// How many levels of the stack are searched for functions of the script. Lua allows no more levels.
 const LEVELS_MAX: usize = 20_000;
@@ -53,7 +53,7 @@ pub(super) struct Debugged {
     pub(super) source: Bytes,
 }
 
-/// What happens after a command of the client.
+/// How the debugged script goes on after a debugger command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     /// The script stays where it is.
@@ -94,7 +94,7 @@ pub(super) struct Debugger<'a> {
     is_stepping: Cell<bool>,
     /// The script has called `redis.breakpoint`.
     has_called_breakpoint: Cell<bool>,
-    /// The client has gone: the script runs to its end.
+    /// The debugging client has disconnected, so the script runs to its end without stopping.
     is_alone: Cell<bool>,
     evaluation: Cell<Evaluation>,
 }
@@ -261,7 +261,7 @@ impl<'a> Debugger<'a> {
         self.stop(lua, "timeout reached, infinite loop?")
     }
 
-    /// Runs the commands of the client until one of them lets the script go on.
+    /// Stops the script at the current line, and runs the client's debugger commands until one of them resumes it.
     fn stop(&self, lua: &Lua, reason: &str) -> mlua::Result<()> {
         self.is_stepping.set(false);
         let line = self.listing.borrow().current();

@@ -169,7 +169,7 @@ fn write_table(
     Ok(())
 }
 
-/// The length of an array: a table whose keys are 1 to its length. `None` for other tables.
+/// The length of `table` if it is an array, with exactly the keys 1 to n. `None` for other tables.
 #[expect(clippy::cast_precision_loss, reason = "counts of things in memory")]
 fn array_len(table: &Table) -> Option<usize> {
     let (mut count, mut max) = (0_usize, 0.0_f64);

@@ -244,7 +244,7 @@ fn push_ordered(out: &mut Vec<u8>, little: &[u8], order: Order) {
     }
 }
 
-/// Returns `N` bytes in little-endian order.
+/// Converts `N` bytes from the byte order `order` to little-endian.
 fn ordered<const N: usize>(bytes: &[u8], order: Order) -> [u8; N] {
     debug_assert_eq!(bytes.len(), N, "the number would be read as 0");
     let mut all: [u8; N] = bytes.try_into().unwrap_or([0; N]);

@@ -6,7 +6,7 @@ use mlua::{Lua, MultiValue, Value};
 /// The longest output of a library function, in bytes.
 const OUTPUT_BYTES_MAX: usize = 1 << 29;
 
-/// Returns an error when the output is too long: a table that contains itself would never end.
+/// Returns an error if `out` is too long. Without this limit, encoding a table that contains itself would never end.
 pub(super) fn check_output(lua: &Lua, out: &[u8]) -> mlua::Result<()> {
     if out.len() > OUTPUT_BYTES_MAX {
         return Err(raise::text(lua, "not enough memory"));

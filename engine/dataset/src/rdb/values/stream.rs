@@ -169,13 +169,13 @@ struct GroupReader {
     deliveries: Vec<LoadedDelivery>,
     /// The number of pending entries that are still to come.
     deliveries_left: u64,
-    /// The number of consumers that are still to come. `None` before the pending entries are complete.
+    /// The number of consumers that remain to be read. `None` until all pending entries have been read.
     consumers_left: Option<u64>,
     /// The consumer whose pending ids are read next. `None` for entries that XNACK has released.
     consumer: Option<u32>,
     ids_left: u64,
-    /// Whether the reader has reached the pending entries without a consumer (released by XNACK). Their ids follow
-    /// those of all consumers.
+    /// Set once all consumers are read, and the reader is at the ids of the pending entries that XNACK has released,
+    /// which have no consumer.
     has_begun_released: bool,
 }
 

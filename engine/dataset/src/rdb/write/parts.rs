@@ -37,7 +37,7 @@ impl<S: Sink> Writer<S> {
         if from == PartStart::BEGINNING {
             debug_assert_eq!(self.written(), 0, "a payload begins with the type");
             self.format = Format::for_value(entry);
-            // Clients do not see elements that have expired.
+            // A DUMP payload goes to a client, so leave out the fields and members that have expired.
             self.expired = Expired::Skipped;
             let byte = match is_expiring_tag(entry.tag()) {
                 true => self.elements_type(entry),
@@ -127,7 +127,7 @@ impl<S: Sink> Writer<S> {
             }
             Value::Zset(zset) => {
                 self.length_if_first(from, zset.len());
-                // The highest score comes first.
+                // Members are written in descending order, so `from` counts from the highest score.
                 let rank = zset.len().saturating_sub(from + 1);
                 for (member, score) in zset.rev_iter_from(rank) {
                     if self.written() >= until {

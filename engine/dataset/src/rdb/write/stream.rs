@@ -8,7 +8,7 @@ use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::stream::{Consumer, Group, Producers, Stream, StreamId};
 use dovetail_memory::{Body, EntryRef};
 
-/// The stream in `entry` with the ids of its idempotent XADDs, if it has any.
+/// Returns the stream in `entry` with its state for idempotent XADD. `None` if there is no such state to save.
 pub(in crate::rdb) fn with_producers<'a>(
     entry: EntryRef<'a, Value>,
 ) -> Option<(&'a Stream, &'a Producers)> {

@@ -10,7 +10,7 @@ use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_tex
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody, Shape};
 
-/// Whether a write keeps the deadline of a field or member.
+/// Says what happens to the deadline of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptDeadline {
     /// The deadline stays.
@@ -153,7 +153,7 @@ impl Small {
     }
 }
 
-/// Where the collection is while it is changed.
+/// The form in which the editor holds the collection: a copy outside the record, or the stored table itself.
 #[derive(Debug)]
 enum Form {
     Small(Small),

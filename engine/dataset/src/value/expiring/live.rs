@@ -24,7 +24,7 @@ impl<'a> LiveView<'a> {
         Self { source, now_ms }
     }
 
-    /// The number of elements.
+    /// The number of elements that have not expired.
     #[must_use]
     pub fn len(self) -> usize {
         self.source.stored_len() - self.source.due_len(self.now_ms)
@@ -218,8 +218,8 @@ impl<'a> LiveView<'a> {
         });
     }
 
-    /// Whether the collection has `member`, which comes from another collection. An integer may be given as
-    /// `Item::Int` or as text.
+    /// Whether the collection has `member` and it has not expired. An integer may be given as `Item::Int` or as
+    /// text.
     pub(in crate::value) fn contains_item(self, member: Item<'_>) -> bool {
         with_text(member, |text| self.get(text).is_some())
     }

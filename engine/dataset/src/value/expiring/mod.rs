@@ -135,7 +135,7 @@ pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
     }
 }
 
-/// A collection with deadlines, without its expired elements.
+/// A hash or set with deadlines as readers see it, that is, without its expired elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shown<'a> {
     /// A listpack in which no element has expired.
@@ -215,7 +215,7 @@ pub fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
     Source::of(entry)?.latest_due(entry.now_ms())
 }
 
-/// Whether all elements of `entry` have expired: for clients the key does not exist.
+/// Whether `entry` is a hash or set all of whose elements have expired. Commands treat such a key as missing.
 #[must_use]
 #[inline]
 pub fn is_hollow(entry: EntryRef<'_, Value>) -> bool {
@@ -335,7 +335,7 @@ pub struct Summary {
     pub earliest: Option<u64>,
 }
 
-/// The number of elements that [`each`] shows, and their earliest deadline.
+/// Counts the elements of `entry` and finds their earliest deadline. `expired` says whether expired ones count.
 ///
 /// # Panics
 /// When the elements of `entry` have no deadlines.
@@ -344,7 +344,7 @@ pub fn summary(entry: EntryRef<'_, Value>, expired: Expired) -> Summary {
     summary_without(entry, expired.hidden_until(entry))
 }
 
-/// Like [`summary`], without the elements that have a deadline up to `hidden_until`.
+/// Like [`summary`], but ignores the elements whose deadline is `hidden_until` or earlier.
 pub(crate) fn summary_without(entry: EntryRef<'_, Value>, hidden_until: u64) -> Summary {
     let source = Source::of(entry).expect("the caller has checked the tag");
     let hidden = match hidden_until {
@@ -361,7 +361,7 @@ pub(crate) fn summary_without(entry: EntryRef<'_, Value>, hidden_until: u64) -> 
     }
 }
 
-/// Writes the commands that give the elements of `entry` their deadlines again.
+/// Writes the HPEXPIREAT or SPEXPIREAT commands that restore the deadlines of the elements of `entry`.
 pub(super) fn commands(
     entry: EntryRef<'_, Value>,
     command: DeadlineCommand,

@@ -48,7 +48,7 @@ impl Histogram {
     /// Estimates the number of distinct elements, capped at 2^63.
     pub(super) fn estimate(&self) -> u64 {
         let count = |value: usize| f64::from(self.0[value]);
-        // REGISTERS is exact in any floating-point type.
+        // Converting `REGISTERS` to a float loses no precision.
         let all = f64::from(u32::try_from(REGISTERS).unwrap_or_default());
         let mut sum = all * tau((all - count(VALUE_MAX)) / all);
         for value in (1..VALUE_MAX).rev() {
@@ -83,7 +83,8 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// Ertl's tau function, which corrects the estimate for registers at the maximum. `x`: the fraction below it.
+/// Ertl's tau function, which corrects the estimate for registers that have the maximum value. `x` is the fraction
+/// of registers below the maximum.
 fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;

@@ -42,7 +42,7 @@ const ESTIMATE_AT: usize = 8;
 /// This bit of the last byte of the header is set when the estimate there is out of date.
 const STALE: u8 = 0x80;
 
-/// An empty HyperLogLog: one run describes all registers.
+/// The bytes of an empty HyperLogLog: the header of the sparse form, and one run that sets all registers to 0.
 pub const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xff";
 
 /// How the registers are stored.
@@ -120,7 +120,7 @@ impl<'a> HyperLogLog<'a> {
         self.form
     }
 
-    /// The estimate in the header, if no register has changed since.
+    /// The estimate that is cached in the header; `None` if a register has changed since it was computed.
     #[must_use]
     #[inline]
     pub fn cached_estimate(self) -> Option<u64> {
@@ -302,13 +302,12 @@ fn pack(old: &[u8], values: &[u8], is_stale: bool) -> Vec<u8> {
     bytes
 }
 
-/// A HyperLogLog that begins in the sparse form and may become dense. Its bytes are copied at the first change.
+/// A sparse HyperLogLog that is being changed, and may become dense. Its bytes are copied at the first change.
 struct Target<'a> {
     bytes: Cow<'a, [u8]>,
     form: Form,
     sparse_bytes_max: usize,
-    /// Where the search for the next register begins. It must be reset unless registers are raised in ascending
-    /// order.
+    /// The run at which the next search for a register starts. Reset it unless registers are set in ascending order.
     cursor: Cursor,
 }
 

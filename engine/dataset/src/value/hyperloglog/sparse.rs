@@ -104,7 +104,7 @@ struct Place {
     register: usize,
 }
 
-/// Where a search for a register begins. It saves time when registers are raised in order.
+/// Remembers the run at which to start the next search, so that setting registers in ascending order is fast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cursor(Place);
 

@@ -27,7 +27,7 @@ pub enum End {
     Tail,
 }
 
-/// The largest size of a node, and which nodes are compressed.
+/// The settings for lists: the maximum size of a node, and how many nodes at each end stay uncompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The value of `list-max-listpack-size`: a number of elements, or -1 to -5 for 4 to 64 KiB.
@@ -60,12 +60,12 @@ impl Limits {
         }
     }
 
-    /// Whether a node may have this many bytes and elements.
+    /// Whether a node with this many bytes and elements is within `list-max-listpack-size`.
     fn allows(self, bytes: usize, count: usize) -> bool {
         bytes <= self.bytes_max() && count <= self.count_max()
     }
 
-    /// Whether a list that has shrunk to this many bytes and elements is converted back to a listpack.
+    /// Whether a list of this size fills at most half a node, so that it is converted back to a single listpack.
     fn allows_shrunk(self, bytes: usize, count: usize) -> bool {
         bytes <= self.bytes_max() / 2 && count <= self.count_max() / 2
     }

@@ -103,7 +103,7 @@ impl Node {
         }
     }
 
-    /// Bytes of its listpack as a snapshot stores it; for a single large element, the bytes of the element.
+    /// The size of the node's uncompressed listpack in a snapshot, or the length of its single large element.
     pub(super) fn file_bytes(&self) -> usize {
         match &self.data {
             Data::Packed(buffer) => buffer.bytes().len() + FILE_EXTRA_BYTES,
@@ -171,7 +171,7 @@ impl Node {
         }
     }
 
-    /// Whether the limits allow appending the elements of `other`.
+    /// Whether this node and `other` fit into one listpack within `limits`, so that they can be merged.
     pub(super) fn can_join(&self, other: &Self, limits: Limits) -> bool {
         let bytes = self.file_bytes() + other.file_bytes();
         !self.is_plain() && !other.is_plain() && limits.allows(bytes, self.count + other.count)

@@ -26,7 +26,7 @@ impl Groups {
         self.by_name.len()
     }
 
-    /// Whether there are none.
+    /// Whether the stream has no consumer groups.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
@@ -69,7 +69,7 @@ impl Groups {
         groups.any(|group| group.last_delivered < id || group.pending.get(id).is_some())
     }
 
-    /// The lowest last delivered id of all groups; `StreamId::MAX` if there are no groups.
+    /// The id up to which every group has read the stream; `StreamId::MAX` if there are no groups.
     #[must_use]
     pub fn read_by_all(&self) -> StreamId {
         let read = self.by_name.values().map(|group| group.last_delivered);
@@ -137,7 +137,7 @@ pub struct Consumer {
     pub pending: usize,
 }
 
-/// Whether a delivery to the consumer `name` at `time_ms` really means that XNACK has released the entry.
+/// Whether `name` and `time_ms` are the special values that mark a pending entry as released by XNACK.
 ///
 /// Snapshots, the log and the replication stream store a released entry as delivered to the empty name at time 0. A
 /// server without XNACK sees an ordinary consumer, whose entries any other consumer may claim.

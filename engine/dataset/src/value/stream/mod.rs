@@ -66,7 +66,7 @@ struct Extra {
 pub enum Threshold {
     /// Keep this many of the newest entries.
     MaxLen(u64),
-    /// The entries with this id or a higher one.
+    /// Keep the entries with this id or a higher one.
     MinId(StreamId),
 }
 
@@ -77,7 +77,7 @@ pub enum Accuracy {
     Exact,
     /// Only whole nodes are removed, which is cheaper. `most` limits the number of removed entries (`LIMIT`).
     Nodes {
-        /// The maximum number of entries; 0 is no limit.
+        /// The maximum number of entries to remove; 0 means no limit.
         most: u64,
     },
 }
@@ -295,7 +295,7 @@ impl Stream {
         before - self.len
     }
 
-    /// Whether trimming would remove nothing.
+    /// Whether the stream already meets the `MAXLEN` or `MINID` threshold, so that trimming would remove nothing.
     #[must_use]
     #[inline]
     pub fn is_within(&self, threshold: Threshold) -> bool {

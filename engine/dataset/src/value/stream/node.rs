@@ -59,7 +59,7 @@ pub struct Limits {
     pub entries: u64,
 }
 
-/// Some consecutive entries of a stream.
+/// A run of consecutive stream entries, packed into one allocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     /// The id of the first entry that has not been deleted.
@@ -92,7 +92,7 @@ impl Node {
         }
     }
 
-    /// Whether an entry with these names and values belongs into this node, and not into a new one.
+    /// Whether the entry with the fields and values in `words` fits into this node. If not, a new node is needed.
     pub(super) fn has_room<'w>(
         &self,
         words: impl Iterator<Item = &'w [u8]>,
@@ -219,7 +219,7 @@ impl Node {
         self.listpack_bytes = self.listpack_bytes.saturating_add(offset(bytes));
     }
 
-    /// Whether `words` have the same names, and the same value lengths, as the first entry of the node.
+    /// Compares the field names and value lengths in `words` with those that the node stores once for its entries.
     fn shared_with<'w>(&self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Shared {
         let mut shared = &self.data[BEGIN_BYTES..];
         if take(&mut shared) != words.len() as u64 / 2 {
@@ -390,8 +390,8 @@ fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// What an entry has in common with the first entry of its node: field names and value lengths, names only, or
-/// nothing.
+/// The data that an entry need not store because its node has it: field names and value lengths, names only, or
+/// none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shared {
     NamesAndLengths,

@@ -14,9 +14,9 @@ use std::ops::RangeInclusive;
 /// The maximum number of entries of a page.
 const PAGE_ENTRIES: usize = 64;
 
-/// The stored delivery count that represents [`DELIVERIES_MAX`].
+/// Delivery counts are stored in 32 bits. This stored value stands for [`DELIVERIES_MAX`].
 const COUNT_MAX: u32 = u32::MAX;
-/// The highest delivery count. It tells consumers that the entry cannot be processed.
+/// The highest delivery count. XNACK FATAL sets it, to tell consumers that the entry cannot be processed.
 pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 /// The last delivery of a pending entry.
@@ -85,7 +85,7 @@ impl Stored {
     }
 }
 
-/// Some consecutive pending entries.
+/// One page of a group's pending list: a run of pending entries, sorted by id.
 #[derive(Clone, Debug, Default)]
 struct Page {
     /// One bit for each consumer that may have an entry here: see [`bit_of`].
@@ -141,7 +141,7 @@ impl PendingList {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether no entry is pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0

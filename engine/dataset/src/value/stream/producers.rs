@@ -22,9 +22,9 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// The values that `secs` may have.
+    /// The allowed range for how many seconds an idempotent id is remembered.
     pub const SECS: RangeInclusive<u32> = 1..=86_400;
-    /// The values that `ids` may have.
+    /// The allowed range for how many idempotent ids are remembered for each producer.
     pub const IDS: RangeInclusive<u32> = 1..=10_000;
     /// The retention if neither XCFGSET nor a directive has changed it.
     pub const DEFAULT: Self = Self {
@@ -54,7 +54,7 @@ pub struct Producers {
     by_age: BTreeSet<(Added, Arc<[u8]>)>,
     /// The number of ids of all producers.
     ids: usize,
-    /// How many ids were ever remembered.
+    /// The number of idempotent ids that were ever added, including those forgotten since.
     pub added: u64,
     /// How many XADDs were recognised as duplicates.
     pub duplicates: u64,
@@ -67,7 +67,7 @@ struct Producer {
     by_age: BTreeSet<(Added, Arc<[u8]>)>,
 }
 
-/// A producer with its idempotent ids and their entries, the oldest first.
+/// A producer's name, and its idempotent ids, each with the id of the entry that it added. The oldest comes first.
 pub type Remembered<'a> = (&'a [u8], Vec<(&'a [u8], StreamId)>);
 
 impl Producer {
@@ -82,8 +82,8 @@ impl Producer {
         self.by_age.insert((entry, id));
     }
 
-    /// Drops the producer's idempotent ids that exceed `retention` in age or number. A future timestamp is set to
-    /// now.
+    /// Drops the producer's idempotent ids that are too old or too many for `retention`. Ids with a timestamp in the
+    /// future count their age from now on.
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
         while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
         {
@@ -236,8 +236,8 @@ impl Producers {
             .collect()
     }
 
-    /// Whether a copy of the stream needs this state: the retention is not the default, or an id has not expired
-    /// yet.
+    /// Whether snapshots and log rewrites must save this state: the retention is not the default, or an idempotent
+    /// id has not expired.
     #[must_use]
     pub fn matter(&self, now_ms: u64) -> bool {
         let newest = self.by_age.last();

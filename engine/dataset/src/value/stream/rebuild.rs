@@ -146,7 +146,7 @@ fn last_pending(groups: &Groups) -> Option<StreamId> {
     last.max().flatten()
 }
 
-/// The last id of the batch of `PART_NODES` nodes that begins at `from`, but at most `until`.
+/// The last id to write in one step: the end of `PART_NODES` nodes from the id `from` on, but at most `until`.
 fn end_of_part(stream: &Stream, from: StreamId, until: StreamId) -> StreamId {
     let last = stream.full.range(from..).nth(PART_NODES - 1);
     last.map_or(until, |(id, _)| until.min(*id))

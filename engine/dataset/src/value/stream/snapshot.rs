@@ -149,7 +149,7 @@ pub struct StreamLoader {
     stream: Stream,
 }
 
-/// The numbers that follow the entries of a stream in a snapshot.
+/// The length, last id and other counters of a stream, which a snapshot stores after its entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counters {
     /// The number of entries.
@@ -279,7 +279,7 @@ impl StreamLoader {
         is_new.then_some(()).ok_or(InvalidValue::Duplicate)
     }
 
-    /// The stream.
+    /// Returns the finished stream.
     #[must_use]
     pub fn finish(self) -> Stream {
         self.stream

@@ -31,7 +31,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Whether a listpack may have `members` members, the longest of `longest` bytes.
+    /// Whether a sorted set can be a listpack if it has `members` members and the longest has `longest` bytes.
     fn allows(&self, members: usize, longest: usize) -> bool {
         members <= self.entries && longest <= self.value_bytes
     }

@@ -15,7 +15,7 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug)]
 pub struct Pairs<'a>(Listpack<'a>);
 
-/// Calls `with` with `score` as an element of a listpack.
+/// Encodes `score` as an element of a listpack, and passes it to `with`.
 fn with_score<R>(score: f64, with: impl FnOnce(Item<'_>) -> R) -> R {
     match integral(score) {
         Some(whole) => with(Item::Int(whole)),
@@ -70,7 +70,7 @@ impl<'a> Pairs<'a> {
         pairs_in(self.0)
     }
 
-    /// The member at `at` with its score, and the position of the next.
+    /// The member at byte offset `at` with its score, and the offset of the next member.
     #[inline]
     fn pair(self, at: usize) -> ((Item<'a>, f64), usize) {
         let (member, at) = self.0.step(at);
@@ -83,7 +83,7 @@ impl<'a> Pairs<'a> {
         score_of(self.0.item(self.0.next(at)))
     }
 
-    /// The pair before `at`, and its position.
+    /// The member before byte offset `at` with its score, and the offset of that member.
     fn pair_before(self, at: usize) -> ((Item<'a>, f64), usize) {
         let score = self.0.before(at);
         let member = self.0.before(score);
@@ -165,14 +165,14 @@ impl<'a> Pairs<'a> {
         at
     }
 
-    /// Whether a member with this score sorts after all others. It may equal the last member: a loaded sorted set is
-    /// checked for duplicates only when it is complete.
+    /// For assertions: whether appending this member keeps the order. It may equal the last member, because a loaded
+    /// sorted set is checked for duplicates only when it is complete.
     fn may_end_with(self, score: f64, member: &[u8]) -> bool {
         self.0.is_empty() || compare(self.pair_before(self.0.end()).0, score, member).is_le()
     }
 
-    /// Whether the order stays correct if the member at `at` gets a new score in place. `end`: position after
-    /// its score.
+    /// Whether the member at offset `at` can get the new `score` without moving. `end` is the offset of the next
+    /// member.
     fn keeps_order(self, at: usize, end: usize, score: f64, member: &[u8]) -> bool {
         let is_behind_left = at == self.0.begin()
             || compare(self.pair_before(at).0, score, member) == Ordering::Less;

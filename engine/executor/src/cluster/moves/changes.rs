@@ -12,7 +12,7 @@ use dovetail_context::command::spec::{KeyFlags, Traits};
 use dovetail_context::slot_migration::{ChangedKey, Place};
 use dovetail_resp::Args;
 
-/// The changes of this node, as the log and the replicas get them.
+/// Parses this node's recorded changes, so that they can be forwarded to the targets of moves.
 #[derive(Debug)]
 pub(super) struct ChangeFeed {
     reader: Reader,

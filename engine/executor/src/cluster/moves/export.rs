@@ -32,9 +32,9 @@ use std::rc::Rc;
 const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
 /// How long adding keys may take in a turn, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
-/// The maximum number of steps of a slice.
+/// The maximum number of steps (batches of keys) that an export takes in one turn.
 const STEPS_MAX: u32 = 64;
-/// How many keys are read in a step.
+/// How many keys of a slot an export scans at a time.
 const KEYS_PER_STEP: usize = 64;
 /// More data is given to the poller while it has fewer unsent bytes than this.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
@@ -54,7 +54,7 @@ const PAUSE_MAX: Micros = Micros::from_secs(3);
 /// differ in speed.
 const GRANT_OVER_AFTER: Micros = GRANT_VALID_FOR.plus(Micros::from_secs(1));
 
-/// Whether the target has processed all keys.
+/// The stages of waiting for the target to process all keys, before it is told that the copy is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Settling {
     /// Keys are still being sent to the target.
@@ -74,7 +74,7 @@ pub(super) struct Export {
     pub(super) transfer: Transfer,
     /// The next bytes for the target.
     pub(super) queue: Vec<u8>,
-    /// The database that is selected at the end of the queue.
+    /// The database of the last SELECT that was queued for the target.
     pub(super) db: Option<DbIndex>,
     pub(super) reader: ValueReader,
     /// The number of replies to AUTH and ESTABLISH that are still missing.
@@ -84,7 +84,7 @@ pub(super) struct Export {
     pub(super) settling: Settling,
     /// The view of the cluster in which this node last checked that it still owns the moving slots.
     pub(super) view: Option<Rc<ClusterView>>,
-    /// When the target had all keys, and asked for the last changes.
+    /// When the target sent `REQUEST-PAUSE`: it has all keys, and wants the last changes.
     pub(super) pause_asked_at: Option<Micros>,
     /// The queue for the target is too long, so writes to the slots wait.
     pub(super) is_throttled: bool,
@@ -92,7 +92,7 @@ pub(super) struct Export {
     pub(super) granted_at: Option<Micros>,
     /// The version of `nodes.conf` which records that this node keeps the slots, after the target has failed.
     kept_in: Option<u64>,
-    /// The target owns the slots.
+    /// The move has succeeded: the target owns the slots.
     is_over: bool,
     pace: Pace,
 }
@@ -288,9 +288,11 @@ fn has_lost_slots(world: &World, export: &mut Export) -> bool {
     !export.slots().iter().all(is_mine)
 }
 
-/// Whether the target owns the slots.
+/// Completes the export if the newest view shows that the target has taken over. Returns whether the export is
+/// complete.
 ///
 /// # Errors
+///
 /// When this node has lost some of the slots before it gave the target the permission to take over.
 fn is_over(world: &mut World, export: &mut Export) -> Result<bool, String> {
     if !has_new_view(world, export) || !has_lost_slots(world, export) {
@@ -389,8 +391,8 @@ fn copy_keys(world: &mut World, export: &mut Export) {
     if !is_copying {
         return;
     }
-    // If the target still has keys to store when it asks for the pause, the pause takes longer. So let it process
-    // the last keys before telling it that the copy is complete.
+    // Let the target process the last keys before telling it that the copy is complete. It then asks this node to
+    // pause writes, and unprocessed keys would make that pause longer.
     match export.settling {
         Settling::Copying => {
             export.send(b"ACK");
@@ -486,8 +488,8 @@ fn complete_export(world: &mut World, export: &mut Export) {
         .end(export.name, Stage::Succeeded, "", world.now.unix_ms());
 }
 
-/// Checks whether the target can still use its permission to take over the slots, if it has not announced a takeover
-/// yet.
+/// Fails the export once it is certain that the target has not used its permission to take over the slots, and no
+/// longer can.
 fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
     if let Some(version) = export.kept_in {
         return match world.saved_cluster_version() >= version {

@@ -35,7 +35,7 @@ const WAITING_BYTES_MAX: u64 = 1 << 20;
 const SLICE_NANOS: u64 = 500_000;
 /// The number of commands that are executed in a step.
 const COMMANDS_PER_STEP: usize = 16;
-/// The maximum number of steps of a slice.
+/// The maximum number of steps (batches of commands) that an import takes in one turn.
 const STEPS_MAX: u32 = 64;
 /// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
 const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
@@ -65,9 +65,9 @@ pub(super) struct Import {
     db: DbIndex,
     heard_at: Micros,
     answer: Option<Answer>,
-    /// When the source has paused writes.
+    /// When the source reported that it has paused writes to the slots.
     paused_at: Option<Micros>,
-    /// When the permission to take over was requested.
+    /// When this node asked the source for permission to take over the slots.
     requested_at: Option<Micros>,
     /// The source has given permission to take over the slots.
     is_granted: bool,
@@ -274,7 +274,7 @@ fn execute_imported(runner: &mut Runner<'_>, import: &mut Import) -> Result<(), 
             args.try_get(index)
                 .is_some_and(|it| it.eq_ignore_ascii_case(word))
         };
-        // No client sees the keys, so transactions need not be executed as a whole.
+        // Skip MULTI and EXEC: clients cannot see the imported keys yet, so atomicity does not matter.
         if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
             continue;
         }
@@ -379,7 +379,7 @@ fn continue_import(world: &mut World, import: &mut Import) -> Result<(), String>
         }
         None => Stage::Following,
     };
-    // Treat the answer to the source like the reply to a write: it waits for the log if such replies do.
+    // If replies to writes wait for the log, the answer to the source must wait for it too.
     let end = world.propagation.last_record_end();
     if let Some(conn) = world.clients.get_mut(import.conn) {
         conn.session.last_write_offset = end;

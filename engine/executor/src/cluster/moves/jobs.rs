@@ -33,14 +33,14 @@ pub(super) fn fail_move(world: &mut World, name: NodeId, why: &str) {
         .end(name, Stage::Failed, why, world.now.unix_ms());
 }
 
-/// Moves a running job to its next stage.
+/// Sets the stage of the move `name`, if that move is still running.
 pub(super) fn enter_stage(world: &mut World, name: NodeId, stage: Stage) {
     if let Some(job) = world.migrations.find_running(name) {
         job.enter(stage, world.now.unix_ms());
     }
 }
 
-/// Notes that the other node of a job has answered.
+/// Records the current time as that of the last `ACK` from the other node of the move `name`.
 pub(super) fn note_ack(world: &mut World, name: NodeId) {
     if let Some(job) = world.migrations.find_running(name) {
         job.acked_ms = world.now.unix_ms();

@@ -44,7 +44,7 @@ impl Moves {
         self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
     }
 
-    /// Makes all moves due at once. Call it after an event that they may be waiting for.
+    /// Makes the next check of all moves of slots due at once. Call it after an event that they may be waiting for.
     pub(super) const fn look_now(&mut self) {
         self.next_tick = AT_ONCE;
     }
@@ -172,7 +172,8 @@ impl Moves {
         for (name, slots) in copied {
             let view = world.cluster.as_deref().map(|bus| bus.view());
             let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
-            // Announce the end in both cases: this node may have told the other replicas that the move had begun.
+            // Tell the replicas of the end, whether success or failure: this node may have told them that the move
+            // had begun.
             if slots.iter().all(is_mine) {
                 world
                     .migrations

@@ -21,7 +21,8 @@ impl Imports {
         } else {
             announce_open_slots(world);
         }
-        // Replicas that were already connected get the announcement a second time, which only Dovetail tolerates.
+        // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
+        // repeated announcement.
         let gets_snapshot = |row: &Replica| {
             let is_sent = matches!(row.stage, SyncStage::ReceivingSnapshot(_));
             is_sent || matches!(row.stage, SyncStage::WaitingForFile(_))

@@ -13,7 +13,7 @@ use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Close;
 
-/// How long the owner has to answer and to connect.
+/// How long the slots' owner has to answer CLUSTER MIGRATESLOTS and to connect to this node.
 const ANSWER_TIME_MAX: Micros = Micros::from_secs(10);
 /// The maximum length of the owner's reply, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 10;
@@ -27,14 +27,14 @@ pub(super) struct SlotRequest {
     began_at: Micros,
 }
 
-/// All requests that wait for an answer.
+/// The requests for hash slots that this node has made to their owners, and that are still open.
 #[derive(Debug, Default)]
 pub(super) struct SlotRequests {
     pub(super) all: Vec<SlotRequest>,
 }
 
 impl SlotRequests {
-    /// Connects to the owner, unless that has happened already.
+    /// Connects to the owner of the slots that the move `name` asks for, unless that was done already.
     pub(super) fn begin_request(&mut self, world: &mut World, name: NodeId) {
         let is_known = self.all.iter().any(|it| it.name == name);
         let source = world.migrations.find(name).map(|job| job.source);

@@ -84,7 +84,7 @@ fn on_target_value(world: &mut World, export: &mut Export, value: Value) {
     }
 }
 
-/// The word of a `CLUSTER SYNCSLOTS` message from the target, in upper case.
+/// Extracts `WORD` from the target's message `CLUSTER SYNCSLOTS WORD`, in upper case. `None` for any other message.
 fn word_of(value: Value) -> Option<Vec<u8>> {
     let Value::Array(words) = value else {
         return None;

@@ -56,7 +56,7 @@ struct Connection {
     input: Vec<u8>,
     /// Bytes of responses that the poller could not send yet.
     unsent: usize,
-    /// The visitor sends nothing more.
+    /// The visitor has closed its sending side of the connection.
     has_finished: bool,
     /// The connection is closed at this time.
     deadline: Micros,
@@ -106,7 +106,7 @@ impl HttpServer {
         debug_assert!(former.is_none(), "{conn:?} is accepted twice");
     }
 
-    /// Whether this is the connection of a visitor.
+    /// Whether `conn` is one of this HTTP server's connections.
     pub(crate) fn has(&self, conn: ConnId) -> bool {
         self.connections.contains_key(&conn)
     }
@@ -310,7 +310,7 @@ impl Connection {
         self.stage == Stage::Closing && self.deadline == Micros::NEVER
     }
 
-    /// Whether the next request may be read.
+    /// Whether the connection is ready for its next request: the previous response has been sent completely.
     fn is_free(&self) -> bool {
         self.stage == Stage::Reading && self.unsent == 0
     }

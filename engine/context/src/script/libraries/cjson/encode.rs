@@ -9,7 +9,7 @@ use mlua::{Lua, LuaString, Table, Value};
 /// How deep tables may nest, whatever the setting says: the limit of Lua's stack in Redis.
 const DEPTH_MAX: i64 = 2600;
 
-/// The number of digits for numeric keys, as in Lua.
+/// The significant digits with which a numeric table key is written, as in Lua.
 const KEY_DIGITS: usize = 14;
 
 struct Writer<'a> {
@@ -116,7 +116,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The length of an array; `None` for an object. An empty table is an object.
+    /// The length of `table` if it is encoded as a JSON array; `None` if as an object, as an empty table is.
     fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut max, mut items) = (0_i64, 0_i64);
         for pair in table.pairs::<Value, Value>() {

@@ -49,7 +49,7 @@ impl Default for Settings {
 }
 
 type Shared = Rc<Cell<Settings>>;
-/// Selects one setting.
+/// A function that returns a reference to one field of the `cjson` settings.
 type Field<T> = fn(&mut Settings) -> &mut T;
 
 /// Creates the Lua table `cjson`, whose functions use the settings in `shared`.
@@ -258,7 +258,7 @@ fn sparse(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
     table.raw_set(NAME, run)
 }
 
-/// The number, if the value is one.
+/// Converts a Lua number to a double. `None` for any other value.
 fn as_number(value: &Value) -> Option<f64> {
     double(value)
 }

@@ -18,8 +18,8 @@ use std::ops::Range;
 /// Lua's own pattern functions cannot be interrupted, so they are used only up to this many steps: about half a
 /// millisecond.
 const QUICK_STEPS: usize = 200_000;
-/// The higher step limit for a pattern that reads the text only once. Only a long string needs so many steps, and a
-/// script with long strings yields to the executor often anyway.
+/// The step limit for Lua's own, uninterruptible matcher if the pattern never backtracks. It can be higher, because
+/// only a long string needs so many steps, and a script with long strings yields to the executor often anyway.
 const LINEAR_STEPS: usize = 8_000_000;
 
 /// Creates the table of interruptible string functions, which prelude.lua uses for long texts.
@@ -54,8 +54,8 @@ pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
     Ok(repeated)
 }
 
-/// The longest text for which a search for this pattern is quick even in the worst case. -1 if there is no such
-/// length.
+/// The maximum text length at which Lua's own matcher is quick for this pattern, even in the worst case. -1 if it
+/// never is.
 fn quick_len(pattern: &[u8]) -> i64 {
     // Add one, because trying each start position is one more level of backtracking.
     let choices = 1 + pattern::choices(pattern);
@@ -89,7 +89,7 @@ fn beginning(lua: &Lua, args: &MultiValue, len: usize, function: &str) -> mlua::
     })
 }
 
-/// How many matches `gsub` replaces at most, by its fourth argument.
+/// The maximum number of replacements of `gsub`: its optional fourth argument.
 fn limit(lua: &Lua, args: &MultiValue) -> mlua::Result<usize> {
     Ok(numbers::optional(lua, args, 3, "gsub")?.map_or(usize::MAX, as_count))
 }

@@ -34,7 +34,7 @@ struct Place {
     open: u32,
 }
 
-/// A point to backtrack to. `place` is just after the item that can match in another way.
+/// A backtracking point. `place` is the match state just after a quantified item that can also match another length.
 struct Choice {
     place: Place,
     change: Change,
@@ -52,7 +52,7 @@ pub(super) struct Matcher<'a> {
     lua: &'a Lua,
     text: &'a [u8],
     pattern: &'a [u8],
-    /// The pattern matches only where the search begins.
+    /// Whether the pattern begins with the anchor `^`, and so matches only where the search begins.
     is_anchored: bool,
     /// The start and end offsets of each capture. A position capture `()` has no end.
     spans: [(usize, Option<usize>); CAPTURES_MAX],
