@@ -6,6 +6,7 @@
 //!
 //! | package | what it holds |
 //! | --- | --- |
+//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands |
 //! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
 //! | [`context`] | what a command is, and what it uses besides the dataset |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
@@ -27,12 +28,20 @@ pub use dovetail_seam as seam;
 
 pub use dovetail_executor::{Engine, Parts, embed};
 
+/// The modules that come with Dovetail: JSON, sketches and time series.
+pub static MODULES: &[&context::command::Module] = &[
+    &dovetail_json::MODULE,
+    &dovetail_sketches::MODULE,
+    &dovetail_series::MODULE,
+];
+
 /// The parts of an engine with all commands, but without a disk and a server process; its memory
 /// comes from the heap. `seed` determines all random choices. Replace the fields for which you have
 /// an implementation.
 #[must_use]
 pub fn parts(seed: u64) -> Parts {
     Parts {
+        modules: MODULES,
         documents: commands::DOCUMENTS,
         ..Parts::bare(commands::FAMILIES, seed)
     }

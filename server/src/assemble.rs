@@ -31,6 +31,8 @@ use dovetail_backends::sys::{alloc, clock, entropy};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
 use dovetail_config::Config;
+use dovetail_context::command::Module;
+use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
@@ -83,6 +85,8 @@ pub struct Backends {
     pub ack_policies: &'static [AckPolicyEntry],
     /// Opens an additional replication link, which receives all writes just as the configured links do.
     pub link: Option<OpenLink>,
+    /// The modules that add types of values and their commands.
+    pub modules: &'static [&'static Module],
 }
 
 impl Default for Backends {
@@ -92,6 +96,7 @@ impl Default for Backends {
             persistence: PERSISTENCE_MODES,
             ack_policies: ACK_POLICIES,
             link: None,
+            modules: MODULES,
         }
     }
 }
@@ -267,6 +272,7 @@ fn engine(
 ) -> Result<Engine> {
     let parts = Parts {
         families: FAMILIES,
+        modules: backends.modules,
         documents: DOCUMENTS,
         config,
         seed: entropy::seed()?,

@@ -8,6 +8,7 @@ use dovetail_base::glob::{self, CaseFold};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
 use dovetail_context::command::{CommandTable, is_not_yet_here};
+use dovetail_engine::MODULES;
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -33,7 +34,7 @@ pub(crate) fn load(sources: &Sources) -> Result<Loaded> {
         Defaults::Container => Config::in_container(Resources::now().has_limit()),
         _ => Config::default(),
     };
-    let catalog = CommandTable::new(FAMILIES).catalog();
+    let catalog = CommandTable::with_modules(FAMILIES, MODULES).catalog();
     load_into(config, sources, catalog, &mut |_| Ok(()))
 }
 
@@ -55,7 +56,7 @@ pub(crate) fn load_into(
         .transpose()?;
     let mut source = SourceFiles {
         catalog,
-        commands: CommandTable::new(FAMILIES),
+        commands: CommandTable::with_modules(FAMILIES, MODULES),
         read: Vec::new(),
     };
     let mut lines = match &file {

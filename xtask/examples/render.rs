@@ -14,6 +14,7 @@ use clap_complete::Shell;
 use dovetail_commands::FAMILIES;
 use dovetail_config as config;
 use dovetail_context::command::{CommandTable, docs};
+use dovetail_engine::MODULES;
 use dovetail_seam::log_event;
 use dovetail_server::command_line;
 
@@ -61,7 +62,7 @@ fn main() -> ExitCode {
 
 /// The full names of all commands and subcommands, one per line.
 fn command_names() -> String {
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::with_modules(FAMILIES, MODULES);
     let names = table.rows().filter(|(_, row)| !row.spec.internal);
     names
         .map(|(_, row)| format!("{}\n", row.full_name.to_uppercase()))
@@ -88,5 +89,5 @@ fn text_of(bytes: Vec<u8>) -> String {
 
 /// The command reference.
 fn commands() -> String {
-    docs::render_markdown(&CommandTable::new(FAMILIES))
+    docs::render_markdown(&CommandTable::with_modules(FAMILIES, MODULES))
 }

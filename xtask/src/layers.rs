@@ -28,7 +28,7 @@ pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     // No family of commands imports another one.
-    ("engine/commands", &[&["common", "rows"], &["*"]]),
+    ("engine/commands", &[&["common"], &["*"]]),
 ];
 
 /// The modules that hold the shared state of a package. They name the types of all layers, and all layers may import them.

@@ -47,5 +47,19 @@ bit_set! {
         TRANSACTION = 19, "transaction";
         /// Scripts.
         SCRIPTING = 20, "scripting";
+        /// JSON documents.
+        JSON = 21, "json";
+        /// Bloom filters.
+        BLOOM = 22, "bloom";
+        /// Cuckoo filters.
+        CUCKOO = 23, "cuckoo";
+        /// Count-min sketches.
+        CMS = 24, "cms";
+        /// Top-k sketches.
+        TOPK = 25, "topk";
+        /// t-digests.
+        TDIGEST = 26, "tdigest";
+        /// Time series.
+        TIMESERIES = 27, "timeseries";
     }
 }

@@ -9,6 +9,7 @@ use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::modes::{stop_tracking, unsubscribe_all, unwatch_all};
+use dovetail_context::command::module;
 use dovetail_context::command::options::{db_index, is};
 use dovetail_context::command::spec::{Databases, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
@@ -209,7 +210,7 @@ fn describe_server(ctx: &mut Ctx<'_>) {
                 false => b"master",
             });
     }
-    reply.field("modules").array(0);
+    module::reply_list(reply.field("modules"), ctx.commands.modules());
     if !zone.is_empty() {
         reply.field("availability_zone").bulk(zone.as_bytes());
     }

@@ -1,7 +1,7 @@
 //! The commands, one file or folder per family.
 //!
 //! Each file has the same order: module comment, `SPECS`, the handlers in the order of `SPECS`, helpers
-//! last. A family does not import another family: shared parts are in `rows` and `common`.
+//! last. A family does not import another family: shared parts are in `common` and in `context`.
 
 #![forbid(unsafe_code)]
 
@@ -18,7 +18,7 @@ mod keys;
 mod lists;
 mod pubsub;
 mod replication;
-mod rows;
+
 mod scripting;
 mod server;
 mod sets;
@@ -27,7 +27,7 @@ mod strings;
 mod transactions;
 mod zsets;
 
-use dovetail_context::command::{Document, Spec};
+use dovetail_context::command::{Document, Spec, rows};
 
 /// The parts that a sentinel reuses: some families of commands, and the text of INFO.
 pub mod shared {

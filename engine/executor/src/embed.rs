@@ -73,6 +73,7 @@ impl Parts {
     pub fn bare(families: &'static [&'static [Spec]], seed: u64) -> Self {
         Self {
             families,
+            modules: &[],
             documents: &[],
             config: Config::default(),
             seed,

@@ -41,7 +41,7 @@ use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_config::Config;
 use dovetail_context::command::ctx::Publication;
-use dovetail_context::command::{Document, Propagation, Spec};
+use dovetail_context::command::{Document, Module, Propagation, Spec};
 use dovetail_context::script::OpenLua;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
@@ -71,6 +71,8 @@ const AT_ONCE: Micros = Micros(0);
 pub struct Parts {
     /// The specifications of all commands, grouped by family: `dovetail_commands::FAMILIES`.
     pub families: &'static [&'static [Spec]],
+    /// The modules that add types of values and their commands: `dovetail_engine::MODULES`.
+    pub modules: &'static [&'static Module],
     /// The documents that visitors can request over HTTP: `dovetail_commands::DOCUMENTS`.
     pub documents: &'static [Document],
     /// The configuration to start with.

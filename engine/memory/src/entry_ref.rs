@@ -1,5 +1,6 @@
 //! The handle with which callers read one entry of a store.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
@@ -74,6 +75,12 @@ impl<'a, T> EntryRef<'a, T> {
     #[inline]
     pub fn now_ms(&self) -> u64 {
         self.slab.clock.get()
+    }
+
+    /// The data that the owner has given the store with `set_context`, to interpret the bytes of records.
+    #[inline]
+    pub fn context(&self) -> &'a dyn Any {
+        &*self.slab.context
     }
 
     /// The access clock: 0 for a new entry, then the value of the last `touch`.

@@ -9,6 +9,7 @@
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
+//! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
 //!
 //! A trait says what must hold, never how. Its implementations do not limit or log.
 //!
@@ -28,3 +29,4 @@ pub mod persistence;
 pub mod poller;
 pub mod replication;
 pub mod save_file;
+pub mod value_type;

@@ -10,7 +10,7 @@ use dovetail_cluster::{ClusterView, SLOTS};
 use dovetail_context::command::options::is;
 use dovetail_context::command::scan::{ScanCommand, ScanOptions, reply_scan_at};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_dataset::value::kind_of;
+use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
 /// How many characters of the server's `run_id` go into the `node` part of a CLUSTERSCAN cursor.
@@ -88,7 +88,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let is_wanted = options.includes(entry.key())
                 && options
                     .kind
-                    .is_none_or(|kind| is(kind, kind_of(entry).name()));
+                    .is_none_or(|kind| is(kind, type_name_of(entry).as_str()));
             // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());

@@ -5,7 +5,7 @@ use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_context::command::batch::each_key;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
-use dovetail_dataset::value::kind_of;
+use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
 const SUMMED: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
@@ -107,7 +107,7 @@ fn count_found(
 fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     match ctx.keyspace.peek_db(ctx.db).inspect(&key) {
-        Some(entry) => ctx.reply.simple(kind_of(entry).name()),
+        Some(entry) => ctx.reply.simple(type_name_of(entry).as_str()),
         None => {
             ctx.reply.simple("none");
             notify_key_miss(ctx, &key);

@@ -78,7 +78,7 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let payload = payload_of(entry, compression(ctx));
     debug_assert!(
         payload.len() > CHECKED_BYTES || {
-            let limits = Limits::of(&ctx.config.encodings, ctx.keyspace.hasher());
+            let limits = ctx.keyspace.limits(&ctx.config.encodings);
             restored(&payload, limits, FooterCheck::STRICT).is_ok()
         },
         "RESTORE could not read what DUMP returns"
@@ -174,7 +174,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ttl < 0 {
         return Err(CmdError::fixed("ERR Invalid TTL value, must be >= 0"));
     }
-    let limits = Limits::of(&ctx.config.encodings, ctx.keyspace.hasher());
+    let limits = ctx.keyspace.limits(&ctx.config.encodings);
     let Some(value) = decode(ctx, args, limits)? else {
         return Ok(());
     };

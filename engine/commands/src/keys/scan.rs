@@ -7,7 +7,7 @@ use dovetail_context::command::scan::{ScanCommand, ScanOptions, parse_cursor, re
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{Categories, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
-use dovetail_dataset::value::kind_of;
+use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -144,5 +144,5 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn is_of_kind(db: &Db, entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
     let Some(kind) = kind else { return true };
     db.count_lookup(true);
-    is(kind, kind_of(entry).name())
+    is(kind, type_name_of(entry).as_str())
 }

@@ -261,7 +261,7 @@ fn elements_of(
                 });
             }
         }
-        Kind::String | Kind::Hash | Kind::Stream => return Err(CmdError::WrongType),
+        Kind::String | Kind::Hash | Kind::Stream | Kind::Module => return Err(CmdError::WrongType),
     }
     debug_assert_eq!(
         Some(elements.len()),

@@ -141,8 +141,10 @@ type Filter<'w> = Box<dyn Fn(&Row) -> bool + 'w>;
 
 fn filter<'w>(by: &[u8], what: &'w [u8]) -> Result<Filter<'w>, CmdError> {
     Ok(match by {
-        // There are no modules, so no command matches.
-        by if is(by, "module") => Box::new(|_| false),
+        by if is(by, "module") => Box::new(|row| {
+            row.module
+                .is_some_and(|module| what.eq_ignore_ascii_case(module.name.as_bytes()))
+        }),
         by if is(by, "pattern") => {
             Box::new(|row| glob::matches(what, row.full_name.as_bytes(), CaseFold::Insensitive))
         }

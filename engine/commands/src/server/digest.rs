@@ -4,7 +4,7 @@ use crate::common::db_indexes;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::{Db, Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
-use dovetail_dataset::value::{Item, commands_of, with_text};
+use dovetail_dataset::value::{Item, Kind, commands_of, kind_of, module, with_text};
 use sha1_smol::Sha1;
 
 /// A digest; all zeros for an empty dataset or a missing key.
@@ -52,6 +52,13 @@ impl CommandSink for ValueDigest {
         self.element(words);
     }
 
+    fn restore(&mut self, entry: Entry<'_>) {
+        module::with_value(entry, |value| {
+            feed(&mut self.sha, value.id().name().as_str().as_bytes());
+            value.digest(&mut |bytes| self.sha.update(bytes));
+        });
+    }
+
     fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>) {
         let mut sha = Sha1::new();
         feed(&mut sha, command.name.as_bytes());
@@ -76,7 +83,11 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>) -> Digest {
         unordered: Digest::default(),
         order: Order::Kept,
     };
-    commands_of(entry, &mut value);
+    match kind_of(entry) {
+        // The commands of a module value may depend on its history; its own digest does not.
+        Kind::Module => value.restore(entry),
+        _ => commands_of(entry, &mut value),
+    }
     let mut sha = value.sha;
     sha.update(&value.unordered);
     feed(&mut sha, &entry.deadline().unwrap_or(0).to_le_bytes());

@@ -1,20 +1,27 @@
 //! TIME, MONITOR and MODULE.
 
 use crate::rows::{ADMIN, ANY_STATE, UNORDERED, VARIES, container, help};
+use dovetail_context::command::module;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
     container("module", Group::Server, "4.0.0")
-        .doc("", "Manages modules; this server has none.")
+        .doc(
+            "",
+            "Shows the modules, which are compiled into this server.",
+        )
         .subcommands(&[
             help(Group::Server, "5.0.0"),
             Spec::new("list", 2, module_list)
                 .of(Group::Server, "4.0.0", "O(1)")
                 .flags(Flags::ADMIN.union(Flags::NOSCRIPT))
                 .tips(UNORDERED)
-                .doc("", "Lists the modules; this server has none."),
+                .doc(
+                    "",
+                    "Lists the modules that add types of values, with their versions.",
+                ),
         ]),
     Spec::new("monitor", 1, monitor)
         .of(Group::Server, "1.0.0", "O(1)")
@@ -31,7 +38,7 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 fn module_list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    ctx.reply.array(0);
+    module::reply_list(&mut ctx.reply, ctx.commands.modules());
     Ok(())
 }
 

@@ -140,6 +140,15 @@ pub enum Group {
     Stream,
     String,
     Transactions,
+    Json,
+    Bloom,
+    Cuckoo,
+    CountMin,
+    TopK,
+    Tdigest,
+    TimeSeries,
+    /// The commands of any other module.
+    Module,
 }
 
 impl Group {
@@ -164,6 +173,14 @@ impl Group {
             Self::Stream => "stream",
             Self::String => "string",
             Self::Transactions => "transactions",
+            Self::Json => "json",
+            Self::Bloom => "bf",
+            Self::Cuckoo => "cf",
+            Self::CountMin => "cms",
+            Self::TopK => "topk",
+            Self::Tdigest => "tdigest",
+            Self::TimeSeries => "timeseries",
+            Self::Module => "module",
         }
     }
 }
@@ -612,8 +629,15 @@ const fn group_category(group: Group) -> Categories {
         Group::Stream => Categories::STREAM,
         Group::String => Categories::STRING,
         Group::Transactions => Categories::TRANSACTION,
+        Group::Json => Categories::JSON,
+        Group::Bloom => Categories::BLOOM,
+        Group::Cuckoo => Categories::CUCKOO,
+        Group::CountMin => Categories::CMS,
+        Group::TopK => Categories::TOPK,
+        Group::Tdigest => Categories::TDIGEST,
+        Group::TimeSeries => Categories::TIMESERIES,
         // The flag PUBSUB adds this category.
         Group::Pubsub => Categories::none(),
-        Group::Cluster | Group::Sentinel | Group::Server => Categories::none(),
+        Group::Cluster | Group::Sentinel | Group::Server | Group::Module => Categories::none(),
     }
 }

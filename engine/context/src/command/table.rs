@@ -3,8 +3,8 @@
 //! Shape: a vector of rows, where subcommands follow their container, and an open-addressed hash index
 //! over lower-case names.
 
-use super::is_not_yet_here;
 use super::spec::{Flags, Spec};
+use super::{Module, is_not_yet_here};
 use dovetail_acl::{Catalog, CommandFacts};
 use dovetail_base::nearest::nearest;
 use dovetail_resp::Args;
@@ -23,8 +23,10 @@ pub struct Row {
     pub current_name: Box<str>,
     /// Whether `rename-command` has changed the name.
     pub is_renamed: bool,
-    /// Whether the command was added after Redis 7.0, so that a replica of that version cannot run it.
+    /// Whether the command came to Redis after 7.0. Commands of modules do not count.
     pub is_newer: bool,
+    /// The module that adds the command.
+    pub module: Option<&'static Module>,
     /// For a subcommand: its parent command, such as CONFIG for CONFIG GET.
     pub container: Option<CommandId>,
     /// The ids of the subcommands.
@@ -57,6 +59,7 @@ pub struct CommandTable {
     top_level: usize,
     /// The commands that `rename-command` has changed.
     renamed: Vec<CommandId>,
+    modules: &'static [&'static Module],
 }
 
 const FREE: u16 = u16::MAX;
@@ -86,25 +89,53 @@ impl CommandTable {
     /// When two commands have the same name.
     #[must_use]
     pub fn new(families: &[&'static [Spec]]) -> Self {
+        Self::with_modules(families, &[])
+    }
+
+    /// Like [`Self::new`], with the commands of `modules` too.
+    ///
+    /// # Panics
+    /// When two commands have the same name.
+    #[must_use]
+    pub fn with_modules(families: &[&'static [Spec]], modules: &'static [&'static Module]) -> Self {
         let mut table = Self {
             rows: Vec::new(),
             index: Vec::new(),
             top_level: 0,
             renamed: Vec::new(),
+            modules,
         };
-        for spec in families.iter().flat_map(|family| family.iter()) {
-            let id = table.push(spec, None);
-            for sub in spec.subcommands {
-                let sub_id = table.push(sub, Some(id));
-                table.rows[usize::from(id)].subcommands.push(sub_id);
-            }
-            table.top_level += 1;
+        table.add_families(families, None);
+        for module in modules {
+            table.add_families(module.families, Some(module));
         }
         table.reindex();
         table
     }
 
-    fn push(&mut self, spec: &'static Spec, container: Option<CommandId>) -> CommandId {
+    fn add_families(&mut self, families: &[&'static [Spec]], module: Option<&'static Module>) {
+        for spec in families.iter().copied().flatten() {
+            let id = self.push(spec, None, module);
+            for sub in spec.subcommands {
+                let sub_id = self.push(sub, Some(id), module);
+                self.rows[usize::from(id)].subcommands.push(sub_id);
+            }
+            self.top_level += 1;
+        }
+    }
+
+    /// The modules whose commands the table has.
+    #[must_use]
+    pub const fn modules(&self) -> &'static [&'static Module] {
+        self.modules
+    }
+
+    fn push(
+        &mut self,
+        spec: &'static Spec,
+        container: Option<CommandId>,
+        module: Option<&'static Module>,
+    ) -> CommandId {
         let id = CommandId::try_from(self.rows.len()).expect("there are fewer than 65535 commands");
         debug_assert_ne!(id, FREE, "the index would not find the last command");
         debug_assert!(
@@ -125,7 +156,8 @@ impl CommandTable {
             full_name: full_name.into(),
             current_name: spec.name.into(),
             is_renamed: false,
-            is_newer: is_newer(spec.since),
+            is_newer: module.is_none() && is_newer(spec.since),
+            module,
             container,
             subcommands: Vec::new(),
             first_key: super::keys::fixed_first_key(spec),

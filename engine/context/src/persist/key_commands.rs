@@ -4,6 +4,7 @@
 use dovetail_aof::write as log;
 use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::rdb::{Compression, dump::dump};
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
@@ -57,7 +58,7 @@ pub fn write_key_part<O: CommandOutput>(
     let last = (text.len() - 1) / STRING_PART_BYTES;
     let written = match from {
         PartStart::Element(parts) => parts,
-        PartStart::Stream(_) => 0,
+        PartStart::Stream(_) | PartStart::Module(_) => 0,
     };
     // Write the last part first, so that the other server allocates the whole string once instead of copying it as
     // it grows.
@@ -199,6 +200,12 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         }
         let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
         log::optional(self.out.buffer(), &words);
+        self.out.flush_if_full();
+    }
+
+    fn restore(&mut self, entry: Entry<'_>) {
+        let payload = dump(entry, Compression::On);
+        log::command(self.out.buffer(), [b"RESTORE", self.key, b"0", &payload]);
         self.out.flush_if_full();
     }
 

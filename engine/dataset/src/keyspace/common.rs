@@ -4,6 +4,7 @@ use super::access::AccessTracker;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::own_deadlines::OwnDeadlines;
 use crate::value::Value;
+use crate::value::module::ModuleTypes;
 use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -46,6 +47,8 @@ pub(super) struct Common {
     pub(super) slowest_removals: Cell<SlowestRemovals>,
     /// On a writable replica, the deadlines that its own clients have set; `None` on other servers.
     pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
+    /// See [`super::Keyspace::set_module_types`].
+    pub(super) module_types: RefCell<ModuleTypes>,
 }
 
 impl Common {
@@ -61,6 +64,7 @@ impl Common {
             stopwatch: Cell::default(),
             slowest_removals: Cell::default(),
             own_deadlines: RefCell::default(),
+            module_types: RefCell::default(),
             changes: Changes::default(),
             change_count: Cell::default(),
         }

@@ -11,12 +11,13 @@ use super::evictor::Evictor;
 use super::key::{Key, KeyHasher};
 use crate::rdb::Usage;
 use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_stored};
-use crate::value::{self, Value};
+use crate::value::{self, TAG_MODULE, Value};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{
     AccessBits, Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry,
 };
+use dovetail_seam::value_type::{ModuleType, ModuleValue};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -59,6 +60,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
         store.index_groups(slot_of);
     }
     store.set_clock(Rc::clone(&common.clock));
+    store.set_context(common.module_types.borrow().as_context());
     store
 }
 
@@ -455,6 +457,34 @@ impl Db {
         }
         self.changed(key.bytes);
         stored
+    }
+
+    /// Writes a module value, whether the key exists or not. A small value is packed into the record.
+    pub fn put_module(
+        &mut self,
+        key: &Key<'_>,
+        value: Box<dyn ModuleValue>,
+        deadline: Deadline,
+    ) -> Stored {
+        let types = self.common.module_types.borrow().clone();
+        types.with_body(value, |body| self.put(key, TAG_MODULE, body, deadline))
+    }
+
+    /// Like [`Self::put_module`], for a value of the type `of` that the caller has packed as `bytes`.
+    pub fn put_packed(
+        &mut self,
+        key: &Key<'_>,
+        of: &ModuleType,
+        bytes: &[u8],
+        deadline: Deadline,
+    ) -> Stored {
+        let number = self.common.module_types.borrow().number(of.name, bytes);
+        self.put(
+            key,
+            TAG_MODULE,
+            NewBody::Parts(&[&[number], bytes]),
+            deadline,
+        )
     }
 
     /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose

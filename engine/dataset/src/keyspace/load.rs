@@ -5,8 +5,11 @@
 use super::{Db, Key, Keyspace};
 use crate::rdb::{Batch, Usage};
 use crate::value::expiring::{is_expiring_tag, note_stored};
+use crate::value::module::ModuleTypes;
+use crate::value::restore::Limits;
 use crate::value::tag_fits;
 use dovetail_base::DbIndex;
+use dovetail_config::Encodings;
 use dovetail_memory::Lookup;
 use std::rc::Rc;
 
@@ -52,6 +55,24 @@ impl std::fmt::Display for Duplicate {
 impl std::error::Error for Duplicate {}
 
 impl Keyspace {
+    /// Sets the module types whose values this server can read. Call it before any key is stored.
+    pub fn set_module_types(&mut self, types: ModuleTypes) {
+        for db in &mut self.dbs {
+            debug_assert!(db.is_empty(), "packed values would change their types");
+            db.store_mut().set_context(types.as_context());
+        }
+        *self.common.module_types.borrow_mut() = types;
+    }
+
+    /// The rules for reading values into this keyspace: the configured `encodings`, its hasher and its module types.
+    #[must_use]
+    pub fn limits(&self, encodings: &Encodings) -> Limits {
+        Limits {
+            modules: self.common.module_types.borrow().clone(),
+            ..Limits::of(encodings, self.hasher())
+        }
+    }
+
     /// Reserves space for `keys` keys in an empty database. The number comes from a file and may be wrong,
     /// so it is limited by what the remaining `left` bytes can hold.
     ///

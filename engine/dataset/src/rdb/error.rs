@@ -2,6 +2,7 @@
 
 use super::{VALKEY_VERSIONS, VERSION_MAX, value_types};
 use crate::value::restore::{InvalidValue, Unreadable};
+use dovetail_seam::value_type::{Damaged, TypeName};
 use std::fmt;
 
 /// The maximum number of bytes of a key in an error message.
@@ -42,6 +43,10 @@ pub enum RdbErrorKind {
     Unsupported(&'static str),
     /// A value or auxiliary data of a module. Holds the name of the module's data type.
     Module(Box<str>),
+    /// An item of a module value has this unknown kind.
+    ModuleItem(u64),
+    /// The items of a module value are not a valid value of their type.
+    ModuleValue(TypeName, Damaged),
     /// Bytes follow the end of a value.
     TrailingBytes,
     /// The checksum does not match.
@@ -113,6 +118,12 @@ impl fmt::Display for RdbErrorKind {
                      load the other data, remove what this module has stored on the server that wrote the \
                      file{how}, and save again"
                 );
+            }
+            Self::ModuleItem(kind) => {
+                return write!(out, "an item of a module has the unknown kind {kind}");
+            }
+            Self::ModuleValue(name, Damaged(why)) => {
+                return write!(out, "the value of the type {name} is damaged: {why}");
             }
             Self::TrailingBytes => "there are extra bytes after the end of the value",
             Self::Checksum { stored, computed } => {

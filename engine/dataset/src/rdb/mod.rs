@@ -13,6 +13,7 @@ mod foreign;
 mod format;
 mod input;
 mod legacy;
+mod module;
 mod push;
 mod read;
 mod templates;
@@ -190,6 +191,7 @@ pub mod value_types {
             | HASH_DEADLINES_LISTPACK
             | HASH_WITH_NAMES_LISTPACK..=HASH_BY_TEMPLATE => Some(Kind::Hash),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Some(Kind::Stream),
+            MODULE => Some(Kind::Module),
             _ => None,
         }
     }

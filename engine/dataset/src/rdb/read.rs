@@ -4,8 +4,7 @@ use super::error::{RdbError, RdbErrorKind, ReadError, StepError, StepResult};
 use super::foreign::unreadable;
 use super::input::{Input, Source};
 use super::values::{
-    DecodeContext, Dialect, PartialValue, Progress, begin_value, module_name, read_string,
-    stream::producers,
+    DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
 };
 use super::{PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue, Limits};
@@ -14,6 +13,7 @@ use crate::value::{Value, elements_in_record};
 use dovetail_base::crc64::Crc64;
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::NewBody;
+use dovetail_seam::value_type::ModuleId;
 use std::ops::Range;
 
 /// In the data of a module, the marker that says that a number follows.
@@ -676,7 +676,7 @@ impl<S: Source> Reader<S> {
 /// Skips a block of auxiliary module data if it is empty, and fails otherwise. The search module writes such blocks
 /// into every file, even if it is not used.
 fn skip_empty_module_data<S: Source>(input: &mut Input<S>) -> StepResult<(), S::Error> {
-    let name = module_name(input.length()?);
+    let name = ModuleId(input.length()?).name().to_string();
     // The block begins with a marker and a number, which says whether it comes before or after the keys.
     let mut is_empty = input.length()? == MODULE_NUMBER;
     input.length()?;

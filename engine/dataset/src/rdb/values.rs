@@ -9,6 +9,7 @@ use super::deadlines::{self, ElementReader};
 use super::error::{RdbErrorKind, StepError, StepResult};
 use super::foreign::unreadable;
 use super::input::{Input, Source, StringLocation};
+use super::module::read_items;
 use super::templates::{self, Templates};
 use super::{VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
 use crate::value::restore::{
@@ -21,6 +22,7 @@ use crate::value::stream::StreamLoader;
 use crate::value::{Item, Kind, string::INLINE_BYTES_MAX, with_text};
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::listpack::foreign;
+use dovetail_seam::value_type::{ModuleId, ModuleItem};
 use stream::GroupsReader;
 
 /// The maximum number of elements that one step reads.
@@ -98,6 +100,8 @@ enum Parts {
     Groups(Box<GroupsReader>),
     /// A hash or a set whose elements may have deadlines.
     Expiring(ElementReader),
+    /// A module value, with the items that have been read.
+    Module(ModuleId, Vec<ModuleItem>),
 }
 
 impl Parts {
@@ -110,7 +114,7 @@ impl Parts {
             return Some(Self::Expiring(reader));
         }
         match collection {
-            Kind::String => None,
+            Kind::String | Kind::Module => None,
             Kind::List => Some(Self::List(ListLoader::default())),
             Kind::Set => {
                 let expected = usize::try_from(left).unwrap_or(usize::MAX);
@@ -151,6 +155,10 @@ pub(super) fn begin_value<S: Source>(
     if kind == value_types::STRING {
         return read_string(input, out).map(Progress::Done);
     }
+    if kind == value_types::MODULE {
+        let parts = Parts::Module(ModuleId(input.length()?), Vec::new());
+        return Ok(Progress::Parts(PartialValue::new(parts, kind, 0)));
+    }
     let is_foreign =
         kind == value_types::HASH_DEADLINES_VALKEY && context.dialect == Dialect::Redis;
     if is_foreign || value_types::kind(kind).is_none() {
@@ -180,8 +188,8 @@ fn unsupported<S: Source>(
     dialect: Dialect,
 ) -> StepResult<RdbErrorKind, S::Error> {
     Ok(match kind {
-        value_types::MODULE_OLD | value_types::MODULE => {
-            RdbErrorKind::Module(module_name(input.length()?).into())
+        value_types::MODULE_OLD => {
+            RdbErrorKind::Module(ModuleId(input.length()?).name().as_str().into())
         }
         _ => unreadable(kind, dialect),
     })
@@ -280,6 +288,25 @@ impl PartialValue {
             let made = groups.read_more(input)?;
             return Ok(made.map_or(Progress::Parts(self), Progress::Done));
         }
+        if let Parts::Module(id, items) = &mut self.parts {
+            self.is_started = true;
+            if !read_items(input, items)? {
+                return Ok(Progress::Parts(self));
+            }
+            let made = context.limits.modules.load(*id, std::mem::take(items), out);
+            let made = made.map_err(|why| RdbErrorKind::ModuleValue(id.name(), why))?;
+            return Ok(Progress::Done(made));
+        }
+        self.read_elements(input, context, out)
+    }
+
+    /// Reads more elements of a collection whose length is known.
+    fn read_elements<S: Source>(
+        mut self,
+        input: &mut Input<S>,
+        context: &mut DecodeContext,
+        out: &mut Vec<u8>,
+    ) -> StepResult<Progress, S::Error> {
         let now = self.left.min(STEP_ELEMENTS);
         let until = input.offset() + STEP_BYTES;
         let mut done = 0;
@@ -293,7 +320,7 @@ impl PartialValue {
                 Parts::Hash(hash) => add_to_hash(hash, input, &context.limits, out)?,
                 Parts::Zset(zset) => add_to_zset(zset, self.kind, input, &context.limits, out)?,
                 Parts::Stream(stream) => stream::add_node(stream, input)?,
-                Parts::Groups(_) => unreachable!("no node is missing"),
+                Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
                 Parts::Expiring(elements) => elements.add(self.kind, input, out)?,
             }
             done += 1;
@@ -326,7 +353,7 @@ impl PartialValue {
                 self.parts = Parts::Groups(Box::new(groups));
                 return Ok(Progress::Parts(self));
             }
-            Parts::Groups(_) => unreachable!("they are read above"),
+            Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
             Parts::Expiring(elements) => elements.finish(out),
         };
         Ok(Progress::Done(made?))
@@ -412,15 +439,4 @@ fn add_to_zset<S: Source>(
         zset.add(member, score, &limits.zset)?;
         Ok(())
     })
-}
-
-/// The name of a module's data type: `id` has nine characters of six bits each, then ten bits of version.
-pub(super) fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9)
-        .map(|place| {
-            let letter = id >> (10 + 6 * (8 - place)) & 0x3f;
-            char::from(LETTERS[usize::try_from(letter).unwrap_or(0)])
-        })
-        .collect()
 }

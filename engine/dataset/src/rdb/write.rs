@@ -3,6 +3,7 @@
 //! Cost: strings are copied once; values in a compact encoding are copied without decoding them.
 
 mod deadlines;
+mod module;
 mod packer;
 mod parts;
 mod plain;
@@ -483,6 +484,7 @@ impl<S: Sink> Writer<S> {
                 }
                 Kind::Set if entry.tag() == TAG_SET_INTSET => self.long_text(bytes),
                 Kind::Set => self.members(Listpack::new(bytes)),
+                Kind::Module => self.all_parts(entry),
                 Kind::Stream => unreachable!("{STREAM_IS_OBJECT}"),
             },
             Body::Object(_) => self.all_parts(entry),
@@ -528,6 +530,7 @@ fn type_byte(entry: EntryRef<'_, Value>, format: Format) -> u8 {
             Kind::Set if entry.tag() == TAG_SET_INTSET => value_types::SET_INTSET,
             Kind::Set => value_types::SET,
             Kind::SortedSet => value_types::ZSET_LISTPACK,
+            Kind::Module => value_types::MODULE,
             Kind::Stream => unreachable!("{STREAM_IS_OBJECT}"),
         },
         Body::Object(value) => match value {
@@ -539,6 +542,7 @@ fn type_byte(entry: EntryRef<'_, Value>, format: Format) -> u8 {
             Value::Stream(_) if format.has_idempotent_ids() => value_types::STREAM_4,
             Value::Stream(_) if format.has_consumer_activity() => value_types::STREAM_3,
             Value::Stream(_) => value_types::STREAM_2,
+            Value::Module(_) => value_types::MODULE,
         },
     }
 }

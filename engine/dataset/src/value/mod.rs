@@ -1,4 +1,4 @@
-//! The types of values: string, list, hash, set, sorted set and stream.
+//! The types of values: string, list, hash, set, sorted set, stream, and those of modules.
 //!
 //! Each type has a module with its operations. This file dispatches to these modules for operations on a value of
 //! any type. CONTRIBUTING.md has the recipe for a new type.
@@ -11,6 +11,7 @@ pub mod hash;
 pub mod hyperloglog;
 pub mod list;
 mod listpack_score;
+pub mod module;
 pub mod parts;
 pub mod rebuild;
 pub mod restore;
@@ -28,6 +29,7 @@ use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
+use dovetail_seam::value_type::{ModuleValue, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_for};
 use list::List;
 use rebuild::CommandSink;
@@ -50,6 +52,8 @@ pub const TAG_SET: u8 = 5;
 pub const TAG_ZSET: u8 = 6;
 /// The tag of a record with a stream.
 pub const TAG_STREAM: u8 = 7;
+/// The tag of a record with a value of any module type.
+pub const TAG_MODULE: u8 = 8;
 
 /// The tag of a record with a hash whose fields have deadlines. The store may also set its lowest bit; see
 /// [`expiring`].
@@ -61,7 +65,7 @@ pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 const TAGS_END: u8 = 1 << 4;
 
 const _: () = assert!(
-    TAG_STREAM < TAGS_END,
+    TAG_MODULE < TAGS_END,
     "a record would lose a part of its tag"
 );
 
@@ -99,10 +103,12 @@ pub enum Kind {
     SortedSet,
     /// Entries with growing ids.
     Stream,
+    /// A value of any type that a module adds.
+    Module,
 }
 
 impl Kind {
-    /// The reply of the command TYPE.
+    /// The reply of the command TYPE, except for module values: see [`type_name_of`].
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -112,15 +118,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
-        }
-    }
-
-    /// Whether blocking commands such as BLPOP wait for values of this type: lists, sorted sets and streams.
-    #[must_use]
-    pub const fn unblocks_clients(self) -> bool {
-        match self {
-            Self::List | Self::SortedSet | Self::Stream => true,
-            Self::String | Self::Hash | Self::Set => false,
+            Self::Module => "module",
         }
     }
 }
@@ -140,6 +138,23 @@ pub enum Value {
     Zset(Box<Zset>),
     /// A stream.
     Stream(Box<Stream>),
+    /// A value of a module's type.
+    Module(Box<dyn ModuleValue>),
+}
+
+/// Evaluates `$call` with `$member` bound to the [`ValueType`] inside `$value`. Only
+/// a module value needs a dynamic call.
+macro_rules! ask {
+    ($value:expr, $member:ident => $call:expr) => {
+        match $value {
+            Value::String($member) => $call,
+            Value::List($member) => $call,
+            Value::Hash($member) | Value::Set($member) => $call,
+            Value::Zset($member) => $call,
+            Value::Stream($member) => $call,
+            Value::Module($member) => $call,
+        }
+    };
 }
 
 impl Value {
@@ -156,18 +171,14 @@ impl Value {
             Self::Set(_) => Kind::Set,
             Self::Zset(_) => Kind::SortedSet,
             Self::Stream(_) => Kind::Stream,
+            Self::Module(_) => Kind::Module,
         }
     }
 
     /// The number of elements, members or fields; `None` for a string, and for a stream, which may be empty.
     #[must_use]
     pub fn elements(&self) -> Option<usize> {
-        match self {
-            Self::String(_) | Self::Stream(_) => None,
-            Self::List(list) => Some(list.len()),
-            Self::Hash(table) | Self::Set(table) => Some(table.len()),
-            Self::Zset(zset) => Some(zset.len()),
-        }
+        ask!(self, value => value.elements())
     }
 
     /// Bytes of allocated memory, not including the record. An edited string may have more capacity; see
@@ -177,43 +188,30 @@ impl Value {
     /// O(1); for a list O(number of nodes).
     #[must_use]
     pub fn memory(&self) -> usize {
-        let allocated = match self {
-            Self::String(bytes) => heap_bytes(bytes.len()),
-            Self::List(list) => list.memory(),
-            Self::Hash(table) | Self::Set(table) => table.memory(),
-            Self::Zset(zset) => zset.memory(),
-            Self::Stream(stream) => stream.memory(),
-        };
-        heap_bytes(size_of::<Self>()) + allocated
+        heap_bytes(size_of::<Self>()) + ask!(self, value => value.memory())
     }
 
     /// The approximate number of allocations, which is the effort of freeing the value. 0 after
     /// [`Self::drain`] has freed everything.
     #[must_use]
     pub fn free_effort(&self) -> usize {
-        match self {
-            Self::String(bytes) => usize::from(!bytes.is_empty()),
-            Self::List(list) => list.nodes(),
-            Self::Hash(table) | Self::Set(table) => table.len(),
-            Self::Zset(zset) => zset.len(),
-            Self::Stream(stream) => stream.free_effort(),
-        }
+        ask!(self, value => value.free_effort())
     }
 
     /// Frees up to `budget` allocations and subtracts their number from `budget`, to free a large value in
     /// steps. Afterwards the value must not be used, except for freeing the rest.
     pub fn drain(&mut self, budget: &mut u32) {
         debug_assert!(*budget > 0, "nothing can be freed");
-        match self {
-            Self::String(bytes) => {
-                *bytes = Bytes::new();
-                *budget -= 1;
-            }
-            Self::List(list) => list.drain(budget),
-            Self::Hash(table) | Self::Set(table) => table.drain(budget),
-            Self::Zset(zset) => zset.drain(budget),
-            Self::Stream(stream) => stream.drain(budget),
-        }
+        ask!(self, value => value.drain(budget));
+    }
+
+    /// Whether the value is so long that it should be written in parts.
+    ///
+    /// # Cost
+    /// O(1); for a stream O(number of groups).
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        ask!(self, value => value.is_long())
     }
 
     /// The hash of a field or member, for [`Self::prefetch_element`]; `None` for types without a hash table.
@@ -221,7 +219,7 @@ impl Value {
     #[inline]
     pub fn element_hash(&self, element: &[u8]) -> Option<u64> {
         match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) => None,
+            Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => None,
             Self::Hash(table) | Self::Set(table) => Some(table.hash(element)),
             Self::Zset(zset) => Some(zset.hash(element)),
         }
@@ -232,7 +230,7 @@ impl Value {
     #[inline]
     pub fn prefetch_element(&self, hash: u64, step: usize) {
         match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) => {}
+            Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => {}
             Self::Hash(table) | Self::Set(table) => table.prefetch(hash, step),
             Self::Zset(zset) => zset.prefetch(hash, step),
         }
@@ -248,6 +246,7 @@ impl Value {
             Self::Set(table) => Self::Set(table.clone()),
             Self::Zset(zset) => Self::Zset(zset.clone()),
             Self::Stream(stream) => Self::Stream(stream.clone()),
+            Self::Module(value) => Self::Module(value.duplicate()),
         }
     }
 }
@@ -263,6 +262,22 @@ pub fn kind_of(entry: EntryRef<'_, Value>) -> Kind {
     }
 }
 
+/// The reply of the command TYPE for the value of `entry`.
+#[must_use]
+pub fn type_name_of(entry: EntryRef<'_, Value>) -> TypeName {
+    module::name_of(entry).unwrap_or_else(|| TypeName::new(kind_of(entry).name()))
+}
+
+/// Whether the value of `entry` can unblock clients: commands such as BLPOP wait for a value of its type.
+#[must_use]
+pub fn unblocks_clients(entry: EntryRef<'_, Value>) -> bool {
+    match kind_of(entry) {
+        Kind::List | Kind::SortedSet | Kind::Stream => true,
+        Kind::String | Kind::Hash | Kind::Set => false,
+        Kind::Module => module::with_value(entry, |value| value.unblocks_clients()),
+    }
+}
+
 /// The type of the value in a record with this tag.
 #[must_use]
 #[inline]
@@ -273,6 +288,7 @@ pub const fn kind_of_tag(tag: u8) -> Kind {
         TAG_SET_INTSET | TAG_SET => Kind::Set,
         TAG_ZSET => Kind::SortedSet,
         TAG_STREAM => Kind::Stream,
+        TAG_MODULE => Kind::Module,
         TAG_HASH_EXPIRING..TAG_SET_EXPIRING => Kind::Hash,
         TAG_SET_EXPIRING.. => Kind::Set,
         _ => Kind::String,
@@ -286,7 +302,9 @@ pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {
         NewBody::Int(_) => kind_of_tag(tag) == Kind::String,
         NewBody::Object(value) => kind_of_tag(tag) == value.kind(),
-        NewBody::Bytes(_) | NewBody::Parts(_) => tag <= TAG_ZSET || is_expiring_tag(tag),
+        NewBody::Bytes(_) | NewBody::Parts(_) => {
+            tag <= TAG_ZSET || tag == TAG_MODULE || is_expiring_tag(tag)
+        }
     }
 }
 
@@ -297,7 +315,7 @@ pub fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
         return elements_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
     }
     match kind_of_tag(tag) {
-        Kind::String | Kind::Stream => None,
+        Kind::String | Kind::Stream | Kind::Module => None,
         Kind::Set if tag == TAG_SET_INTSET => Some(Intset::new(bytes).len()),
         Kind::List | Kind::Set => Some(Listpack::new(bytes).len()),
         Kind::Hash | Kind::SortedSet => Some(pairs_in(Listpack::new(bytes))),
@@ -335,15 +353,15 @@ pub fn elements_of(entry: EntryRef<'_, Value>) -> Option<usize> {
 pub fn check(entry: EntryRef<'_, Value>) {
     match entry.body() {
         Body::Int(_) => {}
+        Body::Bytes(_) if entry.tag() == TAG_MODULE => {
+            module::with_value(entry, |value| value.check())
+        }
         Body::Bytes(bytes) => check_in_record(entry.tag(), bytes),
         Body::Object(Value::String(bytes)) => assert!(
             bytes.len() > string::INLINE_BYTES_MAX,
             "a short string is not in the record"
         ),
-        Body::Object(Value::List(list)) => list.check(),
-        Body::Object(Value::Hash(table) | Value::Set(table)) => table.check(),
-        Body::Object(Value::Zset(zset)) => zset.check(),
-        Body::Object(Value::Stream(stream)) => stream.check(),
+        Body::Object(value) => ask!(value, value => value.check()),
     }
     expiring::check(entry);
     let key = entry.key().escape_ascii();
@@ -399,6 +417,7 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
         Kind::Set => set::encoding(entry),
         Kind::SortedSet => zset::encoding(entry),
         Kind::Stream => "stream",
+        Kind::Module => "raw",
     }
 }
 
@@ -422,5 +441,6 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
         Kind::Set => set::commands(entry, out),
         Kind::SortedSet => zset::commands(entry, out),
         Kind::Stream => stream::commands(entry, out),
+        Kind::Module => rebuild::module_commands(entry, out),
     }
 }

@@ -3,18 +3,8 @@
 //! This applies to two kinds of output: the RDB encoding for snapshots and DUMP (`rdb::write`), and the commands
 //! that recreate a value ([`super::rebuild`]).
 
-use super::Value;
 use super::stream::StreamId;
-
-/// A value that takes more bytes of memory than this is written in parts.
-const LONG_BYTES: usize = 32 << 10;
-/// A string longer than this is written in parts. The limit is higher than for collections, because strings are only
-/// copied.
-pub(crate) const LONG_STRING_BYTES: usize = 1 << 20;
-/// A list with more nodes than this is written in parts. A node usually has 8 KB.
-const LONG_NODES: usize = 4;
-/// A stream with more allocations than this (nodes, groups, consumers and so on) is written in parts.
-const LONG_STREAM: usize = 16;
+use dovetail_seam::value_type::Position;
 
 /// The position in a long value at which writing continues. It is valid until the value changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +13,8 @@ pub enum PartStart {
     Element(usize),
     /// Inside a stream.
     Stream(StreamPart),
+    /// Inside a module value.
+    Module(Position),
 }
 
 /// The position in a stream at which writing continues. Groups and consumers are numbered in name order.
@@ -53,8 +45,8 @@ impl PartStart {
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
-            Self::Stream(_) => {
-                debug_assert!(false, "{self:?} is in a stream");
+            Self::Stream(_) | Self::Module(_) => {
+                debug_assert!(false, "{self:?} is no index");
                 0
             }
         }
@@ -63,25 +55,16 @@ impl PartStart {
     /// Converts this position to a position in a stream. `Element` becomes the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
-            Self::Element(_) => StreamPart::Entries(StreamId::MIN),
+            Self::Element(_) | Self::Module(_) => StreamPart::Entries(StreamId::MIN),
             Self::Stream(place) => place,
         }
     }
-}
 
-impl Value {
-    /// Whether the value is so long that it should be written in parts.
-    ///
-    /// # Cost
-    /// O(1); for a stream O(number of groups).
-    #[must_use]
-    pub fn is_long(&self) -> bool {
+    /// This position as a position in a module value. `Element` means the beginning of the value.
+    pub(crate) const fn in_module(self) -> Position {
         match self {
-            Self::String(bytes) => bytes.len() > LONG_STRING_BYTES,
-            Self::List(list) => list.nodes() > LONG_NODES,
-            Self::Hash(table) | Self::Set(table) => table.memory() > LONG_BYTES,
-            Self::Zset(zset) => zset.memory() > LONG_BYTES,
-            Self::Stream(stream) => stream.free_effort() > LONG_STREAM,
+            Self::Element(_) | Self::Stream(_) => Position::START,
+            Self::Module(position) => position,
         }
     }
 }

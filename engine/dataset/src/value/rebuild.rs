@@ -4,9 +4,10 @@
 use super::parts::PartStart;
 use super::table::Table;
 use super::zset::{Direction, ZsetRef};
-use super::{Item, Kind, Value, commands_of, kind_of, stream, with_text};
+use super::{Item, Kind, TAG_MODULE, Value, commands_of, kind_of, module, stream, with_text};
 use dovetail_base::double::DoubleText;
 use dovetail_memory::{Body, EntryRef};
+use dovetail_seam::value_type::{Position, Rebuilt};
 use std::ops::Range;
 
 /// [`commands_from`] writes at least this many elements in a part, unless fewer are left.
@@ -98,6 +99,9 @@ pub trait CommandSink {
 
     /// Sets the deadline `at`, in unix milliseconds, for an element that was added earlier.
     fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>);
+
+    /// Adds a RESTORE of the whole value of `entry`, for a type that has no commands which build a value.
+    fn restore(&mut self, entry: EntryRef<'_, Value>);
 }
 
 /// Writes the commands that recreate one part of the value of `entry`: about [`PART_ELEMENTS`] elements of a large
@@ -108,9 +112,12 @@ pub fn commands_from(
     start: PartStart,
     out: &mut impl CommandSink,
 ) -> Option<PartStart> {
+    if entry.tag() == TAG_MODULE {
+        return module_part(entry, start.in_module(), out).map(PartStart::Module);
+    }
     let from = match start {
         PartStart::Element(number) => number,
-        PartStart::Stream(_) => 0,
+        PartStart::Stream(_) | PartStart::Module(_) => 0,
     };
     let (next, end) = match entry.body() {
         Body::Object(Value::Stream(stream)) => {
@@ -184,4 +191,30 @@ fn add_buckets(
             out.deadline(command, at, Item::Bytes(element));
         }
     }
+}
+
+/// Writes all commands that recreate the module value of `entry`.
+pub(super) fn module_commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
+    let mut from = Position::START;
+    while let Some(next) = module_part(entry, from, out) {
+        from = next;
+    }
+}
+
+/// Writes the commands for the part of a module value that begins at `from`. Returns where the next part begins.
+fn module_part(
+    entry: EntryRef<'_, Value>,
+    from: Position,
+    out: &mut impl CommandSink,
+) -> Option<Position> {
+    let mut add = |words: &[&[u8]]| {
+        let words = words.iter().map(|word| Word::Item(Item::Bytes(word)));
+        out.command(&words.collect::<Vec<_>>());
+    };
+    match module::with_value(entry, |value| value.commands(entry.key(), from, &mut add)) {
+        Rebuilt::Until(next) => return Some(next),
+        Rebuilt::ByRestore => out.restore(entry),
+        Rebuilt::Whole => {}
+    }
+    None
 }

@@ -4,6 +4,7 @@
 //! large above them. Compact values are appended to a shared buffer, so that loading many small values does
 //! not allocate memory for each of them.
 
+use super::module::ModuleTypes;
 use super::stream::Stream;
 use super::table::Table;
 use super::zset::Zset;
@@ -43,6 +44,8 @@ pub struct Limits {
     pub set: set::Limits,
     /// The limits for sorted sets.
     pub zset: zset::Limits,
+    /// The module types that can be read. [`Self::of`] knows none, so their values are carried unread.
+    pub modules: ModuleTypes,
 }
 
 impl Limits {
@@ -71,6 +74,7 @@ impl Limits {
                 value_bytes: size(encodings.zset_max_listpack_value),
                 hasher: hasher.clone(),
             },
+            modules: ModuleTypes::default(),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::sampling::{Random, SelectionSampler};
 use ahash::RandomState;
 use dovetail_base::map::Set;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
+use dovetail_seam::value_type::ValueType;
 use std::ops::Range;
 
 /// [`Table::sample_distinct`] makes one pass over all fields if at least 1/`DRAWS_PER_PASS` of them are wanted.
@@ -167,24 +168,16 @@ impl Table {
     pub fn part(&self, buckets: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.fields.part(buckets)
     }
+}
 
+impl ValueType for Table {
     /// Bytes of allocated memory.
-    #[must_use]
-    pub fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         heap_bytes(size_of::<Self>()) + self.fields.memory() + self.deadlines_memory()
     }
 
-    /// Checks the invariants of the hash table.
-    ///
-    /// # Panics
-    /// When one is broken.
-    pub fn check(&self) {
-        self.fields.check(&|field| self.hash(field));
-        self.check_deadlines();
-    }
-
     /// Frees up to `budget` fields and subtracts their number from `budget`.
-    pub fn drain(&mut self, budget: &mut u32) {
+    fn drain(&mut self, budget: &mut u32) {
         if let Some(deadlines) = &mut self.deadlines {
             deadlines.drain(budget);
             if !deadlines.is_empty() {
@@ -193,5 +186,19 @@ impl Table {
             self.deadlines = None;
         }
         self.fields.drain(budget);
+    }
+
+    /// Checks the invariants of the hash table.
+    fn check(&self) {
+        self.fields.check(&|field| self.hash(field));
+        self.check_deadlines();
+    }
+
+    fn free_effort(&self) -> usize {
+        self.len()
+    }
+
+    fn elements(&self) -> Option<usize> {
+        Some(self.len())
     }
 }

@@ -426,10 +426,7 @@ fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
 
 fn rules(world: &World) -> rdb::ReadOptions {
     rdb::ReadOptions {
-        limits: dovetail_dataset::value::restore::Limits::of(
-            &world.config.encodings,
-            world.keyspace.hasher(),
-        ),
+        limits: world.keyspace.limits(&world.config.encodings),
         verify: match world.config.persistence.rdbchecksum {
             true => world.persist.verify_checksums,
             false => rdb::VerifyChecksum::No,

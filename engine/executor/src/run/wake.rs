@@ -13,7 +13,7 @@ use dovetail_context::command::ctx::WakeOn;
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::persist::PersistRestriction;
 use dovetail_context::replication::ReplicationRestriction;
-use dovetail_dataset::value::kind_of;
+use dovetail_dataset::value::unblocks_clients;
 use dovetail_resp::{Args, Reply};
 
 impl Runner<'_> {
@@ -34,7 +34,7 @@ impl Runner<'_> {
         loop {
             let (key, keyspace) = (self.ctx.keyspace.key(key), &*self.ctx.keyspace);
             let entry = keyspace.peek_db(db).peek(&key);
-            let is_useful = entry.is_some_and(|entry| kind_of(entry).unblocks_clients());
+            let is_useful = entry.is_some_and(unblocks_clients);
             if !is_useful && !self.blocked.has_group_waits() {
                 return;
             }

@@ -232,6 +232,10 @@ impl Lines {
 }
 
 impl CommandSink for Lines {
+    fn restore(&mut self, _: dovetail_dataset::keyspace::Entry<'_>) {
+        unreachable!("commands build a stream");
+    }
+
     fn command(&mut self, words: &[Word<'_>]) {
         let mut line = Vec::new();
         for word in words {

@@ -21,6 +21,7 @@ use dovetail_cluster::ClusterBus;
 use dovetail_config::{Config, ShutdownOptions};
 use dovetail_context::command::ctx::{Reload, Stopwatch};
 use dovetail_context::command::migration::Migration;
+use dovetail_context::command::module::{self, Module};
 use dovetail_context::command::{CommandTable, Ctx, Effects, Propagation, Spec};
 use dovetail_context::conn::{Clients, PRIMARY, SessionFlags, WritePause};
 use dovetail_context::observe::Observed;
@@ -124,12 +125,14 @@ impl World {
     /// If a `rename-command` directive or the ACL rules of a user are invalid.
     pub(crate) fn new(parts: Parts) -> Result<Self, String> {
         let (config, seed, mut host) = (parts.config, parts.seed, parts.host);
-        let commands = command_table(parts.families, &config)?;
+        let commands = command_table(parts.families, parts.modules, &config)?;
         let acl = users(&commands, &config, &mut *host)?;
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&parts.pages));
         let is_node = parts.cluster.is_some();
-        let keyspace = empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
+        let mut keyspace =
+            empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
+        keyspace.set_module_types(module::types_of(parts.modules)?);
         let mut observed = Observed::new(commands.len());
         observed.apply(&config);
         let id = ReplicationId::draw(&mut rng);
@@ -341,9 +344,10 @@ impl World {
 /// All commands, with the names that the configuration gives them.
 fn command_table(
     families: &'static [&'static [Spec]],
+    modules: &'static [&'static Module],
     config: &Config,
 ) -> Result<CommandTable, &'static str> {
-    let mut commands = CommandTable::new(families);
+    let mut commands = CommandTable::with_modules(families, modules);
     for rename in &config.security.rename_command.0 {
         commands.rename(&rename.from, &rename.to)?;
     }

@@ -16,6 +16,7 @@ mod walk;
 pub(crate) use compact::Census;
 
 use std::alloc::Layout;
+use std::any::Any;
 use std::cell::Cell;
 use std::ptr::NonNull;
 use std::rc::Rc;
@@ -155,6 +156,8 @@ pub(crate) struct Slab {
     large_bytes: usize,
     /// The current time in unix milliseconds. The owner of the store keeps it up to date.
     pub(crate) clock: Rc<Cell<u64>>,
+    /// Data of the store's owner, which `EntryRef::context` returns.
+    pub(crate) context: Rc<dyn Any>,
 }
 
 impl Slab {
@@ -170,6 +173,7 @@ impl Slab {
             large: 0,
             large_bytes: 0,
             clock: Rc::default(),
+            context: Rc::new(()),
         }
     }
 

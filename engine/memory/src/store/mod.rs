@@ -8,6 +8,7 @@ mod change;
 mod entry;
 mod indexes;
 
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 use std::mem::ManuallyDrop;
@@ -64,6 +65,11 @@ impl<T> Store<T> {
     /// Sets the clock that [`EntryRef::now_ms`] reads. Without a clock, that method returns 0.
     pub fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
         self.table.set_clock(clock);
+    }
+
+    /// Sets the data that [`EntryRef::context`] returns for all entries.
+    pub fn set_context(&mut self, context: Rc<dyn Any>) {
+        self.table.set_context(context);
     }
 
     /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,

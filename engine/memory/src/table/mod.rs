@@ -12,6 +12,7 @@ mod marking;
 mod memory_order;
 mod scan;
 
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
@@ -142,6 +143,10 @@ impl<T> Table<T> {
 
     pub(crate) fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
         self.slab.clock = clock;
+    }
+
+    pub(crate) fn set_context(&mut self, context: Rc<dyn Any>) {
+        self.slab.context = context;
     }
 
     /// Number of records.

@@ -17,7 +17,7 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::{ListenerId, Now};
-use dovetail_commands::FAMILIES;
+
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
 use dovetail_dataset::rdb::{Event, ReadError, Reader};
 use dovetail_executor::Parts;
@@ -114,7 +114,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
         host: Box::new(ReplayHost(Rc::clone(&has_skipped_libraries))),
         disk: Rc::new(RefCell::new(SystemDisk::new())),
         persistence: &[READ_ONLY],
-        ..Parts::bare(FAMILIES, seed)
+        ..dovetail_engine::parts(seed)
     };
     let engine = Embedded::new(parts, clock::now());
     let mut engine = engine.map_err(|why| failed(why.to_owned()))?;

@@ -2,21 +2,23 @@
 //! value is written at once.
 
 use super::{
-    LongTexts, PACK_END, Sink, WriteOptions, WriteResult, Writer, file_length, push_compressed,
-    push_length, type_byte,
+    LongTexts, PACK_END, PLAIN_BYTES_MAX, Sink, WriteOptions, WriteResult, Writer, file_length,
+    module, push_compressed, push_length, type_byte,
 };
 use crate::rdb::Format;
 use crate::rdb::read::Usage;
 use crate::rdb::values::{NODE_LISTPACK, NODE_PLAIN};
 use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::list::StoredNode;
-use crate::value::parts::{LONG_STRING_BYTES, PartStart};
-use crate::value::{Item, Value, with_text};
+use crate::value::module::with_value;
+use crate::value::parts::PartStart;
+use crate::value::{Item, TAG_MODULE, Value, with_text};
 use dovetail_base::crc64::Crc64;
 use dovetail_base::lzf::{self, Compressor};
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::{LongText, Pieces};
+use dovetail_seam::value_type::LONG_STRING_BYTES;
 
 /// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
@@ -24,7 +26,7 @@ pub(super) const PART_BYTES: u64 = 16 << 10;
 const STRING_PART_BYTES: usize = 256 << 10;
 
 /// The result of writing one part of a long value: where the next part begins, or `None` after the last part.
-type Next<S, T = PartStart> = Result<Option<T>, <S as Sink>::Error>;
+pub(super) type Next<S, T = PartStart> = Result<Option<T>, <S as Sink>::Error>;
 
 impl<S: Sink> Writer<S> {
     /// Writes the part of the payload of DUMP that begins at `from`, without version and checksum. Returns where the next one
@@ -78,6 +80,11 @@ impl<S: Sink> Writer<S> {
             let next = self.elements_part(entry, from.element())?;
             return Ok(next.map(PartStart::Element));
         }
+        if entry.tag() == TAG_MODULE {
+            let (key, from) = (entry.key(), from.in_module());
+            let next = with_value(entry, |value| module::write_part(self, key, value, from))?;
+            return Ok(next.map(PartStart::Module));
+        }
         let Body::Object(value) = entry.body() else {
             return self.write_body(entry).map(|()| None);
         };
@@ -99,7 +106,7 @@ impl<S: Sink> Writer<S> {
         let mut next = from;
         let end = match value {
             Value::String(bytes) => return self.string_part(bytes, from),
-            Value::Stream(_) => unreachable!("a stream has other parts"),
+            Value::Stream(_) | Value::Module(_) => unreachable!("their parts have no index"),
             Value::List(list) => {
                 self.length_if_first(from, list.nodes());
                 for node in list.stored_nodes(from) {
@@ -149,18 +156,25 @@ impl<S: Sink> Writer<S> {
             return self.text(text).map(|()| None);
         }
         if from == 0 {
-            let at = self.written();
-            if let LongTexts::Noted(notes) = &mut self.long_texts {
-                let len = text.len();
-                notes.push(LongText { at, len });
-            }
-            push_length(&mut self.buffer, text.len() as u64);
-            self.flush()?;
-            self.sink.expect_long_text(text.len());
+            self.begin_long_text(text.len())?;
         }
         let end = text.len().min(from + STRING_PART_BYTES);
         self.raw_long(&text[from..end])?;
         Ok((end < text.len()).then_some(end))
+    }
+
+    /// Writes the length of a string whose `len` bytes follow in parts.
+    pub(super) fn begin_long_text(&mut self, len: usize) -> WriteResult<S> {
+        let at = self.written();
+        if let LongTexts::Noted(notes) = &mut self.long_texts
+            && len > PLAIN_BYTES_MAX
+        {
+            notes.push(LongText { at, len });
+        }
+        push_length(&mut self.buffer, len as u64);
+        self.flush()?;
+        self.sink.expect_long_text(len);
+        Ok(())
     }
 
     /// Writes the length of a collection in front of its first part.

@@ -16,7 +16,7 @@ pub(super) const fn type_byte(kind: Kind) -> Option<u8> {
         Kind::Hash => Some(value_types::HASH),
         Kind::SortedSet => Some(value_types::ZSET),
         Kind::Stream => Some(value_types::STREAM),
-        Kind::String | Kind::Set => None,
+        Kind::String | Kind::Set | Kind::Module => None,
     }
 }
 

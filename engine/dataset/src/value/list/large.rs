@@ -14,6 +14,7 @@ use super::{End, Limits};
 use crate::value::item_of;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
+use dovetail_seam::value_type::ValueType;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -53,14 +54,6 @@ impl List {
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.nodes.len()
-    }
-
-    /// Bytes of allocated memory. Cost: O(number of nodes).
-    #[must_use]
-    pub fn memory(&self) -> usize {
-        let nodes: usize = self.nodes.iter().map(Node::memory).sum();
-        let places = heap_bytes(self.nodes.capacity() * size_of::<Node>());
-        heap_bytes(size_of::<Self>()) + places + nodes
     }
 
     /// A listpack with all elements, if the list is short enough to be converted back to one.
@@ -351,38 +344,6 @@ impl List {
         self.update_compression(None, limits);
         removed
     }
-
-    /// Frees up to `budget` nodes and subtracts their number from `budget`, to free a large list in steps.
-    pub fn drain(&mut self, budget: &mut u32) {
-        while *budget > 0
-            && let Some(node) = self.nodes.pop_back()
-        {
-            self.len -= node.len();
-            *budget -= 1;
-        }
-        debug_assert!(
-            !self.nodes.is_empty() || self.len == 0,
-            "{} elements are in no node",
-            self.len
-        );
-    }
-
-    /// Asserts that the nodes are valid and not empty, and that their lengths add up to `len`.
-    ///
-    /// # Panics
-    /// When an invariant is broken.
-    pub fn check(&self) {
-        let len: usize = self.nodes.iter().map(Node::len).sum();
-        assert_eq!(
-            len, self.len,
-            "the length is the sum of the lengths of the nodes"
-        );
-        assert!(
-            self.nodes.iter().all(|node| node.len() > 0),
-            "no empty node"
-        );
-        self.nodes.iter().for_each(Node::check);
-    }
 }
 
 /// A node with one element.
@@ -457,4 +418,55 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
     let len = pack.end();
     listpack::set_count(&mut kept, index - matching.len());
     buffer.splice(0, len, kept.len()).copy_from_slice(&kept);
+}
+
+impl ValueType for List {
+    /// Bytes of allocated memory. Cost: O(number of nodes).
+    fn memory(&self) -> usize {
+        let nodes: usize = self.nodes.iter().map(Node::memory).sum();
+        let places = heap_bytes(self.nodes.capacity() * size_of::<Node>());
+        heap_bytes(size_of::<Self>()) + places + nodes
+    }
+
+    /// Frees up to `budget` nodes and subtracts their number from `budget`, to free a large list in steps.
+    fn drain(&mut self, budget: &mut u32) {
+        while *budget > 0
+            && let Some(node) = self.nodes.pop_back()
+        {
+            self.len -= node.len();
+            *budget -= 1;
+        }
+        debug_assert!(
+            !self.nodes.is_empty() || self.len == 0,
+            "{} elements are in no node",
+            self.len
+        );
+    }
+
+    /// Asserts that the nodes are valid and not empty, and that their lengths add up to `len`.
+    fn check(&self) {
+        let len: usize = self.nodes.iter().map(Node::len).sum();
+        assert_eq!(
+            len, self.len,
+            "the length is the sum of the lengths of the nodes"
+        );
+        assert!(
+            self.nodes.iter().all(|node| node.len() > 0),
+            "no empty node"
+        );
+        self.nodes.iter().for_each(Node::check);
+    }
+
+    fn free_effort(&self) -> usize {
+        self.nodes()
+    }
+
+    /// A list with more than four nodes is long. A node usually has 8 KB.
+    fn is_long(&self) -> bool {
+        self.nodes() > 4
+    }
+
+    fn elements(&self) -> Option<usize> {
+        Some(self.len())
+    }
 }

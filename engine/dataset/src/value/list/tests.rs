@@ -5,6 +5,7 @@ use crate::value::{Value, encoding_of};
 use dovetail_base::number::Digits;
 use dovetail_memory::listpack::Item;
 use dovetail_memory::{HeapPages, Lookup, Store};
+use dovetail_seam::value_type::ValueType;
 use proptest::prelude::*;
 use std::rc::Rc;
 

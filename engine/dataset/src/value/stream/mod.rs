@@ -29,6 +29,7 @@ pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery, StreamLoader};
 
 use dovetail_memory::heap_bytes;
+use dovetail_seam::value_type::ValueType;
 use node::Node;
 use std::collections::BTreeMap;
 
@@ -338,13 +339,17 @@ impl Stream {
     pub fn nodes(&self) -> usize {
         self.full.len() + usize::from(!self.tail.is_empty())
     }
+}
 
+/// The bytes that a node takes in the B-tree, without its entries. The factor 3/2 assumes a tree two thirds full.
+const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;
+
+impl ValueType for Stream {
     /// Bytes of allocated memory.
     ///
     /// # Cost
     /// O(number of nodes, groups, consumers and remembered idempotent ids).
-    #[must_use]
-    pub fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         let nodes = self
             .full
             .values()
@@ -359,13 +364,12 @@ impl Stream {
     }
 
     /// The approximate number of allocations.
-    #[must_use]
-    pub fn free_effort(&self) -> usize {
+    fn free_effort(&self) -> usize {
         self.nodes() + self.groups().free_effort() + self.producers().map_or(0, Producers::ids)
     }
 
     /// Frees up to `budget` allocations and subtracts their number from `budget`.
-    pub fn drain(&mut self, budget: &mut u32) {
+    fn drain(&mut self, budget: &mut u32) {
         while *budget > 0 && self.nodes() > 0 {
             self.remove_first_node();
             *budget -= 1;
@@ -379,10 +383,7 @@ impl Stream {
     }
 
     /// Asserts that the nodes are in order and the counters right. Only tests call it.
-    ///
-    /// # Panics
-    /// When an invariant is broken.
-    pub fn check(&self) {
+    fn check(&self) {
         let mut before = StreamId::MIN;
         for (last, node) in &self.full {
             node.check(*last);
@@ -411,7 +412,9 @@ impl Stream {
             producers.check();
         }
     }
-}
 
-/// The bytes that a node takes in the B-tree, without its entries. The factor 3/2 assumes a tree two thirds full.
-const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;
+    /// A stream with more than 16 allocations (nodes, groups, consumers and so on) is long.
+    fn is_long(&self) -> bool {
+        self.free_effort() > 16
+    }
+}

@@ -3,6 +3,7 @@
 use super::{
     Accuracy, Counters, Delivery, Group, Limits, Stream, StreamId, StreamLoader, Threshold,
 };
+use dovetail_seam::value_type::ValueType;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

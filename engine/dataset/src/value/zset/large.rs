@@ -2,6 +2,7 @@
 
 use ahash::RandomState;
 use dovetail_memory::{RankTree, heap_bytes};
+use dovetail_seam::value_type::ValueType;
 use std::ops::Range;
 
 /// A sorted set that is too large for the record of its key.
@@ -126,24 +127,30 @@ impl Zset {
         self.ranked.remove_range(ranks, &rehash, &mut |_, _| {});
         debug_assert_eq!(self.len(), left, "the number of members that are left");
     }
+}
 
+impl ValueType for Zset {
     /// Bytes of allocated memory.
-    #[must_use]
-    pub fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         self.ranked.memory() + heap_bytes(size_of::<Self>())
     }
 
     /// Frees up to `budget` members and subtracts their number from `budget`, to free a large sorted set in
     /// steps. Afterwards it must not be used, except for freeing the rest.
-    pub fn drain(&mut self, budget: &mut u32) {
+    fn drain(&mut self, budget: &mut u32) {
         self.ranked.drain(budget);
     }
 
     /// Checks the invariants of the tree and the index.
-    ///
-    /// # Panics
-    /// When one is broken.
-    pub fn check(&self) {
+    fn check(&self) {
         self.ranked.check(&|member| self.hash(member));
+    }
+
+    fn free_effort(&self) -> usize {
+        self.len()
+    }
+
+    fn elements(&self) -> Option<usize> {
+        Some(self.len())
     }
 }

@@ -7,6 +7,7 @@ use super::{
 use crate::value::{Item, Value, encoding_of, with_text};
 use dovetail_base::map::hasher;
 use dovetail_memory::{HeapPages, Lookup, NewBody, Store};
+use dovetail_seam::value_type::ValueType;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,0 +1,176 @@
+//! Values of the types that modules add, such as JSON: how they are stored, and how commands reach them.
+//!
+//! Shape: such a value has the tag [`TAG_MODULE`]. It is either a boxed [`ModuleValue`], or packed into the record of
+//! its key: one byte with the number of its type in [`ModuleTypes`], then the bytes of the value.
+
+mod opaque;
+
+pub use opaque::Opaque;
+
+use super::restore::BuiltValue;
+use super::{TAG_MODULE, Value};
+use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ModuleId, ModuleItem, ModuleType, ModuleValue, PACKED_BYTES_MAX, TypeName,
+};
+use std::any::Any;
+use std::rc::Rc;
+
+type TypeList = Vec<&'static ModuleType>;
+
+/// The module types that a server knows. Values of all other types are carried as [`Opaque`].
+#[derive(Clone, Debug, Default)]
+pub struct ModuleTypes(Rc<TypeList>);
+
+impl ModuleTypes {
+    /// Collects `types`.
+    ///
+    /// # Errors
+    /// When two types have the same name, or there are more than 256.
+    pub fn new(types: impl IntoIterator<Item = &'static ModuleType>) -> Result<Self, String> {
+        let types: TypeList = types.into_iter().collect();
+        for (number, it) in types.iter().enumerate() {
+            if types[..number].iter().any(|other| other.name == it.name) {
+                return Err(format!("two types of values are called {}", it.name));
+            }
+        }
+        match types.len() <= usize::from(u8::MAX) + 1 {
+            true => Ok(Self(Rc::new(types))),
+            false => Err("modules may add at most 256 types of values".to_owned()),
+        }
+    }
+
+    /// The list as the context of a store, through which each record reaches it.
+    pub(crate) fn as_context(&self) -> Rc<dyn Any> {
+        Rc::<TypeList>::clone(&self.0)
+    }
+
+    /// Makes the value that a snapshot stores as `id` and `items`. A packed value is appended to `out`.
+    pub(crate) fn load(
+        &self,
+        id: ModuleId,
+        items: Vec<ModuleItem>,
+        out: &mut Vec<u8>,
+    ) -> Result<BuiltValue, Damaged> {
+        let (name, version) = (id.name(), id.version());
+        let mut types = self.0.iter();
+        let value = match types.find(|it| it.name == name && it.versions.contains(&version)) {
+            None => Box::new(Opaque::new(id, items)),
+            Some(known) => {
+                let mut items = ItemReader::new(items);
+                let value = (known.load)(version, &mut items)?;
+                if items.left() > 0 {
+                    return Err(Damaged("there are items after its end"));
+                }
+                value
+            }
+        };
+        let Some(bytes) = value.packed() else {
+            return Ok(BuiltValue::object(TAG_MODULE, Value::Module(value)));
+        };
+        out.push(number_of(&self.0, value.id().name(), bytes));
+        out.extend_from_slice(bytes);
+        Ok(BuiltValue::in_buffer(TAG_MODULE))
+    }
+
+    /// Calls `put` with the body of a record for `value`.
+    pub(crate) fn with_body<R>(
+        &self,
+        value: Box<dyn ModuleValue>,
+        put: impl FnOnce(NewBody<'_, Value>) -> R,
+    ) -> R {
+        match value.packed() {
+            Some(bytes) => put(NewBody::Parts(&[
+                &[self.number(value.id().name(), bytes)],
+                bytes,
+            ])),
+            None => put(NewBody::Object(Box::new(Value::Module(value)))),
+        }
+    }
+
+    /// The first byte of a record in which a value of the type `name` is packed as `bytes`.
+    pub(crate) fn number(&self, name: TypeName, bytes: &[u8]) -> u8 {
+        number_of(&self.0, name, bytes)
+    }
+}
+
+fn number_of(types: &TypeList, name: TypeName, bytes: &[u8]) -> u8 {
+    debug_assert!(bytes.len() <= PACKED_BYTES_MAX, "a packed value is small");
+    let number = types.iter().position(|it| it.name == name);
+    let number = number.and_then(|number| u8::try_from(number).ok());
+    number.expect("the type of a packed value is in the list of its module")
+}
+
+/// The type and the bytes of the value of `entry`, if it is a packed module value.
+#[inline]
+fn packed_with_type(entry: EntryRef<'_, Value>) -> Option<(&'static ModuleType, &[u8])> {
+    let (TAG_MODULE, Body::Bytes([number, bytes @ ..])) = (entry.tag(), entry.body()) else {
+        return None;
+    };
+    let types: &TypeList = entry.context().downcast_ref()?;
+    Some((types[usize::from(*number)], bytes))
+}
+
+/// The value of `entry` if it is a boxed `T`; `None` for a packed value and for another type.
+#[must_use]
+#[inline]
+pub fn boxed<T: ModuleValue>(entry: EntryRef<'_, Value>) -> Option<&T> {
+    match entry.body() {
+        Body::Object(Value::Module(value)) => (&**value as &dyn Any).downcast_ref(),
+        _ => None,
+    }
+}
+
+/// Like [`boxed`], for changing the value in place.
+#[inline]
+pub fn boxed_mut<'e, T: ModuleValue>(entry: &'e mut EntryMut<'_, Value>) -> Option<&'e mut T> {
+    match entry.object_mut()? {
+        Value::Module(value) => (&mut **value as &mut dyn Any).downcast_mut(),
+        _ => None,
+    }
+}
+
+/// The bytes of the value of `entry` if it is a packed value of the type `wanted`.
+#[must_use]
+#[inline]
+pub fn packed<'e>(entry: EntryRef<'e, Value>, wanted: &ModuleType) -> Option<&'e [u8]> {
+    let (found, bytes) = packed_with_type(entry)?;
+    std::ptr::eq(found, wanted).then_some(bytes)
+}
+
+/// Changes the length of a packed value to `len`, and returns its bytes for changing them in place. Added bytes are
+/// zero. `None` if `entry` holds no packed value.
+#[inline]
+pub fn resize_packed<'e>(entry: &'e mut EntryMut<'_, Value>, len: usize) -> Option<&'e mut [u8]> {
+    debug_assert!(len <= PACKED_BYTES_MAX, "a packed value is small");
+    let bytes = match (entry.tag(), entry.body()) {
+        (TAG_MODULE, Body::Bytes(old)) if old.len() == 1 + len => entry.bytes_mut(),
+        (TAG_MODULE, _) => entry.resize_bytes(1 + len),
+        _ => None,
+    };
+    bytes?.get_mut(1..)
+}
+
+/// The name of the type of the value of `entry`; `None` if it is no module value.
+#[must_use]
+pub fn name_of(entry: EntryRef<'_, Value>) -> Option<TypeName> {
+    match entry.body() {
+        Body::Object(Value::Module(value)) => Some(value.id().name()),
+        _ => packed_with_type(entry).map(|(found, _)| found.name),
+    }
+}
+
+/// Calls `with` with the module value of `entry`, of whatever type. A packed value is unpacked for the call.
+///
+/// # Panics
+/// When `entry` holds no module value.
+pub fn with_value<R>(entry: EntryRef<'_, Value>, with: impl FnOnce(&dyn ModuleValue) -> R) -> R {
+    if let Body::Object(Value::Module(value)) = entry.body() {
+        return with(&**value);
+    }
+    let (found, bytes) = packed_with_type(entry).expect("the key holds a module value");
+    let unpack = found
+        .unpack
+        .expect("a type with packed values can unpack them");
+    with(&*unpack(bytes))
+}

@@ -1,0 +1,171 @@
+//! The items of which a module value consists in a snapshot: numbers and strings, without any structure.
+
+/// One item of a saved value.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ModuleItem {
+    /// A signed integer, as its 64 bits. The format has this kind, but Redis writes all integers as `Unsigned`.
+    Signed(u64),
+    /// An integer. A negative one is stored as its two's complement.
+    Unsigned(u64),
+    /// A floating-point number of four bytes.
+    Float(f32),
+    /// A floating-point number of eight bytes.
+    Double(f64),
+    /// A string of any bytes.
+    Text(Vec<u8>),
+}
+
+/// The error for items that are not a valid value. It holds the reason, such as "a table has the wrong size".
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Damaged(pub &'static str);
+
+/// Gives the items of one value to `ModuleType::load`, in their order. The items come from outside: check them all.
+#[derive(Debug)]
+pub struct ItemReader(std::vec::IntoIter<ModuleItem>);
+
+impl ItemReader {
+    /// A reader of `items`.
+    #[must_use]
+    pub fn new(items: Vec<ModuleItem>) -> Self {
+        Self(items.into_iter())
+    }
+
+    /// The number of items that have not been read. No count in a valid value is larger.
+    #[must_use]
+    pub fn left(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Reads an integer.
+    ///
+    /// # Errors
+    /// When no item is left, or the next one is of another kind. The same holds for the other methods.
+    pub fn unsigned(&mut self) -> Result<u64, Damaged> {
+        match self.0.next() {
+            Some(ModuleItem::Unsigned(number) | ModuleItem::Signed(number)) => Ok(number),
+            _ => Err(Damaged("an integer is missing")),
+        }
+    }
+
+    /// Reads an integer that must fit into the type `T`.
+    ///
+    /// # Errors
+    /// See [`Self::unsigned`]; also when the integer is too large.
+    pub fn number<T: TryFrom<u64>>(&mut self) -> Result<T, Damaged> {
+        T::try_from(self.unsigned()?).map_err(|_| Damaged("an integer is too large"))
+    }
+
+    /// Reads a floating-point number of either size.
+    ///
+    /// # Errors
+    /// See [`Self::unsigned`].
+    pub fn double(&mut self) -> Result<f64, Damaged> {
+        match self.0.next() {
+            Some(ModuleItem::Double(number)) => Ok(number),
+            Some(ModuleItem::Float(number)) => Ok(number.into()),
+            _ => Err(Damaged("a floating-point number is missing")),
+        }
+    }
+
+    /// Reads a string, without copying it.
+    ///
+    /// # Errors
+    /// See [`Self::unsigned`].
+    pub fn text(&mut self) -> Result<Vec<u8>, Damaged> {
+        match self.0.next() {
+            Some(ModuleItem::Text(text)) => Ok(text),
+            _ => Err(Damaged("a string is missing")),
+        }
+    }
+}
+
+/// Receives the items of a value from `ModuleValue::save`. The engine handles errors of the disk, so no method fails.
+pub trait ItemWriter {
+    /// The key of the value. It is empty for a digest, which must not depend on the key.
+    fn key(&self) -> &[u8];
+
+    /// Writes one item.
+    fn item(&mut self, item: &ModuleItem);
+
+    /// Writes a string.
+    fn text(&mut self, text: &[u8]);
+
+    /// Begins a string of exactly `len` bytes, which [`Self::text_part`] then writes. It may not be compressed.
+    fn begin_text(&mut self, len: usize);
+
+    /// Writes the next bytes of the string that [`Self::begin_text`] has begun.
+    fn text_part(&mut self, part: &[u8]);
+
+    /// Whether clients wait while the value is saved. If not, write long strings whole, so that they are compressed.
+    fn is_sliced(&self) -> bool;
+
+    /// Whether this part of the value is large enough, so that `save` should return.
+    fn is_full(&self) -> bool;
+
+    /// Writes an integer.
+    fn unsigned(&mut self, number: u64) {
+        self.item(&ModuleItem::Unsigned(number));
+    }
+
+    /// Writes a floating-point number of eight bytes.
+    fn double(&mut self, number: f64) {
+        self.item(&ModuleItem::Double(number));
+    }
+
+    /// Writes a string of any length, or its part that begins at byte `from`. Returns the byte at which the next
+    /// part begins; `None` when the string is complete.
+    fn text_from(&mut self, text: &[u8], from: usize) -> Option<usize> {
+        const PART_BYTES: usize = 256 << 10;
+        if from == 0 && (text.len() <= PART_BYTES || !self.is_sliced()) {
+            self.text(text);
+            return None;
+        }
+        if from == 0 {
+            self.begin_text(text.len());
+        }
+        let end = text.len().min(from + PART_BYTES);
+        self.text_part(&text[from..end]);
+        (end < text.len()).then_some(end)
+    }
+}
+
+/// Passes the bytes of all items to a function that computes a digest.
+pub(super) struct Digested<'f>(pub(super) &'f mut dyn FnMut(&[u8]));
+
+impl ItemWriter for Digested<'_> {
+    fn key(&self) -> &[u8] {
+        &[]
+    }
+
+    fn item(&mut self, item: &ModuleItem) {
+        match item {
+            ModuleItem::Signed(number) | ModuleItem::Unsigned(number) => {
+                (self.0)(&number.to_le_bytes());
+            }
+            ModuleItem::Float(number) => (self.0)(&number.to_le_bytes()),
+            ModuleItem::Double(number) => (self.0)(&number.to_le_bytes()),
+            ModuleItem::Text(text) => self.text(text),
+        }
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        self.begin_text(text.len());
+        self.text_part(text);
+    }
+
+    fn begin_text(&mut self, len: usize) {
+        self.unsigned(len as u64);
+    }
+
+    fn text_part(&mut self, part: &[u8]) {
+        (self.0)(part);
+    }
+
+    fn is_sliced(&self) -> bool {
+        false
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
+}

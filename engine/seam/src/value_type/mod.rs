@@ -1,0 +1,160 @@
+//! The seam for types of values: everything that the engine asks a value.
+//!
+//! Every value that is stored outside the record of its key is a [`ValueType`]. The types of Redis itself stop there:
+//! snapshots have a format for each of them. All other types are a [`ModuleValue`] too, and are stored as the values
+//! of Redis modules are: as an id and a list of items. A [`ModuleType`] reads such values again.
+//!
+//! Contract (`tests/conformance/value_types` checks it for every member):
+//! 1. A value that is saved and loaded, rebuilt from its commands, or duplicated has the same digest as before.
+//! 2. Saving in parts gives the same items as saving at once. The work for one part is bounded, for any size of value.
+//! 3. [`ModuleType::load`] never panics, and allocates no more than a fixed multiple of the items that it was given.
+//! 4. A value uses no clock and no randomness of its own, and shares no changeable state with another value.
+//! 5. Dropping a value needs a bounded stack, and [`ValueType::drain`] brings its effort down to 0.
+//!
+//! Not here: the commands of a type. They are rows of a `Module` in `dovetail_context::command::module`.
+
+mod id;
+mod items;
+
+pub use id::{ModuleId, TypeName};
+pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem};
+
+use bytes::Bytes;
+use dovetail_memory::heap_bytes;
+use std::any::Any;
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
+
+/// A value that takes more bytes of memory than this is usually written in parts.
+pub const LONG_BYTES: usize = 32 << 10;
+/// A string longer than this is written in parts. The limit is higher than for other values, because strings are only
+/// copied.
+pub const LONG_STRING_BYTES: usize = 1 << 20;
+/// The maximum length of the bytes that [`ModuleValue::packed`] returns.
+pub const PACKED_BYTES_MAX: usize = 16 << 10;
+
+/// A value of any type. It is `Send` because another thread may free it.
+pub trait ValueType: Debug + Send {
+    /// Bytes of memory that the value has allocated, its own box included. Should cost O(1).
+    fn memory(&self) -> usize;
+
+    /// The approximate number of allocations that the value owns. A value with many is freed in slices.
+    fn free_effort(&self) -> usize {
+        0
+    }
+
+    /// Frees up to `budget` allocations, and subtracts their number from `budget`. It must use up the budget unless
+    /// [`Self::free_effort`] is 0 afterwards. The value is then only drained further or dropped.
+    fn drain(&mut self, _budget: &mut u32) {}
+
+    /// Whether saving the value takes so long that clients should be served between its parts.
+    fn is_long(&self) -> bool {
+        self.memory() > LONG_BYTES
+    }
+
+    /// The number of elements, for a collection whose key is removed with its last element; `None` for other values.
+    fn elements(&self) -> Option<usize> {
+        None
+    }
+
+    /// Asserts that the value is consistent. Only tests call it.
+    fn check(&self) {}
+}
+
+/// A long string.
+impl ValueType for Bytes {
+    fn memory(&self) -> usize {
+        heap_bytes(self.len())
+    }
+
+    fn free_effort(&self) -> usize {
+        usize::from(!self.is_empty())
+    }
+
+    fn drain(&mut self, budget: &mut u32) {
+        *self = Self::new();
+        *budget -= 1;
+    }
+
+    fn is_long(&self) -> bool {
+        self.len() > LONG_STRING_BYTES
+    }
+}
+
+/// The position in a value at which saving continues. The type chooses what the two numbers mean. A position is
+/// valid until the value changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position(pub usize, pub usize);
+
+impl Position {
+    /// The beginning of a value. No later part may have this position.
+    pub const START: Self = Self(0, 0);
+}
+
+/// The result of [`ModuleValue::commands`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rebuilt {
+    /// The type has no commands that build a value. The engine writes a RESTORE instead.
+    ByRestore,
+    /// More commands follow, from this position on.
+    Until(Position),
+    /// All commands were written.
+    Whole,
+}
+
+/// A value that snapshots store as they store the values of Redis modules.
+pub trait ModuleValue: ValueType + Any {
+    /// The name of the type, which TYPE returns, and the version of the items that [`Self::save`] writes.
+    fn id(&self) -> ModuleId;
+
+    /// Writes the items of the value, beginning at `from`. A long value stops when [`ItemWriter::is_full`] says so,
+    /// and returns the position of its next part. Returns `None` after the last item.
+    fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position>;
+
+    /// A copy of the value, for COPY.
+    fn duplicate(&self) -> Box<dyn ModuleValue>;
+
+    /// Passes `out` some of the commands that build the value at `key`, which does not exist before. Rewritten logs
+    /// and moves of hash slots consist of such commands.
+    fn commands(&self, _key: &[u8], _from: Position, _out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
+        Rebuilt::ByRestore
+    }
+
+    /// Passes `feed` bytes that are equal for equal values, for DEBUG DIGEST. By default these are the saved items.
+    fn digest(&self, feed: &mut dyn FnMut(&[u8])) {
+        let mut out = items::Digested(feed);
+        let mut from = Position::START;
+        while let Some(next) = self.save(from, &mut out) {
+            from = next;
+        }
+    }
+
+    /// The whole value as at most [`PACKED_BYTES_MAX`] bytes, if it is small. The engine then stores these bytes in
+    /// the record of the key instead of the value, and calls [`ModuleType::unpack`] when it needs the value again.
+    fn packed(&self) -> Option<&[u8]> {
+        None
+    }
+
+    /// Whether a change of this value can unblock clients that wait for its key.
+    fn unblocks_clients(&self) -> bool {
+        false
+    }
+}
+
+/// Reads a value from its items. The number is the version with which the items were written.
+pub type Load = fn(u16, &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged>;
+/// Makes a value from the bytes that [`ModuleValue::packed`] has returned.
+pub type Unpack = fn(&[u8]) -> Box<dyn ModuleValue>;
+
+/// A type of module values. Declare it as a `static`: the engine tells types apart by their addresses.
+#[derive(Debug)]
+pub struct ModuleType {
+    /// The name in snapshots and in the reply of TYPE.
+    pub name: TypeName,
+    /// The versions that `load` can read. The engine carries values of other versions without reading them.
+    pub versions: RangeInclusive<u16>,
+    /// Reads a value. It must take all items.
+    pub load: Load,
+    /// `None` for a type whose values are never packed.
+    pub unpack: Option<Unpack>,
+}

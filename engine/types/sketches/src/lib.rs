@@ -1,0 +1,13 @@
+//! Bloom and cuckoo filters, count-min sketches, top-k and t-digests as types of values, with their commands.
+
+#![forbid(unsafe_code)]
+
+use dovetail_context::command::Module;
+
+/// The module, under the name that clients look for.
+pub static MODULE: Module = Module {
+    name: "bf",
+    version: 80200,
+    types: &[],
+    families: &[],
+};
