@@ -2,6 +2,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod path;
+
 use dovetail_context::command::Module;
 
 /// The module, under the name that clients look for.

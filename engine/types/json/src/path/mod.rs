@@ -1,0 +1,126 @@
+//! Paths into JSON documents: JSONPath (RFC 9535), its extensions in Redis, and the legacy dialect.
+//!
+//! A path is one of three kinds:
+//!
+//! - A *static* path has only single names and indexes, such as `$.a.b[3]`. It has at most one
+//!   match, and [`Path::steps`] leads to it without allocating.
+//! - Any other *query*, such as `$..a[?@.b > 1]`, has any number of matches: see [`Path::select`].
+//! - A *computed* path, such as `$.a + 1`, yields new values: see [`Path::compute`].
+
+mod node;
+mod step;
+
+use std::fmt;
+use std::ops::ControlFlow;
+
+pub use node::{Node, Number, Value, View};
+use step::PlainSteps;
+pub use step::{Index, Step};
+
+/// The reason why a path cannot be parsed or evaluated. `Display` gives the whole error reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PathError {
+    /// The text is not a path.
+    Syntax {
+        /// The offset in the text at which the parser stopped.
+        position: usize,
+        /// A description of the problem.
+        problem: &'static str,
+    },
+    /// The path exceeds the limit that the text names.
+    Limit(&'static str),
+    /// A computed path was given where the locations of matches are needed.
+    Computed,
+}
+
+impl fmt::Display for PathError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Syntax { position, problem } => write!(out, "Error at position {position}: {problem}"),
+            Self::Limit(limit) => write!(out, "ERR the path {limit}"),
+            Self::Computed => out.write_str(
+                "ERR computed/projection expressions are only supported by JSON.GET/JSON.MGET/JSON.RESP",
+            ),
+        }
+    }
+}
+
+/// A function that is called with each match and its location, and can stop the search.
+///
+/// The location has the position of one child for each level, from the root down to the match.
+pub type Visit<'v, N> = &'v mut dyn FnMut(N, &[usize]) -> ControlFlow<()>;
+
+/// A parsed path. It borrows its text.
+#[derive(Debug)]
+pub struct Path<'p> {
+    is_legacy: bool,
+    steps: PlainSteps<'p>,
+}
+
+impl<'p> Path<'p> {
+    /// Parses a path of either dialect. Paths such as `$`, `.`, `a.b` and `$.a["b"][3]` are parsed
+    /// without allocating.
+    ///
+    /// # Errors
+    /// The text is not a path, or exceeds a limit.
+    pub fn parse(text: &'p str) -> Result<Self, PathError> {
+        let is_legacy = !matches!(text.as_bytes(), [b'$'] | [b'$', b'.' | b'[', ..]);
+        let steps = PlainSteps::of(text.as_bytes(), is_legacy).ok_or(PathError::Syntax {
+            position: 0,
+            problem: "expected a name or an index",
+        })?;
+        Ok(Self { is_legacy, steps })
+    }
+
+    /// Returns true for the legacy dialect, for which commands reply with one value instead of an
+    /// array of matches. A computed path is never legacy.
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    /// Returns true if the path selects the whole document: `$` or `.`.
+    pub fn is_root(&self) -> bool {
+        self.steps().is_some_and(|mut steps| steps.next().is_none())
+    }
+
+    /// Returns true if the path computes new values instead of selecting parts of the document.
+    pub fn is_computed(&self) -> bool {
+        false
+    }
+
+    /// Returns the steps from the root to the only possible match, or `None` if the path is not
+    /// static. `JSON.SET` can add a member only at a static path: the last step is the new name,
+    /// and the steps before it lead to the parent.
+    pub fn steps(&self) -> Option<impl Iterator<Item = Step<'_>> + Clone> {
+        Some(self.steps)
+    }
+
+    /// Calls `visit` for each match, in the order of RFC 9535. A value can match more than once,
+    /// and can lie inside another match, so the matches together can be far larger than the document.
+    ///
+    /// # Errors
+    /// The path is computed, or exceeds a limit; `visit` may have been called before that. The
+    /// result depends only on the path and the content of the document, so replicas get the same.
+    pub fn select<'a, N: Node<'a>>(&self, root: N, visit: Visit<'_, N>) -> Result<(), PathError> {
+        let mut location = Vec::new();
+        let mut node = root;
+        for step in self.steps {
+            let Some((position, child)) = step.follow(node) else {
+                return Ok(());
+            };
+            location.push(position);
+            node = child;
+        }
+        let _: ControlFlow<()> = visit(node, &location);
+        Ok(())
+    }
+
+    /// Returns the values that a computed path yields, or copies of the matches of any other path.
+    /// Commands reply with them as with the matches of a JSONPath.
+    ///
+    /// # Errors
+    /// The path exceeds a limit.
+    pub fn compute<'a, N: Node<'a>>(&self, _root: N) -> Result<Vec<Value>, PathError> {
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,139 @@
+//! The steps of static paths, and how the most common paths are read without allocating.
+
+use super::node::{Node, View};
+
+/// One step of a static path, from a value to one of its children.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step<'p> {
+    /// To the member of an object with this name, which is valid UTF-8 without escapes.
+    Name(&'p [u8]),
+    /// To an element of an array.
+    Index(Index),
+}
+
+impl Step<'_> {
+    /// Returns the child of `node` that the step leads to, with its position.
+    pub fn follow<'a, N: Node<'a>>(self, node: N) -> Option<(usize, N)> {
+        match self {
+            Self::Name(name) => node.member(name),
+            Self::Index(index) if matches!(node.view(), View::Array) => {
+                let position = index.position(node.child_count())?;
+                Some((position, node.element(position)?))
+            }
+            Self::Index(_) => None,
+        }
+    }
+}
+
+/// An array index in a path. A negative index counts from the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Index {
+    pub(super) value: i64,
+    /// True in the legacy dialect, where an index before the first element selects that element.
+    pub(super) clamps: bool,
+}
+
+impl Index {
+    /// Returns the position that the index selects in an array of `length` elements.
+    pub fn position(self, length: usize) -> Option<usize> {
+        let distance = usize::try_from(self.value.unsigned_abs()).unwrap_or(usize::MAX);
+        let position = match self.value {
+            0.. => distance,
+            _ if self.clamps => length.saturating_sub(distance),
+            _ => length.checked_sub(distance)?,
+        };
+        (position < length).then_some(position)
+    }
+}
+
+/// Returns true if `byte` may be part of a name without quotes. RFC 9535 allows only letters,
+/// digits, `_` and non-ASCII characters; the other signs are those that Redis allows.
+pub(super) fn is_name_byte(byte: u8) -> bool {
+    const TABLE: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = u8::MAX;
+        while byte > 0 {
+            table[byte as usize] = byte.is_ascii_alphanumeric()
+                || !byte.is_ascii()
+                || matches!(
+                    byte,
+                    b'_' | b'-' | b'`' | b'+' | b'#' | b'%' | b'$' | b'^' | b'/' | b':' | b'~'
+                );
+            byte -= 1;
+        }
+        table
+    };
+    TABLE[usize::from(byte)]
+}
+
+/// The rest of a path that consists only of `.name`, `[3]`, `['name']` and `["name"]`, without
+/// white space and escapes. As an iterator it ends before the first text of any other form.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PlainSteps<'p> {
+    rest: &'p [u8],
+    is_legacy: bool,
+}
+
+impl<'p> PlainSteps<'p> {
+    /// Returns the steps of the path `text`, if the whole path has the plain form.
+    pub(super) fn of(text: &'p [u8], is_legacy: bool) -> Option<Self> {
+        let rest = match text {
+            [] => return None,
+            b"." => &[],
+            _ if is_legacy => text,
+            _ => &text[1..],
+        };
+        let steps = Self { rest, is_legacy };
+        let mut trial = steps;
+        // Only the first name of a legacy path comes without a dot.
+        while trial.next().is_some() && matches!(trial.rest, [b'.' | b'[', ..]) {}
+        (trial.rest.is_empty() && !text.ends_with(b"~")).then_some(steps)
+    }
+
+    /// Reads the step after a `[`, and returns it with the text after its `]`.
+    fn bracket(&self, text: &'p [u8]) -> Option<(Step<'p>, &'p [u8])> {
+        if let [quote @ (b'\'' | b'"'), text @ ..] = text {
+            let end = text
+                .iter()
+                .position(|&byte| byte == *quote || byte == b'\\')?;
+            let rest = text[end..].strip_prefix(&[*quote, b']'])?;
+            return Some((Step::Name(&text[..end]), rest));
+        }
+        let (sign, text) = text.strip_prefix(b"-").map_or((1, text), |text| (-1, text));
+        // Eighteen digits always fit into an `i64`.
+        let digits = text
+            .iter()
+            .take(18)
+            .take_while(|byte| byte.is_ascii_digit());
+        let (count, value) = digits.fold((0, 0), |(count, value), digit| {
+            (count + 1, value * 10 + i64::from(digit - b'0'))
+        });
+        let rest = text[count..].strip_prefix(b"]").filter(|_| count > 0)?;
+        let index = Index {
+            value: sign * value,
+            clamps: self.is_legacy,
+        };
+        Some((Step::Index(index), rest))
+    }
+}
+
+impl<'p> Iterator for PlainSteps<'p> {
+    type Item = Step<'p>;
+
+    fn next(&mut self) -> Option<Step<'p>> {
+        let (step, rest) = match self.rest {
+            [] => return None,
+            [b'[', text @ ..] => self.bracket(text)?,
+            [b'.', text @ ..] | text => {
+                let end = text.iter().position(|&byte| !is_name_byte(byte));
+                let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+                if name.is_empty() {
+                    return None;
+                }
+                (Step::Name(name), rest)
+            }
+        };
+        self.rest = rest;
+        Some(step)
+    }
+}
