@@ -181,6 +181,13 @@ choices! {
         /// The format that Valkey 9.0 and newer versions load.
         Valkey9 = "valkey9",
     }
+    /// The value of `bf-format`: the format of new Bloom filters, named after the server that can load it.
+    BloomFormat {
+        /// The type `MBbloom--` of Redis.
+        Redis = "redis",
+        /// The type `bloomfltr` of Valkey.
+        Valkey = "valkey",
+    }
     /// The value of `snapshot-by`: which process writes background snapshots.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.

@@ -14,6 +14,7 @@ pub(super) mod persistence;
 pub(super) mod process;
 pub(super) mod replication;
 pub(super) mod security;
+pub(super) mod sketches;
 pub(super) mod startup;
 pub(super) mod test_aids;
 pub(super) mod tls;
@@ -54,6 +55,10 @@ pub static GROUPS: &[Group] = &[
     Group {
         title: "Value encodings",
         rows: encodings::ROWS,
+    },
+    Group {
+        title: "Bloom and cuckoo filters",
+        rows: sketches::ROWS,
     },
     Group {
         title: "Persistence",

@@ -2,6 +2,9 @@
 
 #![forbid(unsafe_code)]
 
+mod hash;
+mod table;
+
 use dovetail_context::command::Module;
 
 /// The module, under the name that clients look for.

@@ -1,0 +1,105 @@
+//! Directives for Bloom and cuckoo filters. Names that begin with `bf.` are those of Valkey's Bloom module.
+
+use super::{MEMORY, int};
+use crate::choice::{BloomFormat, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::error::ConfigError;
+use crate::setting::{Kind, Setting, Source, single};
+
+group! {
+    /// The defaults and limits of Bloom and cuckoo filters.
+    Sketches at sketches {
+        /// The format of new Bloom filters. Redis and Valkey cannot read each other's filters, so choose `valkey`
+        /// if replicas or files go to Valkey. Existing filters of both formats work with either value.
+        bf_format: BloomFormat = BloomFormat::Redis,
+        "bf-format", choice::<BloomFormat>(), Mutable, Live;
+
+        /// The rate of false positives of a Bloom filter that is created without one.
+        bf_error_rate: Fraction = Fraction(0.01),
+        "bf-error-rate" | "bf.bloom-fp-rate", FRACTION, Mutable, Live;
+
+        /// The capacity, in items, of a Bloom filter that is created without one.
+        bf_initial_size: u64 = 100,
+        "bf-initial-size" | "bf.bloom-capacity", int(1, 1 << 30), Mutable, Live;
+
+        /// The default factor by which each new table of a Bloom filter holds more items than the one before.
+        /// With 0, filters do not grow.
+        bf_expansion_factor: u32 = 2,
+        "bf-expansion-factor" | "bf.bloom-expansion", int(0, 32_768), Mutable, Live;
+
+        /// For new Bloom filters in Valkey's format: the factor by which each new table has a lower rate of false
+        /// positives than the one before.
+        bf_tightening_ratio: Fraction = Fraction(0.5),
+        "bf.bloom-tightening-ratio", FRACTION, Mutable, Live;
+
+        /// For new Bloom filters in Valkey's format: whether each gets a random seed for its hash function.
+        bf_use_random_seed: bool = true,
+        "bf.bloom-use-random-seed", Kind::Bool, Mutable, Live;
+
+        /// Maximum number of bytes of one Bloom filter in Valkey's format.
+        bf_memory_usage_limit: u64 = 128 << 20,
+        "bf.bloom-memory-usage-limit", MEMORY, Mutable, Live;
+
+        /// Whether Valkey defragments the memory of Bloom filters.
+        bf_defrag_enabled: bool = true,
+        "bf.bloom-defrag-enabled", Kind::Bool, Mutable,
+        Later("the tables of filters are never moved in memory");
+
+        /// The capacity, in items, of a cuckoo filter that is created without one.
+        cf_initial_size: u64 = 1024,
+        "cf-initial-size", int(2, 1 << 30), Mutable, Live;
+
+        /// The default number of items in each bucket of a cuckoo filter.
+        cf_bucket_size: u16 = 2,
+        "cf-bucket-size", int(1, 255), Mutable, Live;
+
+        /// The default number of items that a cuckoo filter moves to make room for a new one, before it grows.
+        cf_max_iterations: u16 = 20,
+        "cf-max-iterations", int(1, 65_535), Mutable, Live;
+
+        /// The default factor by which each new table of a cuckoo filter is larger than the one before. With 0,
+        /// filters do not grow.
+        cf_expansion_factor: u16 = 1,
+        "cf-expansion-factor", int(0, 32_768), Mutable, Live;
+
+        /// The number of tables at which a cuckoo filter accepts no more items.
+        cf_max_expansions: u16 = 32,
+        "cf-max-expansions", int(1, 65_535), Mutable, Live;
+    }
+}
+
+/// The syntax of a [`Fraction`].
+const FRACTION: Kind = Kind::Checked {
+    shape: "number above 0 and below 1",
+    check: |word| Fraction::from_word(word).map(drop),
+};
+
+/// A number above 0 and below 1.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Fraction(f64);
+
+impl Fraction {
+    /// The number.
+    #[must_use]
+    pub const fn get(self) -> f64 {
+        self.0
+    }
+
+    fn from_word(word: &[u8]) -> Result<Self, ConfigError> {
+        let number = str::from_utf8(word).ok().and_then(|text| text.parse().ok());
+        let number = number.filter(|number| 0.0 < *number && *number < 1.0);
+        number.map(Self).ok_or(ConfigError::Syntax(
+            "argument must be a number above 0 and below 1",
+        ))
+    }
+}
+
+impl Setting for Fraction {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        Self::from_word(single(words)?)
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        self.0.to_string().into_bytes()
+    }
+}
