@@ -487,6 +487,11 @@ impl Db {
         )
     }
 
+    /// Frees `part`, which a command has cut out of a module value. A large part is freed over several turns.
+    pub fn discard_module(&self, part: Box<dyn ModuleValue>) {
+        self.common.discard(Some(Box::new(Value::Module(part))));
+    }
+
     /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
     /// elements have deadlines.
     #[cold]
