@@ -331,6 +331,28 @@ choices! {
         /// No address; the client continues to use the address that it is connected to.
         UnknownEndpoint = "unknown-endpoint",
     }
+    /// How a time series treats a sample whose timestamp it has already (`ts-duplicate-policy`).
+    DuplicatePolicy {
+        /// The command fails.
+        Block = "block",
+        /// The old value stays.
+        First = "first",
+        /// The new value replaces the old one.
+        Last = "last",
+        /// The smaller value stays.
+        Min = "min",
+        /// The larger value stays.
+        Max = "max",
+        /// The values are added.
+        Sum = "sum",
+    }
+    /// How a time series stores its samples (`ts-encoding`).
+    ChunkEncoding {
+        /// Each sample is stored as its difference from the one before.
+        Compressed = "compressed",
+        /// Each sample takes 16 bytes.
+        Uncompressed = "uncompressed",
+    }
     /// The value of `cluster-config-save-behavior`: how the server writes `nodes.conf`, and reacts if that fails.
     ClusterConfigSave {
         /// The server syncs every change to disk and exits if that fails.

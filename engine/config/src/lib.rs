@@ -28,10 +28,11 @@ pub mod text;
 use get_set::settable_names;
 
 pub use choice::{
-    AppendFsync, BloomFormat, Choice, ClusterConfigSave, DisklessLoad, EndpointType, ExpiryCycle,
-    Locality, LogFormat, LogLevel, LogTimestamp, MaxmemoryPolicy, OomScoreAdj, Permission,
-    PollerChoice, PropagationError, PubsubDefault, RdbFormat, RdbVersionCheck, ReplicationMode,
-    SanitizePayload, SnapshotBy, Supervision, SyslogFacility, TlsAuthClients, TlsClientUser,
+    AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
+    DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
+    MaxmemoryPolicy, OomScoreAdj, Permission, PollerChoice, PropagationError, PubsubDefault,
+    RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, SnapshotBy, Supervision,
+    SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Directive, Effect, Group, Mutability, Visibility};
 pub use directives::cluster::Cluster;
@@ -45,6 +46,7 @@ pub use directives::persistence::Persistence;
 pub use directives::process::Process;
 pub use directives::replication::Replication;
 pub use directives::security::Security;
+pub use directives::series::{AGGREGATORS, Compaction, Series};
 pub use directives::sketches::{Fraction, Sketches};
 pub use directives::startup::{Declarations, Includes, Rename, Renames, Startup};
 pub use directives::test_aids::TestAids;
@@ -89,6 +91,8 @@ pub struct Config {
     pub encodings: Encodings,
     /// The defaults and limits of Bloom and cuckoo filters.
     pub sketches: Sketches,
+    /// The defaults of time series.
+    pub series: Series,
     /// Snapshots and the append-only file.
     pub persistence: Persistence,
     /// Replication between a primary and its replicas.

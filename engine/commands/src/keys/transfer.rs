@@ -215,6 +215,7 @@ fn move_within_db(ctx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
     let db = ctx.keyspace.db(ctx.db);
     let contents = db.take(from).expect("the key was just found");
     db.place(to, contents);
+    db.update_links(from, to);
     debug_assert!(
         !is_stored(ctx.keyspace, ctx.db, from) && is_stored(ctx.keyspace, ctx.db, to),
         "the key must have exactly the new name"

@@ -14,6 +14,7 @@ pub(super) mod persistence;
 pub(super) mod process;
 pub(super) mod replication;
 pub(super) mod security;
+pub(super) mod series;
 pub(super) mod sketches;
 pub(super) mod startup;
 pub(super) mod test_aids;
@@ -59,6 +60,10 @@ pub static GROUPS: &[Group] = &[
     Group {
         title: "Bloom and cuckoo filters",
         rows: sketches::ROWS,
+    },
+    Group {
+        title: "Time series",
+        rows: series::ROWS,
     },
     Group {
         title: "Persistence",

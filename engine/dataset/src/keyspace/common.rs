@@ -2,6 +2,7 @@
 
 use super::access::AccessTracker;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
+use super::labels::LabelIndex;
 use super::own_deadlines::OwnDeadlines;
 use crate::value::Value;
 use crate::value::module::ModuleTypes;
@@ -42,6 +43,8 @@ pub(super) struct Common {
     pub(super) notify: Cell<EventClasses>,
     /// Large values that were deleted or overwritten, and wait to be freed.
     discarded: RefCell<Vec<Value>>,
+    /// The label indexes of flushed databases, which wait to be freed. None of them is empty.
+    discarded_labels: RefCell<Vec<LabelIndex>>,
     /// The clock (in nanoseconds) that times the freeing of expired and evicted values; `None` if timing is off.
     pub(super) stopwatch: Cell<Option<fn() -> u64>>,
     pub(super) slowest_removals: Cell<SlowestRemovals>,
@@ -61,6 +64,7 @@ impl Common {
             touching: Cell::default(),
             notify: Cell::default(),
             discarded: RefCell::default(),
+            discarded_labels: RefCell::default(),
             stopwatch: Cell::default(),
             slowest_removals: Cell::default(),
             own_deadlines: RefCell::default(),
@@ -178,6 +182,21 @@ impl Common {
         gone
     }
 
+    /// Queues the label index of a flushed database, so that it is freed over several turns.
+    pub(super) fn discard_labels(&self, labels: LabelIndex) {
+        if !labels.is_empty() {
+            self.discarded_labels.borrow_mut().push(labels);
+        }
+    }
+
+    /// Frees up to `budget` entries of the label indexes that wait to be freed.
+    pub(super) fn free_labels(&self, budget: &mut u32) {
+        self.discarded_labels.borrow_mut().retain_mut(|labels| {
+            labels.drain(budget);
+            !labels.is_empty()
+        });
+    }
+
     /// Hands each discarded value with more than `allocations` allocations to `take`, which frees it. Returns their
     /// number.
     pub(super) fn offload_objects(
@@ -190,8 +209,8 @@ impl Common {
         given.map(|object| take(Box::new(object))).count() as u64
     }
 
-    /// The number of large values that wait to be destroyed.
+    /// The number of large values and label indexes that wait to be destroyed.
     pub(super) fn discarded_len(&self) -> usize {
-        self.discarded.borrow().len()
+        self.discarded.borrow().len() + self.discarded_labels.borrow().len()
     }
 }

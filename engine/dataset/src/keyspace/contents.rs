@@ -63,6 +63,26 @@ impl Db {
         })
     }
 
+    /// Tells the module values that the value at `to` is linked with that its key was renamed from `from`.
+    pub fn update_links(&mut self, from: &Key<'_>, to: &Key<'_>) {
+        let Some(Value::Module(renamed)) = self.large(to) else {
+            return;
+        };
+        for name in renamed.linked_keys() {
+            let has_changed =
+                self.edit(&Key::new(&name, self.hasher()))
+                    .is_some_and(|mut entry| match entry.object_mut() {
+                        Some(Value::Module(value)) => {
+                            value.linked_key_renamed(from.bytes, to.bytes)
+                        }
+                        _ => false,
+                    });
+            if has_changed {
+                self.changed(&name);
+            }
+        }
+    }
+
     /// Stores a value and a deadline at a key, replacing what was there.
     pub fn place(&mut self, key: &Key<'_>, contents: Contents) -> Stored {
         debug_assert!(

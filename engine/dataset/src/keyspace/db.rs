@@ -9,6 +9,7 @@ use super::changes::Observers;
 use super::common::Common;
 use super::evictor::Evictor;
 use super::key::{Key, KeyHasher};
+use super::labels::LabelIndex;
 use crate::rdb::Usage;
 use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_stored};
 use crate::value::{self, TAG_MODULE, Value};
@@ -83,6 +84,7 @@ pub struct Db {
     pub(super) ttl_mean_ms: f64,
     /// The eviction policy of this database.
     evictor: Option<Evictor>,
+    labels: LabelIndex,
 }
 
 impl Db {
@@ -103,6 +105,7 @@ impl Db {
             misses: Cell::default(),
             ttl_mean_ms: 0.0,
             evictor: None,
+            labels: LabelIndex::default(),
         }
     }
 
@@ -449,8 +452,8 @@ impl Db {
                 stored = Stored::Created;
             }
         }
-        if is_expiring_tag(tag) {
-            self.note_elements(key);
+        if tag >= TAG_MODULE {
+            self.note_value(key, tag);
         }
         if let Deadline::At(at) = deadline {
             self.observers.deadline_set(key.bytes, at);
@@ -492,11 +495,33 @@ impl Db {
         self.common.discard(Some(Box::new(Value::Module(part))));
     }
 
-    /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
-    /// elements have deadlines.
+    /// Adds the labels of the module value at `key` to the index. Call it after changing labels in place.
+    pub fn index_labels(&mut self, key: &Key<'_>) {
+        self.labels.add(key, &self.store, &self.hasher);
+    }
+
+    /// All keys whose value has the label `name` with `value`, in the order of their bytes. The caller must check
+    /// each one: there may be keys that are gone or lack the label, and a key may be repeated.
+    pub fn label_candidates<'d>(
+        &'d self,
+        name: &[u8],
+        value: &[u8],
+    ) -> impl Iterator<Item = &'d [u8]> + use<'d> {
+        self.labels.candidates((name, value), &self.hasher)
+    }
+
+    /// Removes entries of keys that are gone from the index of labels, in about `steps` steps.
+    pub(super) fn sweep_labels(&mut self, steps: u32) {
+        self.labels.sweep(steps, &self.store, &self.hasher);
+    }
+
+    /// Registers a value that was just stored: a module value with the index of labels, and a hash or set whose
+    /// elements have deadlines for their active expiry.
     #[cold]
-    fn note_elements(&mut self, key: &Key<'_>) {
-        if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
+    fn note_value(&mut self, key: &Key<'_>, tag: u8) {
+        if !is_expiring_tag(tag) {
+            self.index_labels(key);
+        } else if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
             note_stored(&mut entry);
             let has_expired = hidden_len(entry.as_ref()) > 0;
             if has_expired {
@@ -682,6 +707,7 @@ impl Db {
         std::mem::swap(&mut self.store, &mut other.store);
         std::mem::swap(&mut self.ttl_mean_ms, &mut other.ttl_mean_ms);
         std::mem::swap(&mut self.evictor, &mut other.evictor);
+        std::mem::swap(&mut self.labels, &mut other.labels);
     }
 
     /// Empties the database, and signals the change to clients that watch its keys. Returns the number of
@@ -691,6 +717,7 @@ impl Db {
         pages: Rc<dyn PageSource>,
     ) -> (usize, Option<Store<Value>>) {
         self.observers.all_replaced();
+        self.common.discard_labels(std::mem::take(&mut self.labels));
         if self.store.is_empty() {
             return (0, None);
         }

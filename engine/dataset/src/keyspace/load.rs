@@ -7,7 +7,7 @@ use crate::rdb::{Batch, Usage};
 use crate::value::expiring::{is_expiring_tag, note_stored};
 use crate::value::module::ModuleTypes;
 use crate::value::restore::Limits;
-use crate::value::tag_fits;
+use crate::value::{TAG_MODULE, tag_fits};
 use dovetail_base::DbIndex;
 use dovetail_config::Encodings;
 use dovetail_memory::Lookup;
@@ -138,6 +138,10 @@ impl Keyspace {
                     note_stored(&mut entry);
                     has_deadlines_inside |= is_expiring_tag(entry.tag());
                     counts.loaded += 1;
+                    if loaded.tag == TAG_MODULE {
+                        let bytes = loaded.key;
+                        db.index_labels(&Key { bytes, hash });
+                    }
                 }
                 Lookup::Occupied(_) => {
                     let key = loaded.key.into();

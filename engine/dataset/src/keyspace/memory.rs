@@ -74,6 +74,14 @@ impl Keyspace {
         self.eviction.tidy(&mut self.dbs, steps);
     }
 
+    /// Makes the label index of each database drop entries of deleted keys, in about `steps` steps. Runs
+    /// periodically, because otherwise only adding labels triggers this cleanup.
+    pub fn sweep_labels(&mut self, steps: u32) {
+        for db in &mut self.dbs {
+            db.sweep_labels(steps);
+        }
+    }
+
     /// Converts idle keys' access clocks to hours before they wrap around. Each call covers 1/`parts` of all keys.
     pub fn refresh_clocks(&mut self, parts: u32) {
         self.eviction.refresh_clocks(&self.dbs, parts);
@@ -165,6 +173,7 @@ impl Keyspace {
         self.stats.lazily_freed += self.common.free_objects(&mut budget);
         let discard = &mut |object| self.common.discard(Some(object));
         self.stats.lazily_freed += self.flushed.free_unneeded(&mut budget, discard);
+        self.common.free_labels(&mut budget);
         self.pending_free() > 0
     }
 

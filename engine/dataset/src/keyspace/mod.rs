@@ -16,6 +16,7 @@ pub mod expire;
 mod expire_elements;
 mod flushed;
 mod key;
+mod labels;
 mod load;
 mod memory;
 mod own_deadlines;

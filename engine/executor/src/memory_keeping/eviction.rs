@@ -299,6 +299,7 @@ pub(crate) fn check_memory_limit(world: &mut World) {
     let cycles_per_hour = world.config.network.hz.clamp(1, 500) * 3600;
     world.keyspace.refresh_clocks(cycles_per_hour);
     world.keyspace.tidy_policies(TIDY_PER_CYCLE);
+    world.keyspace.sweep_labels(TIDY_PER_CYCLE);
     if world.config.memory.maxmemory.bytes == 0 {
         return;
     }

@@ -135,6 +135,24 @@ pub trait ModuleValue: ValueType + Any {
         None
     }
 
+    /// The name and the value of the label at `position`, counted from 0; `None` after the last label. Must cost
+    /// O(1). The engine keeps an index that finds keys by their labels. A packed value has no labels.
+    fn label(&self, _position: usize) -> Option<(&[u8], &[u8])> {
+        None
+    }
+
+    /// The other keys that this value refers to, and whose values refer to it. When its key is renamed, the engine
+    /// calls [`Self::linked_key_renamed`] on their values. Nothing tells a value that a linked key is gone.
+    fn linked_keys(&self) -> Vec<Box<[u8]>> {
+        Vec::new()
+    }
+
+    /// Updates the references of this value after the key `from` was renamed to `to`, which has lost its old value.
+    /// Returns whether this value has changed.
+    fn linked_key_renamed(&mut self, _from: &[u8], _to: &[u8]) -> bool {
+        false
+    }
+
     /// Whether a change of this value can unblock clients that wait for its key.
     fn unblocks_clients(&self) -> bool {
         false
