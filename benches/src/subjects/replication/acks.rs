@@ -100,7 +100,10 @@ fn start_primary(trial: Trial<'_>) -> Result<Group> {
             .iter()
             .any(|words| format!("{error:#}").contains(words))
     {
-        bail!("not supported");
+        bail!(
+            "not supported: this way of acknowledging needs the directives replication-mode and replication-copies, \
+            and the server does not know them"
+        );
     }
     started
 }
