@@ -24,6 +24,12 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
     ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
+    ("types", &[
+        "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
+            json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",
+        "memory shape=json-tiny,json-flat,json-nested,json-ints1000,json-floats1000",
+        "document",
+    ]),
 ];
 
 /// Chooses the benchmark if the user names none. Each row has parameter names and a benchmark; the first row wins

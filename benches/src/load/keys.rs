@@ -67,6 +67,7 @@ impl FromStr for Distribution {
 pub(crate) struct KeyStream {
     keys: u32,
     last: u32,
+    counter: u32,
     source: Source,
 }
 
@@ -95,6 +96,7 @@ impl KeyStream {
         Self {
             keys,
             last: 0,
+            counter: 0,
             source,
         }
     }
@@ -117,6 +119,13 @@ impl KeyStream {
     #[inline]
     pub(crate) fn last_number(&self) -> u32 {
         self.last
+    }
+
+    /// Counts up: each call returns the next of 1, 2, 3, ...
+    #[inline]
+    pub(crate) fn count_up(&mut self) -> u32 {
+        self.counter = self.counter.wrapping_add(1);
+        self.counter
     }
 
     /// A random number below `count`, for fields, members and scores. It does not depend on the number of keys.

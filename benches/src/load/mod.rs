@@ -2,6 +2,7 @@
 
 pub(crate) mod client;
 mod connections;
+pub(crate) mod documents;
 pub(crate) mod generator;
 pub(crate) mod keys;
 pub(crate) mod open_loop;

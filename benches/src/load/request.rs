@@ -15,6 +15,8 @@ pub(crate) enum Placeholder {
     Key,
     /// Repeats the number of the previous placeholder.
     Last,
+    /// A number that grows by one each time, for timestamps and for items that must be new.
+    Next,
     /// A random number below this bound.
     Below(u32),
 }
@@ -41,9 +43,9 @@ impl Request {
 
     /// Parses a command with placeholders. Arguments with spaces need quotes.
     ///
-    /// `__key__` becomes the number of a key, `__rand:N__` a number below N, and `__last__` the
-    /// number before it (all with [`DIGITS`] digits). `__data__` becomes a value of `value_bytes`
-    /// bytes. `__rand__` means `__key__`, as in redis-benchmark.
+    /// `__key__` becomes the number of a key, `__rand:N__` a number below N, `__last__` the
+    /// number before it, and `__next__` a number that counts up (all with [`DIGITS`] digits). `__data__` becomes a
+    /// value of `value_bytes` bytes. `__rand__` means `__key__`, as in redis-benchmark.
     ///
     /// # Errors
     /// With a message for the user.
@@ -74,7 +76,7 @@ impl Request {
         let mut state = u64::from(number);
         for &(at, placeholder) in &self.digits {
             let drawn = match placeholder {
-                Placeholder::Key | Placeholder::Last => number,
+                Placeholder::Key | Placeholder::Last | Placeholder::Next => number,
                 Placeholder::Below(count) => {
                     state = state
                         .wrapping_add(1)
@@ -139,6 +141,7 @@ fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets)> {
         let placeholder = match name.split_once(':') {
             None if name == "key" => Placeholder::Key,
             None if name == "last" => Placeholder::Last,
+            None if name == "next" => Placeholder::Next,
             Some(("rand", count)) => match count.parse() {
                 Ok(count @ 1..) => Placeholder::Below(count),
                 _ => bail!("'{count}' is not a positive number"),
@@ -183,6 +186,7 @@ impl Batch {
             let number = match placeholder {
                 Placeholder::Key => keys.draw_key(),
                 Placeholder::Last => keys.last_number(),
+                Placeholder::Next => keys.count_up(),
                 Placeholder::Below(count) => keys.below(count),
             };
             write_digits(&mut copy[at..at + DIGITS], number);
@@ -389,6 +393,16 @@ mod tests {
             "GET __key",
         ] {
             assert!(Request::parse(bad, 3).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn next_counts_up_across_batches() {
+        let request = Request::parse("ECHO __next__", 0).unwrap();
+        let (mut ring, mut out) = (ring(&[(request, 1)], 1, MixOrder::AsGiven), Vec::new());
+        for number in [b"01\r\n", b"02\r\n"] {
+            ring.write_batch(&mut out);
+            assert!(out.ends_with(number));
         }
     }
 

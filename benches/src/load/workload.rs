@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 
 use super::client::SET;
+use super::documents::{flat, nested};
 use super::generator::{Limit, WARM_UP};
 use super::keys::Distribution;
 use super::recorded;
@@ -110,6 +111,34 @@ const FULL: Preloads = &[
     ),
     ("SET full:__key__ __data__", Times::Fixed(2_000_000)),
 ];
+const USERS: Preloads = &[(
+    concat!("JSON.SET user:__key__ $ ", flat!()),
+    Times::Fixed(100_000),
+)];
+const ORDERS: Preloads = &[(
+    concat!("JSON.SET order:__key__ $ ", nested!()),
+    Times::Fixed(10_000),
+)];
+/// Creates an empty Bloom filter, with room for more items than one measurement adds.
+const EMPTY_FILTER: Preloads = &[
+    ("DEL empty", Times::Always(1)),
+    ("BF.RESERVE empty 0.01 5000000", Times::Always(1)),
+];
+/// Fills a Bloom filter with half a million items.
+const FILTER: Preloads = &[
+    ("BF.RESERVE filter 0.01 500000", Times::Fixed(1)),
+    ("BF.ADD filter item:__key__", Times::Fixed(500_000)),
+];
+/// Creates ten thousand empty time series.
+const EMPTY_SERIES: Preloads = &[
+    ("DEL series:__key__", Times::Always(10_000)),
+    ("TS.CREATE series:__key__", Times::Always(10_000)),
+];
+/// Writes a time series of a thousand samples, with values from 0.0 to 24.9.
+const SAMPLES: Preloads = &[(
+    "TS.ADD samples 1__key__ 0.__rand:250__e11",
+    Times::Fixed(1_000),
+)];
 
 /// The named commands: name, request (see [`Request::parse`]), and the data to write first. Each is a workload, and
 /// can be part of a mix.
@@ -148,6 +177,21 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
         estimate:000000000004 estimate:000000000005 estimate:000000000006 estimate:000000000007", ESTIMATES),
     // The search finds about a hundred members.
     ("geosearch100-1Mset", "GEOSEARCH places FROMLONLAT __rand:180000000__e-6 45 BYRADIUS 65 km", PLACES),
+    ("json-get", "JSON.GET user:__rand:100000__ $.email", USERS),
+    ("json-set", "JSON.SET user:__rand:100000__ $.age 31", USERS),
+    ("json-get-whole", "JSON.GET user:__rand:100000__", USERS),
+    ("json-set-whole", concat!("JSON.SET user:__rand:100000__ $ ", flat!()), USERS),
+    ("json-get-nested", "JSON.GET order:__rand:10000__ $.customer.address.city", ORDERS),
+    ("json-set-nested", r#"JSON.SET order:__rand:10000__ $.customer.address.city '"Madrid"'"#, ORDERS),
+    ("json-set-nested-long", r#"JSON.SET order:__rand:10000__ $.customer.address.city '"__data__"'"#, ORDERS),
+    ("json-get-nested-whole", "JSON.GET order:__rand:10000__", ORDERS),
+    ("json-set-nested-whole", concat!("JSON.SET order:__rand:10000__ $ ", nested!()), ORDERS),
+    ("bf-add", "BF.ADD empty item:__next__", EMPTY_FILTER),
+    // Half of the items are in the filter.
+    ("bf-exists", "BF.EXISTS filter item:__rand:1000000__", FILTER),
+    // The digits before the placeholders avoid leading zeros, which timestamps and values must not have.
+    ("ts-add", "TS.ADD series:__rand:10000__ 1__next__ 0.__rand:250__e11", EMPTY_SERIES),
+    ("ts-range1000", "TS.RANGE samples - +", SAMPLES),
     ("lock-take", "SET lock:__rand:10000__ token NX PX 30000", &[]),
     ("lock-release", compare_and_delete!("lock:__last__ token"), &[]),
     // Another client holds the lock, so the script reads, compares, and returns 0; the lock stays.
@@ -163,6 +207,8 @@ const MIXES: &[(&str, &str, MixOrder)] = &[
     ("pubsub", "publish", MixOrder::AsGiven),
     // XGROUP SETID rewinds the consumer group, so that it always has entries to read.
     ("xreadgroup10", "xgroup-setid+xreadgroup10", MixOrder::AsGiven),
+    // Half of the changes alter the length of the string.
+    ("json-resize", "json-set-nested+json-set-nested-long", MixOrder::Shuffled),
     ("lock", "lock-take+lock-release", MixOrder::AsGiven),
 ];
 
@@ -284,7 +330,8 @@ mod tests {
     fn workloads_are_valid_and_known_to_the_null_responder() {
         for name in names() {
             let workload = Workload::parse(name, 16).unwrap();
-            let is_answered = !name.starts_with(['x', 'g']) && name != "hgetex" || name == "get";
+            let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-"];
+            let is_answered = !unknown.iter().any(|begin| name.starts_with(begin));
             assert_eq!(
                 can_answer(workload.mix[0].0.command_name()),
                 is_answered,

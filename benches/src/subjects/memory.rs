@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::client::{Client, SET, encode};
+use crate::load::documents::{array, flat, nested, numbered};
 use crate::load::request::value;
 use crate::measure::process::Process;
 use crate::record::row::Row;
@@ -20,8 +21,8 @@ use crate::words::Word;
 pub(super) static SUBJECT: Subject = Subject {
     name: "memory",
     title: "Memory per key",
-    text: "Each server is filled with keys of one shape. Names of keys have 16 bytes. Collections get fewer keys, so that \
-        all data together are about as large as with strings.",
+    text: "Each server is filled with keys of one shape. Names of keys have 16 bytes. Collections and documents get fewer \
+        keys, so that all data together are about as large as with strings.",
     words: &[
         Word::text("shape", "all", "the type and size of the values")
             .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
@@ -72,7 +73,7 @@ const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
 const WARM_KEYS: u32 = 1_000;
 
 /// A kind of key to measure: its name, the command that writes it, the number of elements, and the arguments for
-/// element n (for a string, n is the key's number). `#` stands for a value of 16 bytes, and `##` for one of 100.
+/// element n (for a string or a document, n is the key's number). `#` stands for a value of 16 bytes, and `##` for one of 100.
 type Shape = (&'static str, &'static str, u32, fn(u32) -> String);
 
 #[rustfmt::skip]
@@ -92,6 +93,11 @@ const SHAPES: &[Shape] = &[
     ("zset100", "ZADD", 100, |n| format!("{} member:{n:06}", 1_000 + n)),
     ("zset100ints", "ZADD", 100, |n| format!("{n} {n}")),
     ("zset1000", "ZADD", 1_000, |n| format!("{} member:{n:06}", 1_000 + n)),
+    ("json-tiny", "JSON.SET", 1, |n| format!(r#"$ {{"id":{n},"active":true}}"#)),
+    ("json-flat", "JSON.SET", 1, |n| format!("$ {}", numbered(flat!(), n))),
+    ("json-nested", "JSON.SET", 1, |n| format!("$ {}", numbered(nested!(), n))),
+    ("json-ints1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| (n * 618_033 % 1_000_000).to_string()))),
+    ("json-floats1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| f64::from(n + 1).sin().to_string()))),
 ];
 
 fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
@@ -99,10 +105,10 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         .iter()
         .find(|shape| shape.0 == trial.load.text_of("shape"));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
-    let divisor = if elements > 10 {
-        elements / 2
-    } else {
-        elements
+    let divisor = match elements {
+        1 => u32::try_from(element(0).len() / 16)?.max(1),
+        2..=10 => elements,
+        _ => elements / 2,
     };
     let keys = (trial.load.whole_of("keys") / divisor).max(1);
     let long = String::from_utf8(value(100))?;

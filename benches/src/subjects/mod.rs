@@ -4,6 +4,7 @@
 mod cache;
 mod codec;
 mod common;
+mod document;
 mod engine;
 pub(crate) mod eviction;
 mod expiry;
@@ -30,6 +31,7 @@ pub(crate) static SUBJECTS: &[&Subject] = &[
     &memory::SUBJECT,
     &memory::TRACKING,
     &growth::SUBJECT,
+    &document::SUBJECT,
     &expiry::SUBJECT,
     &mix::SUBJECT,
     &eviction::SUBJECT,
