@@ -13,7 +13,7 @@
 //! | [`seam`] | the traits that backends implement, and the event loop |
 //! | [`config`], [`resp`] | the directives, and the Redis protocol |
 //! | [`base`] | time, ids and numbers |
-//! | `dovetail_memory` | records and collections, byte by byte |
+//! | [`memory`] | records and collections, byte by byte |
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ pub use dovetail_config as config;
 pub use dovetail_context as context;
 pub use dovetail_dataset as dataset;
 pub use dovetail_executor as executor;
+pub use dovetail_memory as memory;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 

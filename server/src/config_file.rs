@@ -7,8 +7,7 @@ use dovetail_acl::Catalog;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
-use dovetail_context::command::{CommandTable, is_not_yet_here};
-use dovetail_engine::MODULES;
+use dovetail_context::command::{CommandTable, Module, is_not_yet_here};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -25,28 +24,31 @@ pub(crate) struct Loaded {
     pub(crate) file: Option<PathBuf>,
 }
 
-/// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says.
+/// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says. ACL
+/// rules and `rename-command` may name the commands of `modules`.
 ///
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
-pub(crate) fn load(sources: &Sources) -> Result<Loaded> {
+pub(crate) fn load(sources: &Sources, modules: &'static [&'static Module]) -> Result<Loaded> {
     let config = match sources.defaults {
         Defaults::Container => Config::in_container(Resources::now().has_limit()),
         _ => Config::default(),
     };
-    let catalog = CommandTable::with_modules(FAMILIES, MODULES).catalog();
-    load_into(config, sources, catalog, &mut |_| Ok(()))
+    let commands = CommandTable::with_modules(FAMILIES, modules);
+    load_into(config, sources, (commands.catalog(), commands), &mut |_| {
+        Ok(())
+    })
 }
 
-/// Like [`load`], but starts with other defaults, and checks ACL rules against the commands in `catalog`. `take`
-/// gets all lines first, and blanks those that it handles itself.
+/// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against
+/// `commands`. `take` gets all lines first, and blanks those that it handles itself.
 ///
 /// # Errors
 /// Those of [`load`], and those of `take`.
 pub(crate) fn load_into(
     mut config: Config,
     sources: &Sources,
-    catalog: Catalog,
+    (catalog, commands): (Catalog, CommandTable),
     take: &mut dyn FnMut(&mut Vec<u8>) -> Result<()>,
 ) -> Result<Loaded> {
     let file = sources
@@ -56,7 +58,7 @@ pub(crate) fn load_into(
         .transpose()?;
     let mut source = SourceFiles {
         catalog,
-        commands: CommandTable::with_modules(FAMILIES, MODULES),
+        commands,
         read: Vec::new(),
     };
     let mut lines = match &file {
@@ -390,7 +392,7 @@ mod tests {
             "main.conf",
             &format!("port 1\ninclude {}\n", pattern.display()),
         );
-        let loaded = load(&folder.sources("main.conf", &["--hz", "30"])).unwrap();
+        let loaded = load(&folder.sources("main.conf", &["--hz", "30"]), &[]).unwrap();
         assert_eq!(
             (loaded.config.network.port, loaded.config.network.hz),
             (2, 30)
@@ -402,7 +404,7 @@ mod tests {
     fn error_shows_the_wrong_line_with_its_number_and_file() {
         let folder = Folder::new();
         folder.write("bad.conf", "port 1\nbogus x\n");
-        let error = load(&folder.sources("bad.conf", &[]))
+        let error = load(&folder.sources("bad.conf", &[]), &[])
             .unwrap_err()
             .to_string();
         assert!(
@@ -411,13 +413,13 @@ mod tests {
         );
         assert!(error.ends_with("bad.conf)"), "{error}");
         folder.write("good.conf", "port 1\n");
-        let error = load(&folder.sources("good.conf", &["--bogus"]));
+        let error = load(&folder.sources("good.conf", &["--bogus"]), &[]);
         let error = error.unwrap_err().to_string();
         assert!(
             error.ends_with("(on the command line or standard input)"),
             "{error}"
         );
-        let error = load(&folder.sources("none.conf", &[]))
+        let error = load(&folder.sources("none.conf", &[]), &[])
             .unwrap_err()
             .to_string();
         assert!(

@@ -8,6 +8,7 @@ use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
 use dovetail_config::Config;
+use dovetail_context::command::Module;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -22,11 +23,15 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of replies that are read.
 const REPLY_BYTES_MAX: u64 = 1 << 16;
 
-/// Runs a health check against the running server that has the command line `server`.
+/// Runs a health check against the running server that has the command line `server` and `modules`.
 ///
 /// # Errors
 /// With the reason, when the check fails.
-pub(crate) fn check(question: Question, server: Invocation) -> Result<()> {
+pub(crate) fn check(
+    question: Question,
+    server: Invocation,
+    modules: &'static [&'static Module],
+) -> Result<()> {
     let server = match server {
         Invocation::Server(sources) if sources == Sources::default() => {
             first_process().unwrap_or(Invocation::Server(sources))
@@ -34,7 +39,7 @@ pub(crate) fn check(question: Question, server: Invocation) -> Result<()> {
         other => other,
     };
     let config = match &server {
-        Invocation::Server(sources) => config_file::load(sources)?.config,
+        Invocation::Server(sources) => config_file::load(sources, modules)?.config,
         Invocation::Sentinel(sources) => sentinel::load(sources)?.0.config,
         _ => bail!("there is no server to ask"),
     };

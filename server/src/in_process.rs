@@ -39,12 +39,20 @@ impl Server {
     /// # Errors
     /// When a listener or the poller cannot be opened.
     pub fn start(config: Config) -> Result<Self> {
+        Self::start_with(config, Backends::default())
+    }
+
+    /// Like [`Self::start`], with other `backends`, such as a module of your own.
+    ///
+    /// # Errors
+    /// Those of [`Self::start`].
+    pub fn start_with(config: Config, backends: Backends) -> Result<Self> {
         let end = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&end);
         let (sender, receiver) = mpsc::channel();
         let thread = std::thread::Builder::new()
             .name("dovetail".to_owned())
-            .spawn(move || run_server(config, flag, &sender))?;
+            .spawn(move || run_server(config, backends, flag, &sender))?;
         match receiver.recv() {
             Ok(Started { addresses, waker }) => Ok(Self {
                 addresses,
@@ -93,7 +101,12 @@ fn join(thread: JoinHandle<Result<()>>) -> Result<()> {
         .map_err(|_| anyhow!("the server's thread panicked"))?
 }
 
-fn run_server(config: Config, flag: Arc<AtomicBool>, sender: &mpsc::Sender<Started>) -> Result<()> {
+fn run_server(
+    config: Config,
+    backends: Backends,
+    flag: Arc<AtomicBool>,
+    sender: &mpsc::Sender<Started>,
+) -> Result<()> {
     // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
     let log = Rc::new(Log::open(&config)?);
@@ -106,7 +119,7 @@ fn run_server(config: Config, flag: Arc<AtomicBool>, sender: &mpsc::Sender<Start
         supervisor: None,
         invoked: None,
         title: None,
-        backends: Backends::default(),
+        backends,
     })?;
     let opened = Started {
         addresses: assembly.addresses(),

@@ -60,5 +60,6 @@ mod tls;
 mod watchdog;
 
 pub use assemble::{Backends, OpenLink};
+pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use in_process::Server;
 pub use startup::{main, main_with};

@@ -17,7 +17,9 @@ use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Endpoint;
+use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, TlsClientUser, text};
+use dovetail_context::command::CommandTable;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
@@ -51,7 +53,8 @@ pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
     config.network.port = DEFAULT_PORT;
     config.network.protected_mode = false;
     let mut all_lines = Vec::new();
-    let loaded = config_file::load_into(config, sources, catalog(), &mut |lines| {
+    let commands = (catalog(), CommandTable::new(FAMILIES));
+    let loaded = config_file::load_into(config, sources, commands, &mut |lines| {
         all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
         Ok(())

@@ -46,11 +46,11 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
         Invocation::Help => print(&cli::help()),
         Invocation::Check(question, server) => {
-            health::check(question, *server).map(|()| ExitCode::SUCCESS)
+            health::check(question, *server, backends.modules).map(|()| ExitCode::SUCCESS)
         }
         Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
-            let loaded = config_file::load(&sources)?;
+            let loaded = config_file::load(&sources, backends.modules)?;
             serve(&sources, loaded, |prepared| {
                 run(prepared, invoked, backends)
             })
@@ -277,6 +277,7 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
         .iter()
         .map(|row| row.name)
         .collect();
+    idle.extend(config.skipped_modules());
     if config.observe.notify_keyspace_events.has_subkey_events() {
         idle.push("the letters S, T, I and V of notify-keyspace-events");
     }
@@ -332,7 +333,7 @@ mod tests {
     /// The configuration of a server that was started like this.
     fn configured<'w>(words: impl Iterator<Item = &'w &'w str>) -> Config {
         match cli::parse(words.map(OsString::from)) {
-            Ok(Invocation::Server(sources)) => config_file::load(&sources).unwrap().config,
+            Ok(Invocation::Server(sources)) => config_file::load(&sources, &[]).unwrap().config,
             _ => panic!("these options start no server"),
         }
     }

@@ -12,3 +12,4 @@ mod kill_under_load;
 mod payloads;
 mod startup;
 mod truncated_log;
+mod unknown_modules;

@@ -294,12 +294,15 @@ fn usual_modules_are_skipped_and_others_refused_with_advice(setup: &Setup) -> Re
         return Ok(());
     }
     let root = TempDir::new()?;
-    let usual = ["--loadmodule", "/usr/local/lib/redis/modules/redisearch.so"];
+    let usual = "--loadmodule /modules/redisearch.so MAXSEARCHRESULTS 10 --search-workers 2 \
+        --loadmodule /modules/redisbloom.so ERROR_RATE 0.5";
+    let usual: Vec<&str> = usual.split(' ').collect();
     let mut started = Started::new(setup, &root, &usual)?;
-    started.client()?.expect("MODULE LIST", "*0\r\n")?;
+    let rate = "*2\r\n$13\r\nbf-error-rate\r\n$3\r\n0.5\r\n";
+    started.client()?.expect("CONFIG GET bf-error-rate", rate)?;
     let output = started.output();
     ensure!(
-        output.contains("no effect in this version: loadmodule"),
+        output.contains("no effect in this version: search-*, redisearch.so\n"),
         "{output}"
     );
     let module = ["--loadmodule", "/usr/lib/valkey/libvalkey_ldap.so"];

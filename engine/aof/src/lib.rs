@@ -23,14 +23,3 @@ pub mod write;
 pub use integrity::Sealer;
 pub use manifest::{Manifest, ManifestEntry, ManifestError};
 pub use record::{FormatError, LogError, LogItem, Reader, Tail};
-
-/// Advice for the operator when a log contains a command of a Redis module.
-pub const MODULE_ADVICE: &str = "this server does not support modules; to load the other data, remove the keys and \
-    indexes of this module on the server that wrote the log, and run BGREWRITEAOF there";
-
-/// Whether `name` is a command of a Redis module, such as `JSON.SET`, or a vector set command of Redis 8.
-#[must_use]
-pub fn is_of_module(name: &[u8]) -> bool {
-    let is_it = |other: &&str| name.eq_ignore_ascii_case(other.as_bytes());
-    name.contains(&b'.') || ["VADD", "VREM", "VSETATTR"].iter().any(is_it)
-}

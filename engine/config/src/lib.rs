@@ -20,6 +20,7 @@ mod get_set;
 mod lists;
 mod load;
 mod memory_limit;
+mod modules;
 mod number;
 mod rewrite;
 mod setting;

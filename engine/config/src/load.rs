@@ -2,6 +2,7 @@
 
 use super::directive::{Directive, Visibility};
 use super::error::ConfigError;
+use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
 use super::{Config, Declarations, find, text};
 use dovetail_base::glob;
@@ -274,12 +275,26 @@ impl Loader<'_> {
         self.note_missing_feature(row, number, line);
         match (row.name, values.as_slice()) {
             ("include", [path]) => self.include(path),
+            ("loadmodule", [path, arguments @ ..]) => self
+                .apply_module_arguments(path, arguments)
+                .map_err(LineError::Refused),
             ("dir", [path]) => self
                 .source
                 .change_directory(path)
                 .map_err(|reason| LineError::Refused(ConfigError::Other(reason))),
             _ => Ok(()),
         }
+    }
+
+    /// Sets the directives that the arguments of a `loadmodule` line stand for, as an included file would.
+    fn apply_module_arguments(&mut self, path: &[u8], words: &[&[u8]]) -> Result<(), ConfigError> {
+        for pair in words.windows(2) {
+            if let Some(row) = directive_of_argument(path, pair[0]) {
+                row.set(self.config, &pair[1..], Source::FirstLine)?;
+                self.included.insert(row.name, row);
+            }
+        }
+        Ok(())
     }
 
     /// Remembers the first line whose value needs a missing feature. A later line may override the value, so this

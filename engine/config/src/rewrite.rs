@@ -220,11 +220,11 @@ fn assemble(old: Vec<OldLine>, mut new: Vec<NewLines>) -> Vec<u8> {
     text
 }
 
+/// Whether `line` sets other directives: `include` through its file, `loadmodule` through its arguments.
 fn is_include(line: &[u8]) -> bool {
     let mut words = line.split(u8::is_ascii_whitespace);
-    words
-        .next()
-        .is_some_and(|word| word.eq_ignore_ascii_case(b"include"))
+    let name = words.next().unwrap_or_default();
+    name.eq_ignore_ascii_case(b"include") || name.eq_ignore_ascii_case(b"loadmodule")
 }
 
 fn classify(line: &[u8], users_known: bool) -> OldLine {

@@ -158,6 +158,7 @@ log_events! {
     LOAD_NOTE Warning "load-note" "Something about the stored files that an operator should know.";
     LOAD_PROGRESS Notice "load-progress" "A part of the stored data was loaded, or what a snapshot says about itself.";
     LOAD_PART_SKIPPED Warning "load-part-skipped" "Something in the stored data is of no use and was left out.";
+    LOAD_CARRIED Warning "load-carried" "Stored data of a module are kept, but no command of this server can use them.";
     LOAD_COMMAND_FAILED Warning "load-command-failed" "Commands of the append-only file have failed.";
     LOADED Notice "loaded" "All data are loaded.";
     SAVE_DUE Notice "save-due" "A snapshot or a rewrite begins because of a setting.";
@@ -189,6 +190,7 @@ log_events! {
     REPLICA_SNAPSHOT_SENT Notice "replica-snapshot-sent" "The data were sent to replicas without a file.";
     REPLICA_SNAPSHOT_FAILED Warning "replica-snapshot-failed" "The data cannot be sent to replicas.";
     REPLICA_SYNCED Notice "replica-synced" "A replica has all data.";
+    REPLICA_NEEDS_MODULE Warning "replica-needs-module" "The data have types of modules that a replica lacks, or may lack.";
     REPLICA_REPLIED Warning "replica-replied" "A replica has sent a command with a reply, and was disconnected.";
     REPLICA_DROPPED Warning "replica-dropped" "A replica was disconnected.";
     PRIMARY_CONNECTING Notice "primary-connecting" "This replica connects to its primary.";

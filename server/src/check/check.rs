@@ -7,7 +7,9 @@ use super::snapshot;
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
+use dovetail_context::command::carried::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind, Source as _};
+use dovetail_engine::MODULES;
 use dovetail_resp::words;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -256,7 +258,7 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     let is_foreign = match error.reason {
         RdbErrorKind::Unsupported(_)
         | RdbErrorKind::Foreign { .. }
-        | RdbErrorKind::Module(_)
+        | RdbErrorKind::OldModuleValue(_)
         | RdbErrorKind::Version(_) => report.is_checksum_right != Some(false),
         RdbErrorKind::UnknownOpcode(_) => report.is_checksum_right == Some(true),
         _ => false,
@@ -289,19 +291,14 @@ fn check_log(
         until: options.until,
     };
     let outcome = log::read(source, start.next, how).map_err(reading)?;
-    let of_module = outcome
-        .log
-        .names
-        .rows()
-        .find(|(name, _)| dovetail_aof::is_of_module(name))
-        .map(|(name, _)| name.escape_ascii().to_string());
+    let of_module = (outcome.log.names.rows()).find_map(|(name, _)| verdict_on_command(name));
     report.log = Some(outcome.log);
     let tail = match outcome.end {
         Ok(tail) => tail,
         Err(error) => return Ok(Verdict::Damaged(Damage::Log(error))),
     };
     Ok(match (tail, position) {
-        (Tail::Complete, _) => of_module.map_or(Verdict::Whole, Verdict::Module),
+        (Tail::Complete, _) => of_module.unwrap_or(Verdict::Whole),
         (tail, Position::NotLast) => Verdict::Damaged(Damage::TornInMiddle(tail)),
         (tail, Position::Last) => {
             let enclosed = match tail {
@@ -314,6 +311,14 @@ fn check_log(
             };
             Verdict::Torn { tail, enclosed }
         }
+    })
+}
+
+/// The verdict on a log with the command `name`, if that belongs to a module that Dovetail does not have.
+fn verdict_on_command(name: &[u8]) -> Option<Verdict> {
+    Some(Verdict::Module {
+        module: module_of_command(MODULES, name)?,
+        command: name.escape_ascii().to_string(),
     })
 }
 

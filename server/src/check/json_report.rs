@@ -3,6 +3,7 @@
 use super::counts::Count;
 use super::json::{Json, object};
 use super::log::Log;
+use super::modules::ModuleData;
 use super::repair::Cut;
 use super::report::{Checked, Damage, FileReport, Role, Status, Verdict};
 use super::snapshot::{Database, Snapshot, type_name};
@@ -80,7 +81,7 @@ fn damage(verdict: &Verdict) -> Option<Json> {
         }
         Verdict::Damaged(other) => object! { "reason": other.to_string() },
         Verdict::Unreadable(why) => object! { "reason": why.to_string() },
-        Verdict::Module(_) => object! { "reason": verdict.to_string() },
+        Verdict::Module { .. } => object! { "reason": verdict.to_string() },
         Verdict::Whole | Verdict::Torn { .. } => return None,
     })
 }
@@ -162,7 +163,7 @@ fn snapshot(snapshot: &Snapshot) -> Json {
             "key": &*key.name.text,
             "key_bytes": key.name.len,
             "db": key.db,
-            "type": type_name(key.kind),
+            "type": key.type_name(),
             "encoding": value_types::name(key.kind),
             "offset": at,
             "bytes": bytes,
@@ -184,7 +185,19 @@ fn snapshot(snapshot: &Snapshot) -> Json {
         "total": database("skipped", snapshot.skipped, &snapshot.total),
         "databases": Json::list(databases.map(|(db, of)| database("db", *db, of))),
         "kinds": Json::list(kinds),
+        "modules": Json::list(snapshot.modules.0.iter().map(module_data)),
         "biggest": Json::list(biggest),
+    }
+}
+
+fn module_data((data, count): (&ModuleData, &Count)) -> Json {
+    object! {
+        "type": data.of.name.as_str(),
+        "module": data.module(),
+        "place": data.place_name(),
+        "unchecked_version": data.of.carried_version.map(u64::from),
+        "count": count.number,
+        "bytes": count.bytes,
     }
 }
 

@@ -6,7 +6,7 @@
 //! | `convert` | rewrites a snapshot or a log for another server |
 //! | `folder` | finds and reads manifests |
 //! | `source` | reads files in pieces and shows the progress |
-//! | `snapshot`, `log` | count the contents of snapshots and logs |
+//! | `snapshot`, `modules`, `log` | count the contents of snapshots and logs |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
 //! | `text_report`, `json_report`, `json` | print the results |
@@ -24,6 +24,7 @@ mod folder;
 mod json;
 mod json_report;
 mod log;
+mod modules;
 mod preview;
 mod repair;
 mod report;
@@ -72,6 +73,7 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         output,
         format,
         allows_loss: args.allow_loss,
+        dropped_types: &args.drop_type,
         word_bytes: args.proto_max_bulk_len,
     };
     match convert::convert(&request) {

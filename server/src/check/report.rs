@@ -3,6 +3,7 @@
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
 use dovetail_aof::{LogError, ManifestError, Tail};
+use dovetail_context::command::carried::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
 use std::fmt;
 use std::io;
@@ -135,8 +136,13 @@ pub(crate) enum Verdict {
     Damaged(Damage),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
-    /// The log contains a module's command with this name.
-    Module(String),
+    /// The log contains a command of a module that Dovetail does not have.
+    Module {
+        /// The name of the command.
+        command: String,
+        /// A description of the module.
+        module: String,
+    },
     /// The file could not be read.
     Unreadable(Unreadable),
 }
@@ -147,7 +153,7 @@ impl Verdict {
         match self {
             Self::Whole => Status::Whole,
             Self::Torn { .. } | Self::Damaged(_) => Status::Damaged,
-            Self::Unsupported(_) | Self::Module(_) | Self::Unreadable(_) => Status::Unreadable,
+            Self::Unsupported(_) | Self::Module { .. } | Self::Unreadable(_) => Status::Unreadable,
         }
     }
 
@@ -157,7 +163,7 @@ impl Verdict {
             Self::Whole => "intact",
             Self::Torn { .. } => "torn",
             Self::Damaged(_) => "damaged",
-            Self::Unsupported(_) | Self::Module(_) => "refused",
+            Self::Unsupported(_) | Self::Module { .. } => "refused",
             Self::Unreadable(_) => "unreadable",
         }
     }
@@ -170,10 +176,9 @@ impl fmt::Display for Verdict {
             Self::Torn { tail, .. } => write!(out, "torn: it {}", tail_text(*tail)),
             Self::Damaged(damage) => write!(out, "damaged: {damage}"),
             Self::Unsupported(error) => write!(out, "not readable by this version: {error}"),
-            Self::Module(name) => write!(
+            Self::Module { command, module } => write!(
                 out,
-                "not readable by this version: it has the command {name}, but {}",
-                dovetail_aof::MODULE_ADVICE
+                "not readable by this version: it has the command {command} of {module}; {LOG_ADVICE}"
             ),
             Self::Unreadable(why) => write!(out, "not readable: {why}"),
         }

@@ -1,6 +1,7 @@
 //! Reads a snapshot and counts its contents.
 
 use super::counts::{Biggest, Count};
+use super::modules::{ModuleCounts, ModuleData, known_types};
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_backends::sys::clock;
@@ -11,7 +12,9 @@ use dovetail_dataset::rdb::{
     Batch, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader, Source as _,
     VerifyChecksum, value_types,
 };
+use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
+use dovetail_seam::value_type::TypeName;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -36,6 +39,16 @@ pub(crate) struct Key {
     pub(crate) kind: u8,
     /// The number of elements, if the value is a collection.
     pub(crate) elements: Option<usize>,
+    /// The name of the type, if the value belongs to a module.
+    pub(crate) module_type: Option<TypeName>,
+}
+
+impl Key {
+    /// The name that TYPE returns for this key.
+    pub(crate) fn type_name(&self) -> &str {
+        let of_module = self.module_type.as_ref();
+        of_module.map_or(type_name(self.kind), TypeName::as_str)
+    }
 }
 
 /// The start of a text, and its full length.
@@ -93,6 +106,8 @@ pub(crate) struct Snapshot {
     pub(crate) total: Database,
     /// The number and size of the keys, for each RDB type byte.
     pub(crate) kinds: BTreeMap<u8, Count>,
+    /// The values and blocks of modules.
+    pub(crate) modules: ModuleCounts,
     /// Keys with an empty collection, which a server does not load.
     pub(crate) skipped: u64,
     /// The largest keys.
@@ -143,7 +158,10 @@ pub(crate) fn read_options(batch: usize) -> ReadOptions {
     // An attacker who knows the seed could choose keys that make reading slow.
     let seed = RandomState::new().hash_one(0);
     ReadOptions {
-        limits: Limits::of(&Encodings::default(), &map::hasher(seed)),
+        limits: Limits {
+            modules: known_types(),
+            ..Limits::of(&Encodings::default(), &map::hasher(seed))
+        },
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch,
@@ -192,6 +210,7 @@ struct Counter {
     kinds: Box<[Count; 256]>,
     /// The size and details of a large key that was just read. It is recorded once the offset of its end is known.
     unplaced: Option<(u64, Key)>,
+    types: ModuleTypes,
 }
 
 impl Counter {
@@ -207,6 +226,7 @@ impl Counter {
             database: Database::default(),
             kinds: Box::new([Count::default(); 256]),
             unplaced: None,
+            types: known_types(),
         }
     }
 
@@ -226,6 +246,10 @@ impl Counter {
                     let name = Excerpt::of(library_name(source));
                     self.snapshot.libraries.push(name);
                 }
+            }
+            Event::ModuleBlock(block) => {
+                let data = ModuleData::of_block(&block);
+                self.snapshot.modules.add(data, block.file_bytes);
             }
             Event::Select(db) => {
                 self.leave_database();
@@ -251,12 +275,18 @@ impl Counter {
                 self.database.with_deadline += 1;
                 self.database.past += u64::from(deadline <= self.now_ms);
             }
+            let module_type = self.types.type_of(key.tag, &key.body);
+            if let Some(of) = module_type {
+                let data = ModuleData { of, place: None };
+                self.snapshot.modules.add(data, bytes);
+            }
             if self.snapshot.biggest.wants(bytes) {
                 let known = Key {
                     name: Excerpt::of(key.key),
                     db: self.db,
                     kind: key.kind,
                     elements: key.elements(),
+                    module_type: module_type.map(|it| it.name),
                 };
                 self.unplaced = Some((bytes, known));
             }

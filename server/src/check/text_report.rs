@@ -154,6 +154,9 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
         let skipped = plural(snapshot.skipped, "key");
         put!(out, "  left out: {skipped} with an empty collection");
     }
+    if !snapshot.modules.0.is_empty() {
+        out.push_str(&modules_table(snapshot).print());
+    }
     if total.keys.number == 0 {
         return put!(out, "  no keys");
     }
@@ -190,6 +193,24 @@ fn kinds_table(snapshot: &Snapshot) -> Table {
     table
 }
 
+fn modules_table(snapshot: &Snapshot) -> Table {
+    let mut table = Table::new(&["type", "module", "place", "checked", ">count", ">bytes"]);
+    for (data, count) in &snapshot.modules.0 {
+        table.row(vec![
+            data.of.name.to_string(),
+            data.module().unwrap_or("unknown").to_owned(),
+            data.place_name().replace('_', " "),
+            match data.of.carried_version {
+                Some(version) => format!("no: version {version} is kept as it is"),
+                None => "yes".to_owned(),
+            },
+            grouped(count.number),
+            grouped(count.bytes),
+        ]);
+    }
+    table
+}
+
 fn databases_table(snapshot: &Snapshot) -> Table {
     let mut table = Table::new(&["database", ">keys", ">with deadline", ">past", ">bytes"]);
     for (db, database) in &snapshot.databases {
@@ -217,7 +238,7 @@ fn keys_table(snapshot: &Snapshot) -> Table {
         table.row(vec![
             shown(&key.name),
             key.db.to_string(),
-            type_name(key.kind).to_owned(),
+            key.type_name().to_owned(),
             grouped(bytes),
             key.elements
                 .map_or("-".to_owned(), |elements| grouped(elements as u64)),

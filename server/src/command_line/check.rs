@@ -30,6 +30,10 @@ the parts are named: --allow-loss writes the rest. It also leaves out the torn t
 becomes a snapshot in the layout of a log; this needs as much memory as a server with these data. A
 snapshot needs memory for its largest value only.
 
+The data of modules are copied, and the report names them: Redis and Valkey load the copy only if
+they have these modules. --drop-type leaves them out:
+  dovetail-check --convert redis7 --drop-type all dump.rdb plain.rdb
+
 Exit status, the highest of all files:
   0  intact (with --fix or --truncate-to-timestamp: after the change), or converted
   1  damaged
@@ -70,6 +74,9 @@ pub struct Arguments {
     /// Convert even if some of the data must be left out
     #[arg(long, requires = "convert")]
     pub allow_loss: bool,
+    /// Leave out the keys and other data of this module type, such as ReJSON-RL, or of `all`; may be repeated
+    #[arg(long, value_name = "TYPE", requires = "convert")]
+    pub drop_type: Vec<String>,
     /// Print JSON; questions go to standard error
     #[arg(long)]
     pub json: bool,

@@ -213,9 +213,13 @@ fn an_empty_log_is_valid() -> Result<(), ShortError> {
 }
 
 #[test]
-fn a_log_with_a_command_of_a_module_is_refused_with_advice() -> Result<(), ShortError> {
+fn a_log_with_a_command_of_a_missing_module_is_refused_with_advice() -> Result<(), ShortError> {
     let log = dovetail_tests::durable::records(&["SET a 1", "json.set doc $ 1", "DEL doc"]);
     let (_dir, path) = file_of("appendonly.aof", &log)?;
-    check(&[], &path)?.expect(2, &["the command JSON.SET", "BGREWRITEAOF"])?;
+    check(&[], &path)?.expect(0, &["intact", "JSON.SET"])?;
+    let log = dovetail_tests::durable::records(&["SET a 1", "ft.create idx SCHEMA t TEXT"]);
+    let (_dir, path) = file_of("appendonly.aof", &log)?;
+    let named = "the command FT.CREATE of the module 'search'";
+    check(&[], &path)?.expect(2, &[named, "BGREWRITEAOF"])?;
     Ok(())
 }

@@ -212,16 +212,16 @@ fn bytes_after_a_snapshot_are_not_reported_as_damage() -> Result<(), ShortError>
 fn an_unknown_value_type_is_not_reported_as_damage() -> Result<(), ShortError> {
     let (_server, path) = snapshot(&["MODULE LIST"])?;
     let whole = fs::read(&path).context("the snapshot")?;
-    // A value of an unknown module type.
+    // A module value in the format of the release candidates of Redis 4.0.
     let mut foreign = whole[..9].to_vec();
-    foreign.extend_from_slice(b"\x00\x01a\x01b\x07\x06module");
+    foreign.extend_from_slice(b"\x00\x01a\x01b\x06\x06module");
     foreign.extend_from_slice(b"\x81\x00\x00\x00\x00\x00\x00\x04\x01\x00\xff");
     let sum = dovetail_base::crc64::checksum(&foreign);
     foreign.extend_from_slice(&sum.to_le_bytes());
     let (_dir, path) = file_of("foreign.rdb", &foreign)?;
     let answer = check(&[], &path)?;
     let named =
-        "not readable by this version: at byte 23, in key \"module\" (module value, type 7)";
+        "not readable by this version: at byte 23, in key \"module\" (module value, type 6)";
     answer.expect(
         2,
         &[

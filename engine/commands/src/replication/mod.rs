@@ -198,9 +198,7 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             row.address = Bytes::copy_from_slice(value);
         } else if is(option, "capa") {
-            row.supports_eof |= is(value, "eof");
-            row.supports_psync2 |= is(value, "psync2");
-            row.reads_element_deadlines |= is(value, "element-deadlines");
+            row.add_capability(value);
         } else if is(option, "keeps-data") {
             return take_offer(ctx, value);
         } else if is(option, "rdb-only") {

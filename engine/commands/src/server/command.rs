@@ -217,7 +217,8 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     reply.array(10);
     reply.bulk(row.full_name.as_bytes());
     reply.integer(i64::from(spec.arity));
-    write_words(reply, row.flags.without(Flags::MAY_REPLICATE).names(), "");
+    let flags = row.flags.without(Flags::MAY_REPLICATE).names();
+    write_words(reply, flags.chain(row.module.map(|_| "module")), "");
     let (first, last, step) = legacy_range(spec).unwrap_or_default();
     reply.integer(first);
     reply.integer(last);

@@ -1,6 +1,5 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
-use crate::common::db_indexes;
 use crate::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
@@ -56,9 +55,7 @@ fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
-    for db in db_indexes(ctx.keyspace) {
-        ctx.keyspace.flush(db);
-    }
+    ctx.keyspace.flush_all();
     debug_assert!(
         ctx.keyspace.iter().all(Db::is_empty),
         "FLUSHALL leaves no key"

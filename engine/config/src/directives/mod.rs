@@ -96,15 +96,16 @@ pub fn all() -> impl Iterator<Item = &'static Directive> {
     GROUPS.iter().flat_map(|group| group.rows)
 }
 
-/// Finds a directive by its name or an alias, ignoring case. Returns that name as the table spells it.
+/// Finds a directive by its name or an alias, ignoring case. Returns that name as the table spells it. A name
+/// in the table that ends with `*` stands for all names that begin like it.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<(&'static str, &'static Directive)> {
-    all().find_map(|row| {
-        let known = row
-            .names()
-            .find(|known| known.as_bytes().eq_ignore_ascii_case(name))?;
-        Some((known, row))
-    })
+    let is_it = |known: &&str| match known.strip_suffix('*') {
+        Some(prefix) => (name.get(..prefix.len()))
+            .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes())),
+        None => known.as_bytes().eq_ignore_ascii_case(name),
+    };
+    all().find_map(|row| Some((row.names().find(is_it)?, row)))
 }
 
 /// An integer within these bounds.

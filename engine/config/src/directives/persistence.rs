@@ -75,6 +75,12 @@ group! {
         rdb_format: RdbFormat = RdbFormat::Redis7,
         "rdb-format", choice::<RdbFormat>(), Mutable, Live;
 
+        /// Whether snapshots, full resyncs and rewritten logs contain the data that modules of another server had written
+        /// beside the keys, such as definitions of search indexes. `INFO modules` lists these data. Redis and Valkey
+        /// load such a snapshot only if they have the modules.
+        rdb_save_module_data: bool = true,
+        "rdb-save-module-data", Kind::Bool, Mutable, Live;
+
         /// Whether snapshots and replies of DUMP contain compressed strings.
         rdbcompression: bool = true,
         "rdbcompression", Kind::Bool, Mutable, Live;

@@ -80,7 +80,7 @@ group! {
         enable_debug_command: Permission = Permission::No,
         "enable-debug-command", choice::<Permission>(), StartOnly, Live;
 
-        /// Whether clients may use MODULE. This server does not support modules.
+        /// Whether clients may load modules with MODULE. The modules of this server are compiled into it.
         enable_module_command: Permission = Permission::No,
         "enable-module-command", choice::<Permission>(), StartOnly,
         Later("MODULE cannot load anything");

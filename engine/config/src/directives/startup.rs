@@ -2,6 +2,7 @@
 
 use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
 use crate::error::ConfigError;
+use crate::modules::refuse_unknown_module;
 use crate::setting::{Kind, Line, Secret, Setting, Source, Text};
 use std::collections::BTreeMap;
 
@@ -128,36 +129,12 @@ const WORDS: Kind = Kind::Checked {
     check: |_| Ok(()),
 };
 
-const NO_MODULES: &str = "Dovetail cannot load modules, so the commands and the data of this one would \
-    be missing. Leave this line out if nothing needs the module, or keep the server that has it.";
-
 const NO_PRELOAD: &str = "Dovetail loads only its own files. Copy the snapshot or the log into `dir`, and leave this \
     line out.";
 const NO_SECOND_CERTIFICATE: &str = "Dovetail has one certificate. Name the one that all clients accept in tls-cert-file, \
     and leave this line out.";
 const NO_PEER_NAME: &str = "Dovetail compares certificates with the host that it connects to: use tls-check-hostnames yes \
     instead.";
-
-/// The files of the modules that servers load whether or not they are used. They only add types of values.
-const USUAL_MODULES: &[&str] = &[
-    "libjson.so",
-    "libsearch.so",
-    "libvalkey_bloom.so",
-    "redisbloom.so",
-    "rediscompat.so",
-    "redisearch.so",
-    "redisgears.so",
-    "redistimeseries.so",
-    "rejson.so",
-];
-
-fn refuse_unknown_module(path: &[u8]) -> Result<(), ConfigError> {
-    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    match USUAL_MODULES.iter().any(|usual| usual.as_bytes() == name) {
-        true => Ok(()),
-        false => Err(ConfigError::Missing(NO_MODULES)),
-    }
-}
 
 group! {
     /// Lines of configuration files that perform an action instead of setting a value.
@@ -168,11 +145,18 @@ group! {
         "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// Loads a module. This server does not support modules. It skips those that come with Redis 8, Redis Stack and
-        /// Valkey's bundle, and does not start with any other.
+        /// Names a module that Redis or Valkey would load. JSON, Bloom and time series are built into this server, and the
+        /// arguments of their lines set the directives `bf-*`, `cf-*` and `ts-*`. The other modules that come with Redis 8,
+        /// Redis Stack and Valkey's bundle are skipped, and the log says so. The server does not start with any other.
         loadmodule: Declarations = Declarations::default(),
         "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
-        StartOnly, Later("their commands are unknown, and files with their values are refused"), FileOnly;
+        StartOnly, Live, FileOnly;
+
+        /// Directives of the modules that come with Redis 8, Redis Stack and Valkey's bundle. A `*` stands for the rest
+        /// of the name.
+        of_modules: Declarations = Declarations::default(),
+        "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", WORDS,
+        StartOnly, Later("this server lacks these modules, or these settings of them"), FileOnly;
 
         /// Configures Sentinel; allowed only in a configuration file of Sentinel.
         sentinel: Declarations = Declarations::default(),

@@ -2,6 +2,7 @@
 //! code.
 
 pub mod batch;
+pub mod carried;
 pub mod client_info;
 pub mod collections;
 pub mod computation;

@@ -15,6 +15,7 @@ use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use dovetail_seam::save_file::Pieces;
+use std::rc::Rc;
 
 /// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
 const ONE_CORE_PERCENT: u64 = 100;
@@ -126,11 +127,14 @@ impl Persist {
         format: Format,
         parts: SnapshotParts,
     ) -> Result<String, String> {
-        let options = SnapshotOptions {
+        let mut options = SnapshotOptions {
             format,
             parts,
             ..context.snapshot_options()
         };
+        if !parts.keys {
+            options.module_blocks = Rc::default();
+        }
         self.begin_background(None, context, &options)
     }
 

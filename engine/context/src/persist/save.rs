@@ -13,6 +13,7 @@ use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
+use std::rc::Rc;
 use std::task::Poll;
 
 /// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
@@ -78,6 +79,10 @@ impl SaveContext<'_> {
             position: self.position,
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,
+            module_blocks: match this.rdb_save_module_data {
+                true => self.keyspace.module_blocks(),
+                false => Rc::default(),
+            },
         }
     }
 

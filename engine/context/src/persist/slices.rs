@@ -12,7 +12,7 @@ use crate::script::Functions;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
-use dovetail_dataset::rdb::{Usage, Writer};
+use dovetail_dataset::rdb::{BlockPlace, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
@@ -135,6 +135,8 @@ pub(super) struct Slices {
     file: Option<Box<dyn BackgroundSave>>,
     /// The encoded data that are being handed to the replicas, piece by piece.
     sending: Bytes,
+    /// The data of modules as they were when the snapshot began. Some are written after the keys.
+    module_blocks: Rc<[ModuleBlock]>,
     is_captured: bool,
     /// Whether all data of the snapshot have been passed to the disk.
     is_handed_over: bool,
@@ -186,6 +188,7 @@ impl Slices {
             encoder,
             file,
             sending: Bytes::new(),
+            module_blocks: Rc::clone(&options.module_blocks),
             is_captured: false,
             is_handed_over: false,
             peak_bytes: 0,
@@ -243,7 +246,8 @@ impl Slices {
     fn end(&mut self) {
         self.is_captured = true;
         let mut encoded = self.encoder.0.borrow_mut();
-        if let Some(writer) = encoded.writer.take() {
+        if let Some(mut writer) = encoded.writer.take() {
+            let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPlace::AfterKeys);
             encoded.rest = match self.file {
                 Some(_) => writer.into_raw(),
                 None => {

@@ -10,18 +10,21 @@ use dovetail_aof::write as log;
 use dovetail_base::DbIndex;
 use dovetail_config::{MaxmemoryPolicy, REDIS_VERSION};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
-use dovetail_dataset::rdb::{Format as RdbFormat, Sink, WriteOptions, Writer};
+use dovetail_dataset::rdb::{
+    BlockPlace, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
+};
 use dovetail_seam::disk::{Disk, DiskError, DiskResult};
 use dovetail_seam::host::ProgressReporter;
 use dovetail_seam::persistence::{Format, Save, SaveKind};
 use dovetail_seam::save_file::SaveFile;
 use std::cell::RefCell;
+use std::rc::Rc;
 
 /// Commands are written to the file in chunks of about this size.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// How to write a snapshot, and the metadata to put in it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct SnapshotOptions {
     /// Compression and checksum of an RDB file.
     pub(super) encoding: WriteOptions,
@@ -41,6 +44,8 @@ pub(super) struct SnapshotOptions {
     pub(super) format: RdbFormat,
     /// Whether the snapshot includes the function libraries, the keys, or both.
     pub(super) parts: SnapshotParts,
+    /// The data of modules that are written beside the keys.
+    pub(super) module_blocks: Rc<[ModuleBlock]>,
 }
 
 /// Sends the dataset as an RDB snapshot through the child's output pipe. Returns its length.
@@ -248,6 +253,7 @@ pub(super) fn write_head<S: Sink>(
     for (name, value) in fields.into_iter().chain(position).chain(ancestors) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
+    writer.module_blocks(&options.module_blocks, BlockPlace::BeforeKeys)?;
     if options.parts.functions {
         for library in functions.libraries() {
             writer.function(&library.source)?;
@@ -289,7 +295,21 @@ fn write_snapshot<S: Sink>(
             index.0
         );
     }
+    writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
     writer.finish().map(|(_, written)| written)
+}
+
+/// A snapshot with the data of modules and no keys, as the beginning of a base file of commands. No command could
+/// bring these data back, and all servers accept a snapshot before the commands of a base file.
+fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new(), options.encoding);
+    let Ok(()) = writer.begin();
+    let Ok(()) = writer.aux(b"aof-base", b"1");
+    for place in [BlockPlace::BeforeKeys, BlockPlace::AfterKeys] {
+        let Ok(()) = writer.module_blocks(&options.module_blocks, place);
+    }
+    let Ok((bytes, _)) = writer.finish();
+    bytes
 }
 
 fn write_commands(
@@ -303,6 +323,9 @@ fn write_commands(
         bytes: Vec::new(),
         failure: None,
     };
+    if !options.module_blocks.is_empty() {
+        out.bytes = module_preamble(options);
+    }
     if options.timestamps {
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
         log::timestamp(&mut out.bytes, time);

@@ -6,6 +6,7 @@
 
 use super::ReplicationId;
 use super::keep_data::ServerReport;
+use super::replicas::MODULE_CAPA;
 use super::snapshot_receiver::SnapshotEnd;
 use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
@@ -37,6 +38,8 @@ pub struct ReplicaInfo {
     pub is_in_cluster: bool,
     /// The replica wants a snapshot and no changes after it.
     pub wants_snapshot_only: bool,
+    /// The names of the replica's modules, so that the primary can warn its operator of a missing one.
+    pub modules: Vec<&'static str>,
 }
 
 /// Requests in the order in which their replies arrive.
@@ -123,9 +126,12 @@ impl Handshake {
         if !replica.address.is_empty() {
             self.send_replconf(&[b"ip-address", &replica.address], out);
         }
-        let capabilities: [&[u8]; 3] = [b"eof", b"psync2", b"element-deadlines"];
-        let capabilities = capabilities.map(|name| [b"capa".as_slice(), name]);
-        self.send_replconf(capabilities.as_flattened(), out);
+        let modules = replica.modules.iter();
+        let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
+        let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
+        let capabilities = capabilities.chain(modules.iter().map(String::as_str));
+        let words = capabilities.flat_map(|name| [b"capa".as_slice(), name.as_bytes()]);
+        self.send_replconf(&words.collect::<Vec<_>>(), out);
         self.send_replconf(&[b"version", replica.version.as_bytes()], out);
         if replica.wants_snapshot_only {
             self.send_replconf(&[b"rdb-only", b"1"], out);

@@ -4,6 +4,12 @@ use super::{Backlog, ReplicationId};
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
+use dovetail_seam::value_type::TypeName;
+
+/// A replica announces each of its modules as a capability with this prefix, such as `module:ReJSON`.
+pub(super) const MODULE_CAPA: &str = "module:";
+/// The maximum number of modules that are kept for a replica, and the maximum length of their names.
+const MODULES_MAX: usize = 256;
 
 /// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +122,10 @@ pub struct Replica {
     pub supports_psync2: bool,
     /// The replica can read the deadlines of hash fields and set members in a snapshot (`capa element-deadlines`).
     pub reads_element_deadlines: bool,
+    /// The modules that the replica has announced. Only Dovetail announces any.
+    pub modules: Vec<Box<[u8]>>,
+    /// The module types for which the primary has checked whether the replica can hold them.
+    pub checked_types: Vec<TypeName>,
     /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
     pub follows_slot_changes: bool,
     /// The replica wants a snapshot but no changes after it.
@@ -146,6 +156,8 @@ impl Replica {
             supports_eof: false,
             supports_psync2: false,
             reads_element_deadlines: false,
+            modules: Vec::new(),
+            checked_types: Vec::new(),
             follows_slot_changes: false,
             wants_snapshot_only: false,
             parts: SnapshotParts::ALL,
@@ -154,6 +166,18 @@ impl Replica {
             acked_offset: 0,
             durable_offset: None,
             last_heard: now,
+        }
+    }
+
+    /// Notes a capability that the replica has announced with REPLCONF. Unknown ones are ignored.
+    pub fn add_capability(&mut self, name: &[u8]) {
+        self.supports_eof |= name.eq_ignore_ascii_case(b"eof");
+        self.supports_psync2 |= name.eq_ignore_ascii_case(b"psync2");
+        self.reads_element_deadlines |= name.eq_ignore_ascii_case(b"element-deadlines");
+        if let Some(module) = name.strip_prefix(MODULE_CAPA.as_bytes())
+            && self.modules.len().max(module.len()) < MODULES_MAX
+        {
+            self.modules.push(module.into());
         }
     }
 

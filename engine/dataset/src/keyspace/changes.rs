@@ -11,10 +11,11 @@ use super::common::Common;
 use super::expire_elements::ExpiredElements;
 use super::waiters::Waiters;
 use super::watch::Watch;
-use crate::value::kind_of_tag;
+use crate::value::{Value, kind_of_tag, module};
 use ahash::RandomState;
 use dovetail_base::{ConnId, DbIndex};
 pub use dovetail_config::EventClasses;
+use dovetail_memory::{EntryRef, NewBody};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -227,11 +228,14 @@ impl Observers {
         }
     }
 
-    /// Adds the keyspace notifications `overwritten` and `type_changed`, if enabled, after a command has replaced
-    /// the value of `key`. `old_tag` and `tag` give the old and the new type.
+    /// Adds the keyspace notifications `overwritten` and `type_changed`, if enabled. A command is about to replace the
+    /// value of `old` with the one that has `tag` and `body`.
     #[cold]
-    pub(super) fn overwritten(&self, key: &[u8], old_tag: u8, tag: u8) {
-        let has_changed = kind_of_tag(old_tag) != kind_of_tag(tag);
+    pub(super) fn overwritten(&self, old: EntryRef<'_, Value>, tag: u8, body: &NewBody<'_, Value>) {
+        let key = old.key();
+        let module_type = self.common.modules.borrow().types.type_of(tag, body);
+        let has_changed = kind_of_tag(old.tag()) != kind_of_tag(tag)
+            || module::name_of(old) != module_type.map(|it| it.name);
         for (class, event, is_so) in [
             (EventClasses::OVERWRITTEN, "overwritten", true),
             (EventClasses::TYPE_CHANGED, "type_changed", has_changed),

@@ -3,9 +3,9 @@
 use super::access::AccessTracker;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::labels::LabelIndex;
+use super::modules::Modules;
 use super::own_deadlines::OwnDeadlines;
 use crate::value::Value;
-use crate::value::module::ModuleTypes;
 use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -50,8 +50,8 @@ pub(super) struct Common {
     pub(super) slowest_removals: Cell<SlowestRemovals>,
     /// On a writable replica, the deadlines that its own clients have set; `None` on other servers.
     pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
-    /// See [`super::Keyspace::set_module_types`].
-    pub(super) module_types: RefCell<ModuleTypes>,
+    /// The types of modules, and their data beside the keys.
+    pub(super) modules: RefCell<Modules>,
 }
 
 impl Common {
@@ -68,7 +68,7 @@ impl Common {
             stopwatch: Cell::default(),
             slowest_removals: Cell::default(),
             own_deadlines: RefCell::default(),
-            module_types: RefCell::default(),
+            modules: RefCell::default(),
             changes: Changes::default(),
             change_count: Cell::default(),
         }

@@ -61,7 +61,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
         store.index_groups(slot_of);
     }
     store.set_clock(Rc::clone(&common.clock));
-    store.set_context(common.module_types.borrow().as_context());
+    store.set_context(common.modules.borrow().types.as_context());
     store
 }
 
@@ -415,6 +415,9 @@ impl Db {
         );
         let now_ms = self.now_ms();
         let mut stored = Stored::Replaced;
+        if tag == TAG_MODULE {
+            self.common.modules.borrow_mut().note_value(tag, &body);
+        }
         match self.store.entry(key.hash, key.bytes) {
             Lookup::Occupied(mut entry) => {
                 let old = entry.deadline();
@@ -423,7 +426,9 @@ impl Db {
                 if old.is_some_and(|old| old <= now_ms) {
                     stored = Stored::Created;
                 }
-                let old_tag = entry.tag();
+                if stored == Stored::Replaced && !self.common.notify.get().is_empty() {
+                    self.observers.overwritten(entry.as_ref(), tag, &body);
+                }
                 self.common.discard(entry.replace(tag, body));
                 match deadline {
                     Deadline::At(at) => entry.set_deadline(Some(at)),
@@ -436,8 +441,6 @@ impl Db {
                 }
                 if stored == Stored::Created {
                     self.observers.expired_found(key.bytes);
-                } else if !self.common.notify.get().is_empty() {
-                    self.observers.overwritten(key.bytes, old_tag, tag);
                 }
             }
             Lookup::Vacant(place) => {
@@ -469,7 +472,7 @@ impl Db {
         value: Box<dyn ModuleValue>,
         deadline: Deadline,
     ) -> Stored {
-        let types = self.common.module_types.borrow().clone();
+        let types = self.common.modules.borrow().types.clone();
         types.with_body(value, |body| self.put(key, TAG_MODULE, body, deadline))
     }
 
@@ -481,7 +484,7 @@ impl Db {
         bytes: &[u8],
         deadline: Deadline,
     ) -> Stored {
-        let number = self.common.module_types.borrow().number(of.name, bytes);
+        let number = self.common.modules.borrow().types.number(of.name, bytes);
         self.put(
             key,
             TAG_MODULE,

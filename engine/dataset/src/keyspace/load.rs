@@ -3,9 +3,9 @@
 //! An asynchronous load fills a second set of databases while the old ones are served, and then replaces them.
 
 use super::{Db, Key, Keyspace};
-use crate::rdb::{Batch, Usage};
+use crate::rdb::{Batch, ModuleBlock, Usage};
 use crate::value::expiring::{is_expiring_tag, note_stored};
-use crate::value::module::ModuleTypes;
+use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
 use crate::value::{TAG_MODULE, tag_fits};
 use dovetail_base::DbIndex;
@@ -36,6 +36,8 @@ pub struct LoadCounts {
     pub expired: u64,
     /// The names of the expired keys, if [`Expired::Announced`] asks for them.
     pub announced: Vec<Box<[u8]>>,
+    /// The type of each loaded value that is carried because this server cannot read it.
+    pub carried: Vec<StoredType>,
 }
 
 /// The error for a key that already exists.
@@ -61,14 +63,32 @@ impl Keyspace {
             debug_assert!(db.is_empty(), "packed values would change their types");
             db.store_mut().set_context(types.as_context());
         }
-        *self.common.module_types.borrow_mut() = types;
+        self.common.modules.borrow_mut().types = types;
+    }
+
+    /// The module types of the values that were stored since the last [`Self::flush_all`], even if their keys have
+    /// been removed since.
+    #[must_use]
+    pub fn stored_module_types(&self) -> Vec<StoredType> {
+        self.common.modules.borrow().stored.clone()
+    }
+
+    /// The data that modules had written beside the keys of the loaded snapshot, such as definitions of indexes.
+    #[must_use]
+    pub fn module_blocks(&self) -> Rc<[ModuleBlock]> {
+        Rc::clone(&self.common.modules.borrow().blocks)
+    }
+
+    /// Replaces the data of modules beside the keys.
+    pub fn set_module_blocks(&mut self, blocks: Vec<ModuleBlock>) {
+        self.common.modules.borrow_mut().blocks = blocks.into();
     }
 
     /// The rules for reading values into this keyspace: the configured `encodings`, its hasher and its module types.
     #[must_use]
     pub fn limits(&self, encodings: &Encodings) -> Limits {
         Limits {
-            modules: self.common.module_types.borrow().clone(),
+            modules: self.common.modules.borrow().types.clone(),
             ..Limits::of(encodings, self.hasher())
         }
     }
@@ -98,6 +118,7 @@ impl Keyspace {
         expired: Expired,
     ) -> Result<LoadCounts, Duplicate> {
         let (hasher, now_ms) = (self.hasher.clone(), self.now.unix_ms());
+        let common = Rc::clone(&self.common);
         let db = self.load_target(db);
         let hashes: Vec<u64> = (0..batch.len())
             .map(|index| {
@@ -130,6 +151,12 @@ impl Keyspace {
                 Some(0),
                 "no key holds an empty collection"
             );
+            if loaded.tag == TAG_MODULE {
+                let mut modules = common.modules.borrow_mut();
+                let found = modules.note_value(loaded.tag, &loaded.body);
+                let carried = found.filter(|it| it.carried_version.is_some());
+                counts.carried.extend(carried);
+            }
             let access_bits = db.initial_bits_for(loaded.usage);
             match db.store_mut().entry(hash, loaded.key) {
                 Lookup::Vacant(place) => {

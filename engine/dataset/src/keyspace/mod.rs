@@ -19,6 +19,7 @@ mod key;
 mod labels;
 mod load;
 mod memory;
+mod modules;
 mod own_deadlines;
 mod slots;
 mod waiters;
@@ -442,6 +443,17 @@ impl Keyspace {
         }
         debug_assert!(self.peek_db(index).is_empty(), "keys are left");
         removed
+    }
+
+    /// Empties all databases, and drops the data of modules beside the keys, as the search module drops its indexes.
+    pub fn flush_all(&mut self) {
+        for index in (0..).map(DbIndex).take(self.count()) {
+            self.flush(index);
+        }
+        let mut modules = self.common.modules.borrow_mut();
+        self.common.count_changes(modules.blocks.len() as u64);
+        modules.blocks = Rc::default();
+        modules.stored.clear();
     }
 
     /// Starts a point-in-time copy (a capture) of the dataset as it is now. `to` receives the records.

@@ -41,8 +41,10 @@ pub enum RdbErrorKind {
     },
     /// A feature that this server does not support.
     Unsupported(&'static str),
-    /// A value or auxiliary data of a module. Holds the name of the module's data type.
-    Module(Box<str>),
+    /// A value of this module type in the format of the release candidates of Redis 4.0, which only its module can read.
+    OldModuleValue(TypeName),
+    /// A block of this module type does not say whether it comes before or after the keys.
+    ModuleBlock(TypeName),
     /// An item of a module value has this unknown kind.
     ModuleItem(u64),
     /// The items of a module value are not a valid value of their type.
@@ -101,22 +103,17 @@ impl fmt::Display for RdbErrorKind {
                 );
             }
             Self::Unsupported(what) => return write!(out, "this version does not support {what}"),
-            Self::Module(name) => {
-                let how = match &**name {
-                    "ft_index0" => {
-                        " (FT._LIST names the indexes; FT.DROPINDEX removes an index and keeps its documents)"
-                    }
-                    "ReJSON-RL" => " (these are JSON documents)",
-                    "MBbloom--" => " (these are Bloom filters)",
-                    "TSDB-TYPE" => " (these are time series)",
-                    "scdtype00" => " (FT.DICTDEL removes the words of a dictionary)",
-                    _ => "",
-                };
+            Self::OldModuleValue(name) => {
                 return write!(
                     out,
-                    "it needs the module data type '{name}', but this server does not support modules; to \
-                     load the other data, remove what this module has stored on the server that wrote the \
-                     file{how}, and save again"
+                    "this value of the module type '{name}' has the format of Redis 4.0's release candidates; \
+                     load the file with a server that has the module, and save again"
+                );
+            }
+            Self::ModuleBlock(name) => {
+                return write!(
+                    out,
+                    "the header of a block of the module type {name} is damaged"
                 );
             }
             Self::ModuleItem(kind) => {

@@ -23,7 +23,7 @@ pub(super) const fn unreadable(byte: u8, dialect: Dialect) -> RdbErrorKind {
         ),
         (Dialect::Redis, 243) => (
             "data that modules keep with a key",
-            "save again without these modules",
+            "remove these data with the commands of their module on the server that wrote the file, and save again",
         ),
         (Dialect::Valkey, 23) => ("path hashes", REMOVE),
         (Dialect::Valkey, 242) => (

@@ -4,7 +4,8 @@
 
 use super::error::{RdbErrorKind, StepResult};
 use super::input::{Input, Source, StringLocation};
-use dovetail_seam::value_type::ModuleItem;
+use crate::value::module::Opaque;
+use dovetail_seam::value_type::{ModuleId, ModuleItem};
 
 /// The numbers that name the kinds of items.
 pub(super) mod item_kinds {
@@ -14,6 +15,59 @@ pub(super) mod item_kinds {
     pub(in crate::rdb) const FLOAT: u64 = 3;
     pub(in crate::rdb) const DOUBLE: u64 = 4;
     pub(in crate::rdb) const TEXT: u64 = 5;
+}
+
+/// The place of a [`ModuleBlock`] in a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BlockPlace {
+    /// The module reads the block before any key is loaded.
+    BeforeKeys = 1,
+    /// The module reads the block after all keys are loaded.
+    AfterKeys = 2,
+}
+
+impl BlockPlace {
+    /// The name of the place in reports.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::BeforeKeys => "before_keys",
+            Self::AfterKeys => "after_keys",
+        }
+    }
+}
+
+/// Data that a module has written into a snapshot beside the keys, such as the definitions of search indexes.
+#[derive(Clone, Debug)]
+pub struct ModuleBlock {
+    /// The place at which the block is saved again.
+    pub place: BlockPlace,
+    /// The id of the module's type, and the items.
+    pub data: Opaque,
+    /// Bytes that the block took in the file from which it was read.
+    pub file_bytes: u64,
+}
+
+/// Reads a block after its opcode. Returns `None` for an empty block, which has no items other than counts of 0: the
+/// search module writes such blocks even if it is not used, and a server without that module would refuse them.
+pub(super) fn read_block<S: Source>(
+    input: &mut Input<S>,
+) -> StepResult<Option<ModuleBlock>, S::Error> {
+    let opcode_at = input.offset() - 1;
+    let id = ModuleId(input.length()?);
+    let place = match (input.length()?, input.length()?) {
+        (item_kinds::UNSIGNED, 1) => BlockPlace::BeforeKeys,
+        (item_kinds::UNSIGNED, 2) => BlockPlace::AfterKeys,
+        _ => return Err(RdbErrorKind::ModuleBlock(id.name()).into()),
+    };
+    let mut items = Vec::new();
+    while !read_items(input, &mut items)? {}
+    let is_empty = items.iter().all(|item| *item == ModuleItem::Unsigned(0));
+    Ok((!is_empty).then(|| ModuleBlock {
+        place,
+        data: Opaque::new(id, items),
+        file_bytes: input.offset() - opcode_at,
+    }))
 }
 
 /// One step of reading items ends after this many bytes.

@@ -4,6 +4,7 @@
 //! needs bytes that have not arrived, and for each event.
 //! Invariant: dropping a [`PushReader`] first runs the coroutine to its end, so its stack is never unwound.
 
+use super::module::ModuleBlock;
 use super::read::{Batch, Event, ReadOptions, Reader, SkippedKeys};
 use super::{ChecksumStatus, Source};
 use bytes::Bytes;
@@ -32,6 +33,7 @@ enum YieldedValue {
     Keys(Batch),
     Aux(Vec<u8>, Vec<u8>),
     Function(Vec<u8>),
+    ModuleBlock(Box<ModuleBlock>),
     Select(u64),
     Resize(u64, u64),
     Progress,
@@ -215,6 +217,7 @@ impl PushReader {
                 self.lent.value = source;
                 Event::Function(&self.lent.value)
             }
+            YieldedValue::ModuleBlock(block) => Event::ModuleBlock(block),
             YieldedValue::Select(db) => Event::Select(db),
             YieldedValue::Resize(keys, with_deadline) => Event::Resize {
                 keys,
@@ -263,6 +266,7 @@ fn read(yielder: &Yielder<ResumeValue, YieldedValue>, mut reader: Reader<ChunkSo
             }
             Ok(Event::Aux { name, value }) => YieldedValue::Aux(name.to_vec(), value.to_vec()),
             Ok(Event::Function(source)) => YieldedValue::Function(source.to_vec()),
+            Ok(Event::ModuleBlock(block)) => YieldedValue::ModuleBlock(block),
             Ok(Event::Select(db)) => YieldedValue::Select(db),
             Ok(Event::Resize {
                 keys,

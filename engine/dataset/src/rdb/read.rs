@@ -3,6 +3,7 @@
 use super::error::{RdbError, RdbErrorKind, ReadError, StepError, StepResult};
 use super::foreign::unreadable;
 use super::input::{Input, Source};
+use super::module::{ModuleBlock, read_block};
 use super::values::{
     DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
 };
@@ -13,11 +14,8 @@ use crate::value::{Value, elements_in_record};
 use dovetail_base::crc64::Crc64;
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::NewBody;
-use dovetail_seam::value_type::ModuleId;
 use std::ops::Range;
 
-/// In the data of a module, the marker that says that a number follows.
-const MODULE_NUMBER: u64 = 2;
 /// The reader returns a batch of keys once it has this many bytes, even if it has few keys.
 const BATCH_BYTES: usize = 64 << 10;
 /// When a batch is cleared for reuse, its buffer keeps at most this many bytes of capacity.
@@ -84,6 +82,8 @@ pub enum Event<'r> {
     },
     /// The source of a library of functions.
     Function(&'r [u8]),
+    /// Data that a module has written beside the keys. Empty blocks are skipped.
+    ModuleBlock(Box<ModuleBlock>),
     /// The next keys belong to this database.
     Select(u64),
     /// The number of keys of the database. It is a hint and may be wrong.
@@ -290,6 +290,7 @@ enum Step {
     Keys,
     Aux,
     Function,
+    ModuleBlock(Box<ModuleBlock>),
     Select(u64),
     Resize(u64, u64),
     Progress,
@@ -390,6 +391,7 @@ impl<S: Source> Reader<S> {
                 value: &self.value,
             },
             Step::Function => Event::Function(&self.value),
+            Step::ModuleBlock(block) => Event::ModuleBlock(block),
             Step::Select(db) => Event::Select(db),
             Step::Resize(keys, with_deadline) => Event::Resize {
                 keys,
@@ -641,10 +643,10 @@ impl<S: Source> Reader<S> {
                 self.context.templates.add(&mut self.input)?;
                 Ok(Step::Continue)
             }
-            opcodes::MODULE_AUX => {
-                skip_empty_module_data(&mut self.input)?;
-                Ok(Step::Continue)
-            }
+            opcodes::MODULE_AUX => Ok(match read_block(&mut self.input)? {
+                Some(block) => Step::ModuleBlock(Box::new(block)),
+                None => Step::Continue,
+            }),
             opcodes::FUNCTION_OLD => {
                 Err(RdbErrorKind::Unsupported("functions of Redis 7.0's release candidates").into())
             }
@@ -671,24 +673,6 @@ impl<S: Source> Reader<S> {
             _ => Ok(ChecksumStatus::Valid),
         }
     }
-}
-
-/// Skips a block of auxiliary module data if it is empty, and fails otherwise. The search module writes such blocks
-/// into every file, even if it is not used.
-fn skip_empty_module_data<S: Source>(input: &mut Input<S>) -> StepResult<(), S::Error> {
-    let name = ModuleId(input.length()?).name().to_string();
-    // The block begins with a marker and a number, which says whether it comes before or after the keys.
-    let mut is_empty = input.length()? == MODULE_NUMBER;
-    input.length()?;
-    while is_empty {
-        match input.length()? {
-            0 => return Ok(()),
-            // A count, for example of indexes. It must be 0.
-            MODULE_NUMBER => is_empty = input.length()? == 0,
-            _ => is_empty = false,
-        }
-    }
-    Err(RdbErrorKind::Module(name.into()).into())
 }
 
 /// Decodes the auxiliary field that holds the ids of a stream's idempotent XADDs.

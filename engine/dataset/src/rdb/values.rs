@@ -188,9 +188,7 @@ fn unsupported<S: Source>(
     dialect: Dialect,
 ) -> StepResult<RdbErrorKind, S::Error> {
     Ok(match kind {
-        value_types::MODULE_OLD => {
-            RdbErrorKind::Module(ModuleId(input.length()?).name().as_str().into())
-        }
+        value_types::MODULE_OLD => RdbErrorKind::OldModuleValue(ModuleId(input.length()?).name()),
         _ => unreadable(kind, dialect),
     })
 }

@@ -14,7 +14,7 @@ pub(super) use stream::with_producers;
 
 use super::read::Usage;
 use super::values::NODE_LISTPACK;
-use super::{Format, opcodes, value_types};
+use super::{BlockPlace, Format, ModuleBlock, opcodes, value_types};
 use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::stream::StreamId;
 use crate::value::{Item, Kind, TAG_SET_INTSET, TAG_STREAM, Value, kind_of, kind_of_tag};
@@ -241,6 +241,15 @@ impl<S: Sink> Writer<S> {
     pub fn function(&mut self, source: &[u8]) -> WriteResult<S> {
         self.buffer.push(opcodes::FUNCTION);
         self.text(source)
+    }
+
+    /// Writes those of `blocks` that belong at `place`.
+    ///
+    /// # Errors
+    /// See [`Self::begin`].
+    pub fn module_blocks(&mut self, blocks: &[ModuleBlock], place: BlockPlace) -> WriteResult<S> {
+        let mut here = blocks.iter().filter(|block| block.place == place);
+        here.try_for_each(|block| module::write_block(self, block))
     }
 
     /// Begins the database number `db`. The reader uses the numbers of keys to size its hash tables.

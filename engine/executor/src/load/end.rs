@@ -18,6 +18,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
     if loading.reason == LoadReason::PrimaryStream {
         cancel_obsolete_save(world);
         world.keyspace.finish_async_load();
+        world.keyspace.set_module_blocks(loading.module_blocks);
         if let Some(functions) = loading.functions {
             world.scripts.functions = functions;
         }

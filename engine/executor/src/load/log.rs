@@ -13,7 +13,7 @@ use crate::world::World;
 use dovetail_aof::{LogError, LogItem, Reader, Tail};
 use dovetail_config::PropagationError;
 use dovetail_context::command::error::UNSUPPORTED;
-use dovetail_context::command::{CmdError, CommandId, Ctx};
+use dovetail_context::command::{CmdError, CommandId, Ctx, carried};
 use dovetail_context::conn::LOADER;
 use dovetail_dataset::rdb::Source as _;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
@@ -178,16 +178,11 @@ fn replay_some(
         }
         let Ok(command) = find_command(&runner.ctx, &args) else {
             let why = unknown_command(word, name, start);
-            return Err(
-                match args.try_get(1).filter(|_| dovetail_aof::is_of_module(word)) {
-                    Some(key) => format!(
-                        "{why}, for '{}': {}",
-                        shown(key),
-                        dovetail_aof::MODULE_ADVICE
-                    ),
-                    None => why,
-                },
-            );
+            let module = carried::module_of_command(runner.ctx.commands.modules(), word);
+            return Err(match module {
+                Some(module) => format!("{why}: it needs {module}; {}", carried::LOG_ADVICE),
+                None => why,
+            });
         };
         match &mut part.queue {
             Some(queue) => queue.push(QueuedRecord {
@@ -216,6 +211,15 @@ fn replay(
         return Err(format!(
             "{}, which a script calls",
             unknown_command(&word, name, at)
+        ));
+    }
+    if let Err(ReplayError::Failed(error)) = &done
+        && let Some(reason) = carried::reason_for_error(&runner.ctx, command, args, error)
+    {
+        return Err(format!(
+            "The append only file {name} has the command '{}' at byte {at}, but {reason}; {}",
+            shown(args.get(0)),
+            carried::LOG_ADVICE
         ));
     }
     match done {

@@ -5,6 +5,7 @@
 //! the log find the same keys as when they were recorded. Clients get LOADING errors.
 //! Invariant: a dataset that cannot be loaded completely is not served: the engine ends with the reason.
 
+mod carried;
 mod end;
 mod log;
 mod reload;
@@ -26,6 +27,7 @@ use dovetail_context::replication::{
 use dovetail_context::script::Functions;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
+use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
@@ -33,6 +35,7 @@ use log::{LogPart, load_commands, reader_of};
 use reload::may_reload;
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, load_keys};
 use source::FileSource;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The file that is being loaded.
@@ -67,6 +70,10 @@ struct Loading {
     expired_names: Vec<KeyName>,
     /// The function libraries of the new dataset, kept apart while the old dataset is still served.
     functions: Option<Functions>,
+    /// The data that modules have written beside the keys, until the snapshot is complete.
+    module_blocks: Vec<rdb::ModuleBlock>,
+    /// The number of keys for each type that this server carries without reading it.
+    carried: BTreeMap<StoredType, u64>,
     skipped: u64,
     commands: u64,
     failed: u64,
@@ -94,6 +101,8 @@ impl Loading {
             expired: 0,
             expired_names: Vec::new(),
             functions: None,
+            module_blocks: Vec::new(),
+            carried: BTreeMap::new(),
             skipped: 0,
             commands: 0,
             failed: 0,
@@ -365,11 +374,7 @@ fn has_whole_snapshot(world: &World) -> bool {
 }
 
 fn flush_all(world: &mut World) {
-    for db in 0..world.keyspace.count() {
-        world
-            .keyspace
-            .flush(DbIndex(u32::try_from(db).unwrap_or(0)));
-    }
+    world.keyspace.flush_all();
     world.scripts.functions.flush();
 }
 

@@ -1,5 +1,6 @@
 //! Loading a snapshot into an empty keyspace, in batches of keys.
 
+use super::carried::log_carried;
 use super::log::{LogPart, reader_of};
 use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition};
@@ -11,8 +12,8 @@ use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_context::persist::STORED_OFFSET_LIMIT;
 use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
-use dovetail_dataset::keyspace::Expired;
-use dovetail_dataset::rdb::{Event, PushReader, ReadOptions, Reader, SkippedKeys};
+use dovetail_dataset::keyspace::{Duplicate, Expired};
+use dovetail_dataset::rdb::{Batch, Event, PushReader, ReadOptions, Reader, SkippedKeys};
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
@@ -100,7 +101,7 @@ pub(super) fn load_keys(
     part: &mut SnapshotPart,
     budget: u64,
 ) -> LoadResult<SliceEnd> {
-    let file = &loading.parts[loading.index];
+    let file = loading.parts[loading.index].clone();
     let Some(reader) = &mut part.reader else {
         return Ok(SliceEnd::Done);
     };
@@ -144,26 +145,35 @@ pub(super) fn load_keys(
                 let left = file.len.saturating_sub(offset);
                 world.keyspace.reserve_keys(part.db, keys, left);
             }
-            Event::Keys(batch) => {
-                let expired = rule_for_expired_keys(world, loading);
-                let counts = world.keyspace.load(part.db, batch, expired);
-                let counts =
-                    counts.map_err(|error| format!("{} at byte {offset}: {error}", file.name))?;
-                loading.keys += counts.loaded;
-                loading.expired += counts.expired;
-                let names = counts.announced.into_iter().map(|key| (part.db, key));
-                loading.expired_names.extend(names);
-                apply_key_load_delay(
-                    &mut *world.host,
-                    world.config.test_aids.key_load_delay_us,
-                    counts.loaded,
-                );
-            }
+            Event::Keys(batch) => load_batch(world, loading, part.db, batch)
+                .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?,
+            Event::ModuleBlock(block) => loading.module_blocks.push(*block),
             Event::Progress => {}
             Event::End(_) => break,
         }
     }
     end_snapshot(world, loading, part)
+}
+
+/// Moves a batch of keys into the database `db`, and counts them.
+fn load_batch(
+    world: &mut World,
+    loading: &mut Loading,
+    db: DbIndex,
+    batch: &mut Batch,
+) -> Result<(), Duplicate> {
+    let expired = rule_for_expired_keys(world, loading);
+    let counts = world.keyspace.load(db, batch, expired)?;
+    loading.keys += counts.loaded;
+    loading.expired += counts.expired;
+    let names = counts.announced.into_iter().map(|key| (db, key));
+    loading.expired_names.extend(names);
+    for carried in counts.carried {
+        *loading.carried.entry(carried).or_default() += 1;
+    }
+    let delay_us = world.config.test_aids.key_load_delay_us;
+    apply_key_load_delay(&mut *world.host, delay_us, counts.loaded);
+    Ok(())
 }
 
 /// Decides whether keys that have expired since the snapshot was written are loaded, skipped, or skipped with a DEL
@@ -225,6 +235,12 @@ fn end_snapshot(
         loading.expired_names.len() as u64 <= loading.expired,
         "replicas would delete keys that have not expired"
     );
+    log_carried(world, loading);
+    // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
+    if loading.reason != LoadReason::PrimaryStream {
+        let blocks = std::mem::take(&mut loading.module_blocks);
+        world.keyspace.set_module_blocks(blocks);
+    }
     let file = &loading.parts[loading.index];
     let skipped = reader.skipped();
     loading.skipped += skipped.count;

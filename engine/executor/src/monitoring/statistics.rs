@@ -5,7 +5,7 @@ use super::redact::redacted;
 use crate::request_info::ACCESSES_KEYS;
 use dovetail_base::DbIndex;
 use dovetail_context::command::spec::Flags;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome};
+use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome, carried};
 use dovetail_context::observe::slowlog::{EntryLimits, LoggedRun, RunCost};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event::{self, LogValue};
@@ -54,7 +54,7 @@ pub(crate) fn finish_command(
     observed.record(command, nanos);
     if let Err(error) = result {
         ctx.observed.commands[usize::from(command)].failed += 1;
-        reply_with_error(ctx, &error);
+        reply_with_failure(ctx, command, args, &error);
     }
     debug_assert!(
         !spec.flags.intersects(ACCESSES_KEYS)
@@ -75,6 +75,18 @@ pub(crate) fn finish_command(
     }
     if ctx.observed.exceeds_threshold(cost) && !spec.flags.intersects(Flags::SKIP_SLOWLOG) {
         report_run(ctx, command, args, cost);
+    }
+}
+
+/// Replies with the error of a handler. If a key holds a value of a missing module, the reply says so too.
+#[cold]
+fn reply_with_failure(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>, error: &CmdError) {
+    match carried::reason_for_error(ctx, command, args, error) {
+        Some(reason) => {
+            let line = [&*error.line(), b" (", reason.as_bytes(), b")"].concat();
+            reply_with_error(ctx, &CmdError::Bytes(line.into()));
+        }
+        None => reply_with_error(ctx, error),
     }
 }
 

@@ -17,7 +17,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_config::PropagationError;
 use dovetail_context::command::error::UNSUPPORTED;
 use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Flags, Group};
+use dovetail_context::command::{CmdError, CommandId, Ctx, Flags, Group, carried};
 use dovetail_context::conn::{PRIMARY, SessionFlags};
 use dovetail_context::replication::{FailureKind, PrimaryConn, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
@@ -219,9 +219,11 @@ fn apply_transaction(
 fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
     let Ok(command) = find_command(ctx, args) else {
         let name = shown(args.get(0));
-        return Err(format!(
-            "MASTER has sent the command '{name}', which this version does not support"
-        ));
+        let why = match carried::module_of_command(ctx.commands.modules(), args.get(0)) {
+            Some(module) => format!(" of {module}"),
+            None => ", which this version does not support".to_owned(),
+        };
+        return Err(format!("MASTER has sent the command '{name}'{why}"));
     };
     let traits = ctx.commands.row(command).spec.traits;
     let detail = args.try_get(1).unwrap_or_default();
@@ -266,7 +268,7 @@ fn apply_command(
             error
         }
     };
-    report_failed_command(runner, command, args, &error.line())
+    report_failed_command(runner, command, args, &error)
 }
 
 #[cold]
@@ -274,9 +276,16 @@ fn report_failed_command(
     runner: &mut Runner<'_>,
     command: CommandId,
     args: &Args<'_>,
-    error_line: &[u8],
+    error: &CmdError,
 ) -> Result<(), String> {
-    let (name, error) = (shown(args.get(0)), error_text(error_line));
+    let name = shown(args.get(0));
+    if let Some(reason) = carried::reason_for_error(&runner.ctx, command, args, error) {
+        return Err(format!(
+            "MASTER has sent the command '{name}', but {reason}"
+        ));
+    }
+    let error_line = error.line();
+    let error = error_text(&error_line);
     let is_unsupported = |known: &CmdError| error_line.starts_with(&known.line());
     // A failed FUNCTION LOAD or similar command stops replication: no later change would bring the missing library.
     let row = runner.ctx.commands.row(command);

@@ -311,6 +311,7 @@ fn on_open(world: &mut World, ticket: ConnectTicket) {
         version: READABLE_VERSION,
         is_in_cluster: world.cluster.is_some(),
         wants_snapshot_only: false,
+        modules: world.commands.modules().iter().map(|it| it.name).collect(),
     };
     let mut handshake = Handshake::default();
     if let Some(output) = world.outbound.output(ticket) {

@@ -15,6 +15,7 @@ mod failover;
 mod follow;
 mod keep_data;
 mod links;
+mod missing_modules;
 mod receive_snapshot;
 mod restart;
 mod resync;
@@ -34,6 +35,7 @@ use dovetail_context::persist::FinishedSave;
 use dovetail_seam::machine::ConnectTicket;
 use failover::{continue_failover, next_failover_step, note_final_offset};
 use follow::{Follower, next_reconnect};
+use missing_modules::warn_of_missing_modules;
 use receive_snapshot::fail_loading_from_primary;
 use restart::{begin_role, continue_restart_check, next_restart_check};
 use resync::Snapshots;
@@ -131,7 +133,12 @@ impl Replicator {
     /// Answers the replicas that have asked for a resync. Returns whether one begins to follow the stream.
     pub(crate) fn answer_replicas(&mut self, world: &mut World) -> bool {
         self.snapshots.end_unneeded_snapshot(world);
-        !world.replication.replicas.is_empty() && self.snapshots.answer_psync_requests(world)
+        let has_begun =
+            !world.replication.replicas.is_empty() && self.snapshots.answer_psync_requests(world);
+        if has_begun {
+            warn_of_missing_modules(world);
+        }
+        has_begun
     }
 
     /// Sends snapshots and changes, and checks every second whether the replicas are alive.
@@ -144,6 +151,7 @@ impl Replicator {
         if world.now.monotonic >= self.next_second {
             self.next_second = world.now.monotonic.plus(Micros::from_secs(1));
             check_replicas(world);
+            warn_of_missing_modules(world);
         }
     }
 

@@ -409,7 +409,8 @@ fn drop_replicas_without_snapshot(world: &mut World) {
     }
 }
 
-fn replica_name(world: &World, id: ConnId) -> String {
+/// The address and port of a replica, for the server's log.
+pub(super) fn replica_name(world: &World, id: ConnId) -> String {
     let mut rows = world.replication.replicas.iter();
     let row = rows.find(|row| row.conn == id);
     let address = row.and_then(|row| Some((replica_address(row, &world.clients)?, row.port)));

@@ -7,7 +7,7 @@ use crate::monitoring::{error_text, reply_with_error};
 use crate::request_info::runs_queue;
 use dovetail_context::command::modes::unwatch_all;
 use dovetail_context::command::table::LookupError;
-use dovetail_context::command::{CmdError, CommandId, Ctx};
+use dovetail_context::command::{CmdError, CommandId, Ctx, carried};
 use dovetail_context::conn::SessionFlags;
 use dovetail_resp::{Args, HTTP_WARNING, is_http};
 use dovetail_seam::log_event;
@@ -129,10 +129,10 @@ pub(super) fn refuse_malformed(
                 return close_http(ctx);
             }
             mark_transaction_failed(ctx);
-            let nearest = ctx.commands.nearest(name);
-            // In Sentinel mode, suggest no similar name: the command may be valid, but only on data servers.
-            let nearest = nearest.filter(|_| ctx.host.sentinel().is_none());
-            send_refusal(ctx, None, &CmdError::Bytes(unknown_command(args, nearest)))
+            // In Sentinel mode, give no hint: the command may be valid, but only on data servers.
+            let hint = ctx.host.sentinel().is_none().then(|| hint_for(ctx, args));
+            let error = unknown_command(args, hint.flatten());
+            send_refusal(ctx, None, &CmdError::Bytes(error))
         }
     }
 }
@@ -145,9 +145,16 @@ fn close_http(ctx: &mut Ctx<'_>) -> Flow {
     Flow::Halt
 }
 
-/// The error for an unknown command. It repeats the arguments up to a length, and names the command that the client
-/// probably meant.
-fn unknown_command(args: &Args<'_>, nearest: Option<&str>) -> Box<[u8]> {
+/// The hint for an unknown command: the module that it needs, or the command that the client probably meant.
+fn hint_for(ctx: &Ctx<'_>, args: &Args<'_>) -> Option<String> {
+    carried::reason_for_unknown_command(ctx, args).or_else(|| {
+        let known = ctx.commands.nearest(args.get(0))?;
+        Some(format!("did you mean '{known}'?"))
+    })
+}
+
+/// The error for an unknown command. It repeats the arguments up to a length, and ends with the `hint`.
+fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
     let name = args.get(0);
     let mut words = Vec::new();
     for word in args.iter_from(1) {
@@ -160,7 +167,7 @@ fn unknown_command(args: &Args<'_>, nearest: Option<&str>) -> Box<[u8]> {
         words.extend_from_slice(b"' ");
     }
     let name = &name[..name.len().min(128)];
-    let hint = nearest.map_or_else(String::new, |known| format!("(did you mean '{known}'?)"));
+    let hint = hint.map_or_else(String::new, |hint| format!("({hint})"));
     let parts: [&[u8]; 5] = [
         b"ERR unknown command '",
         name,

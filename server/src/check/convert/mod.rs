@@ -31,6 +31,8 @@ pub(crate) struct Request<'r> {
     pub(crate) format: Format,
     /// Whether data that the format cannot store may be left out.
     pub(crate) allows_loss: bool,
+    /// The module types whose values and blocks are left out. The word `all` stands for every one.
+    pub(crate) dropped_types: &'r [String],
     /// Longest allowed argument of a command in a log.
     pub(crate) word_bytes: u64,
 }
@@ -86,7 +88,7 @@ impl ConvertError {
             Self::Log(_) => Some(Status::Damaged),
             Self::Snapshot(_, error) => Some(match error.reason {
                 RdbErrorKind::Unsupported(_)
-                | RdbErrorKind::Module(_)
+                | RdbErrorKind::OldModuleValue(_)
                 | RdbErrorKind::Version(_)
                 | RdbErrorKind::UnknownOpcode(_) => Status::Unreadable,
                 _ => Status::Damaged,

@@ -1,6 +1,7 @@
 //! The report on a conversion: the data that were written, and the data that were left out.
 
 use super::Request;
+use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
 use crate::text_report::{grouped, plural, shown};
 use dovetail_dataset::rdb::{Format, Omission};
@@ -33,6 +34,10 @@ pub(crate) struct Contents {
     pub(super) empty: u64,
     /// Set if the input has a replication id and offset. The output omits them, and the report says so.
     pub(super) has_position: bool,
+    /// The values and blocks of modules that were written.
+    pub(super) modules: ModuleCounts,
+    /// The values and blocks of modules that `--drop-type` has left out.
+    pub(super) dropped_modules: ModuleCounts,
     left_out: BTreeMap<Omission, LeftOut>,
 }
 
@@ -78,6 +83,8 @@ impl Contents {
         for (what, row) in &self.left_out {
             out.push_str(&line_for(*what, row));
         }
+        out.push_str(&module_lines("needs a module", &self.modules));
+        out.push_str(&module_lines("left out", &self.dropped_modules));
         let expired = plural(self.expired, "key");
         let empty = plural(self.empty, "key");
         for (is_there, line) in [
@@ -101,6 +108,18 @@ impl Contents {
         }
         out
     }
+}
+
+/// One line for each kind of data in `counts`, beginning with `title`.
+fn module_lines(title: &str, counts: &ModuleCounts) -> String {
+    let mut out = String::new();
+    for (data, count) in &counts.0 {
+        let what = plural(count.number, data.place.map_or("key", |_| "block"));
+        let module = data.module().map(|name| format!(" (module '{name}')"));
+        let (name, module) = (data.of.name, module.unwrap_or_default());
+        let _infallible = writeln!(out, "  {title}: {what} of the type {name}{module}");
+    }
+    out
 }
 
 /// Whether leaving out this kind of data is a loss that clients can notice. Such a loss needs the user's consent.

@@ -3,6 +3,7 @@
 use super::output::{FileSink, Output};
 use super::report::Contents;
 use super::{ConvertError, Request};
+use crate::modules::{ModuleData, known_types};
 use crate::report::Unreadable;
 use crate::snapshot::library_name;
 use crate::snapshot::read_options;
@@ -15,6 +16,7 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::is_hollow;
+use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_memory::{HeapPages, Lookup, Store};
 use std::cell::Cell;
 use std::io;
@@ -117,6 +119,9 @@ struct Converter {
     store: Store<Value>,
     /// The database that the input has just selected; `None` once its header has been written to the output.
     next_db: Option<u64>,
+    types: ModuleTypes,
+    /// See [`Request::dropped_types`].
+    dropped_types: Vec<String>,
 }
 
 impl Converter {
@@ -127,6 +132,8 @@ impl Converter {
         };
         let mut store = Store::new(Rc::new(HeapPages));
         store.set_clock(Rc::new(Cell::new(clock::now().unix_ms())));
+        let types = known_types();
+        store.set_context(types.as_context());
         Self {
             writer: Writer::new(sink, options),
             format: request.format,
@@ -134,6 +141,8 @@ impl Converter {
             contents: Contents::default(),
             store,
             next_db: Some(0),
+            types,
+            dropped_types: request.dropped_types.to_vec(),
         }
     }
 
@@ -177,6 +186,12 @@ impl Converter {
                 }
             }
             Event::Function(source) => self.library(source)?,
+            Event::ModuleBlock(block) => {
+                if self.keeps(ModuleData::of_block(&block), block.file_bytes) {
+                    let place = block.place;
+                    self.writer.module_blocks(&[*block], place)?;
+                }
+            }
             Event::Select(db) => self.next_db = Some(db),
             Event::Resize {
                 keys,
@@ -186,6 +201,17 @@ impl Converter {
             Event::Progress | Event::End(_) => {}
         }
         Ok(())
+    }
+
+    /// Counts a value or block of a module. Returns false if the user has asked to leave out its type.
+    fn keeps(&mut self, data: ModuleData, bytes: u64) -> bool {
+        let mut names = self.dropped_types.iter();
+        let is_dropped = names.any(|name| name == "all" || name == data.of.name.as_str());
+        match is_dropped {
+            true => self.contents.dropped_modules.add(data, bytes),
+            false => self.contents.modules.add(data, bytes),
+        }
+        !is_dropped
     }
 
     /// Writes the header of the selected database, unless it was written already.
@@ -205,6 +231,11 @@ impl Converter {
     }
 
     fn key(&mut self, loaded: LoadedKey<'_>) -> io::Result<()> {
+        if let Some(of) = self.types.type_of(loaded.tag, &loaded.body)
+            && !self.keeps(ModuleData { of, place: None }, loaded.file_bytes)
+        {
+            return Ok(());
+        }
         let Lookup::Vacant(place) = self.store.entry(ANY_HASH, loaded.key) else {
             unreachable!("the key before this one was removed");
         };

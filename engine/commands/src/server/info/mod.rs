@@ -16,6 +16,7 @@ use crate::rows::{ANY_STATE, PER_SHARD};
 use dovetail_context::command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_context::command::{Ctx, Group, Outcome, Spec};
 use dovetail_resp::Args;
+use dovetail_seam::value_type::ModuleValue as _;
 use std::fmt::{Display, Write};
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
@@ -110,7 +111,7 @@ const SECTIONS: &[Section] = &[
     section("Stats", Shown::ByDefault, stats::stats),
     section("Replication", Shown::ByDefault, replication::replication),
     section("CPU", Shown::ByDefault, server::cpu),
-    section("Modules", Shown::ByDefault, |_, _| {}),
+    section("Modules", Shown::ByDefault, modules),
     section("Commandstats", Shown::WithAll, stats::commandstats),
     section("Errorstats", Shown::ByDefault, stats::errorstats),
     section("Latencystats", Shown::WithAll, stats::latencystats),
@@ -171,6 +172,23 @@ pub(super) fn counters(view: &View<'_, '_>) -> String {
 fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
     for condition in view.ctx.observed.conditions.present() {
         out.put(condition.name, &condition.text);
+    }
+}
+
+/// Writes a line for each module, and for each block of data that a missing module has written beside the keys.
+fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
+    for module in view.ctx.commands.modules() {
+        let (name, version) = (module.name, module.version);
+        let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+        out.put("module", format_args!("name={name},ver={version},{rest}"));
+    }
+    for (index, block) in view.ctx.keyspace.module_blocks().iter().enumerate() {
+        let (id, place, bytes) = (block.data.id(), block.place.name(), block.file_bytes);
+        let (name, version) = (id.name(), id.version());
+        out.put(
+            format_args!("carried_block{index}"),
+            format_args!("type={name},version={version},place={place},bytes={bytes}"),
+        );
     }
 }
 

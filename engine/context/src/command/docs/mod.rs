@@ -96,6 +96,7 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     doc_flags.extend(spec.deprecated.map(|_| "deprecated"));
     doc_flags.extend(spec.internal.then_some("syscmd"));
     let optional = [
+        row.module.is_some(),
         !doc_flags.is_empty(),
         spec.deprecated.is_some(),
         spec.deprecated.is_some(),
@@ -109,6 +110,9 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     field(reply, "since", spec.since);
     field(reply, "group", spec.group.name());
     field(reply, "complexity", spec.cost);
+    if let Some(module) = row.module {
+        field(reply, "module", module.name);
+    }
     if !doc_flags.is_empty() {
         reply.bulk(b"doc_flags");
         write_set(reply, &doc_flags);

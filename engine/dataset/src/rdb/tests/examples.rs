@@ -207,30 +207,33 @@ fn hashes_without_deadlines_are_read_from_types_that_have_room_for_them() {
 #[test]
 fn the_error_for_an_unsupported_type_names_the_key() {
     // "hellotype", version 0.
-    let module = read("07 81 85E965A2DCA97800 00");
-    assert!(matches!(module, Err(RdbErrorKind::Module(name)) if name.len() == 9));
-    let inner = hex("07 07 73 65 6E 73 6F 72 73 81 85E965A2DCA97800 00");
-    let error = load_bytes(&file_by_hand(b"REDIS0011", &inner)).unwrap_err();
+    let inner = hex("06 07 73 65 6E 73 6F 72 73 81 85E965A2DCA97800 00");
+    let error = load_bytes(&file_by_hand(b"REDIS0008", &inner)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "at byte 19, in key \"sensors\" (module value, type 7): it needs the module data type \
-         'hellotype', but this server does not support modules; to load the other data, remove what this \
-         module has stored on the server that wrote the file, and save again"
+        "at byte 19, in key \"sensors\" (module value, type 6): this value of the module type 'hellotype' has \
+         the format of Redis 4.0's release candidates; load the file with a server that has the module, and \
+         save again"
     );
 }
 
 #[test]
 fn empty_data_of_modules_are_skipped() {
-    // As every Redis 8 writes them: no dictionaries, no indexes, and after the keys no dictionaries again.
+    // As Redis Stack writes them: no dictionaries, no indexes, and after the keys no dictionaries again.
     let empty = "F7 81 B1C76DCA97B4D001 02 01 00  F7 81 7EDFE29DD7B1D017 02 01 02 00 00 \
                  FE 00 00 01 6B 01 76  F7 81 B1C76DCA97B4D001 02 02 02 00 00";
     let loaded = load_bytes(&file_by_hand(b"REDIS0012", &hex(empty))).unwrap();
     assert_eq!(loaded.len(), 1);
-    let index = hex("F7 81 7EDFE29DD7B1D017 02 01 02 01 05 03 69 64 78 00");
-    let error = load_bytes(&file_by_hand(b"REDIS0012", &index)).unwrap_err();
-    let text = error.to_string();
-    assert!(text.contains("'ft_index0'"), "{text}");
-    assert!(text.contains("FT.DROPINDEX"), "{text}");
+}
+
+#[test]
+fn a_block_of_a_module_with_an_unknown_place_is_refused() {
+    let block = hex("F7 81 7EDFE29DD7B1D017 02 03 02 01 00");
+    let error = load_bytes(&file_by_hand(b"REDIS0012", &block)).unwrap_err();
+    assert_eq!(
+        error.reason.to_string(),
+        "the header of a block of the module type ft_index0 is damaged"
+    );
 }
 
 /// Entries 1-1 {a 1, b 2}, 1-2 (deleted), 5-0 {z q} and 6-0 {a x, b y}. The group `group` has two of them pending,

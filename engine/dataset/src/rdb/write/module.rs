@@ -2,7 +2,8 @@
 
 use super::parts::{Next, PART_BYTES};
 use super::{Sink, WriteResult, Writer, push_length};
-use crate::rdb::module::item_kinds;
+use crate::rdb::module::{ModuleBlock, item_kinds};
+use crate::rdb::opcodes;
 use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Position};
 
 /// Encodes the items of one part of a value.
@@ -87,6 +88,29 @@ pub(super) fn write_part<S: Sink>(
     if from == Position::START {
         push_length(&mut writer.buffer, value.id().0);
     }
+    write_items(writer, key, value, from)
+}
+
+/// Writes a block of a module's data beside the keys.
+pub(super) fn write_block<S: Sink>(writer: &mut Writer<S>, block: &ModuleBlock) -> WriteResult<S> {
+    writer.buffer.push(opcodes::MODULE_AUX);
+    for number in [block.data.id().0, item_kinds::UNSIGNED, block.place as u64] {
+        push_length(&mut writer.buffer, number);
+    }
+    let mut from = Position::START;
+    while let Some(next) = write_items(writer, &[], &block.data, from)? {
+        from = next;
+    }
+    Ok(())
+}
+
+/// Writes the items of one part of `value`, and the end mark after its last part.
+fn write_items<S: Sink>(
+    writer: &mut Writer<S>,
+    key: &[u8],
+    value: &dyn ModuleValue,
+    from: Position,
+) -> Next<S, Position> {
     let mut items = Items {
         until: writer.written() + PART_BYTES,
         writer,

@@ -18,6 +18,34 @@ use std::rc::Rc;
 
 type TypeList = Vec<&'static ModuleType>;
 
+/// The type of a module value that is stored in a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredType {
+    /// The name of the type, which TYPE returns.
+    pub name: TypeName,
+    /// The version of the value's format if the value is carried as an [`Opaque`]; `None` if this server has read it.
+    pub carried_version: Option<u16>,
+}
+
+impl StoredType {
+    /// The type of a value, or of a block beside the keys, that has `id` and is carried without being read.
+    #[must_use]
+    pub fn carried(id: ModuleId) -> Self {
+        Self {
+            name: id.name(),
+            carried_version: Some(id.version()),
+        }
+    }
+
+    fn of(value: &dyn ModuleValue) -> Self {
+        let id = value.id();
+        Self {
+            name: id.name(),
+            carried_version: (value as &dyn Any).is::<Opaque>().then(|| id.version()),
+        }
+    }
+}
+
 /// The module types that a server knows. Values of all other types are carried as [`Opaque`].
 #[derive(Clone, Debug, Default)]
 pub struct ModuleTypes(Rc<TypeList>);
@@ -41,8 +69,27 @@ impl ModuleTypes {
     }
 
     /// The list as the context of a store, through which each record reaches it.
-    pub(crate) fn as_context(&self) -> Rc<dyn Any> {
+    #[must_use]
+    pub fn as_context(&self) -> Rc<dyn Any> {
         Rc::<TypeList>::clone(&self.0)
+    }
+
+    /// The type of the value in a new record with `tag` and `body`; `None` if it is no module value.
+    #[must_use]
+    pub fn type_of(&self, tag: u8, body: &NewBody<'_, Value>) -> Option<StoredType> {
+        match (tag, body) {
+            (TAG_MODULE, NewBody::Object(value)) => match &**value {
+                Value::Module(value) => Some(StoredType::of(&**value)),
+                _ => None,
+            },
+            (TAG_MODULE, NewBody::Bytes([number, ..]) | NewBody::Parts([[number, ..], ..])) => {
+                Some(StoredType {
+                    name: self.0[usize::from(*number)].name,
+                    carried_version: None,
+                })
+            }
+            _ => None,
+        }
     }
 
     /// Makes the value that a snapshot stores as `id` and `items`. A packed value is appended to `out`.

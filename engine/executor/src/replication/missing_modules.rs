@@ -1,0 +1,68 @@
+//! Warns the operator of a primary when a replica may lack a module that the dataset needs.
+//!
+//! Shape: a Dovetail replica announces its modules, and carries the values of all others. Redis and Valkey announce
+//! nothing, so the primary can only say what such a replica needs. Each type is reported once for each connection.
+
+use super::resync::replica_name;
+use crate::world::World;
+use dovetail_context::command::Module;
+use dovetail_context::command::carried::{module_name, module_with_type};
+use dovetail_context::replication::Replica;
+use dovetail_dataset::value::module::StoredType;
+use dovetail_seam::log_event;
+use dovetail_seam::value_type::ModuleValue as _;
+
+/// Logs a line for each replica that may be unable to hold a type that was not checked for it yet.
+pub(super) fn warn_of_missing_modules(world: &mut World) {
+    if world.replication.replicas.is_empty() {
+        return;
+    }
+    let mut types = world.keyspace.stored_module_types();
+    if world.config.persistence.rdb_save_module_data {
+        let blocks = world.keyspace.module_blocks();
+        types.extend(blocks.iter().map(|it| StoredType::carried(it.data.id())));
+    }
+    let modules = world.commands.modules();
+    let replicas = world.replication.replicas.iter_mut();
+    let warnings: Vec<_> = replicas
+        .filter(|row| !row.conn.is_link() && !row.wants_snapshot_only)
+        .filter_map(|row| Some((row.conn, warning(row, modules, &types)?)))
+        .collect();
+    for (conn, warning) in warnings {
+        let line = format!("Replica {} {warning}", replica_name(world, conn));
+        world.host.log(log_event::REPLICA_NEEDS_MODULE, &line);
+    }
+}
+
+/// The warning about those `types` that were not checked for `replica` yet; `None` if it can hold them all.
+fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> Option<String> {
+    let is_dovetail = !replica.modules.is_empty();
+    let mut needed = Vec::new();
+    for stored in types {
+        let name = stored.name;
+        // No command changes a carried value, so Dovetail can hold it without the module.
+        let is_harmless = is_dovetail && stored.carried_version.is_some();
+        if is_harmless || replica.checked_types.contains(&name) {
+            continue;
+        }
+        replica.checked_types.push(name);
+        let is_announced = module_with_type(modules, name).is_some_and(|module| {
+            (replica.modules.iter()).any(|it| **it == *module.name.as_bytes())
+        });
+        needed.extend((!is_announced).then(|| match module_name(modules, name) {
+            Some(module) => format!("{name} (module '{module}')"),
+            None => name.to_string(),
+        }));
+    }
+    let needed = (!needed.is_empty()).then(|| needed.join(", "))?;
+    Some(match is_dovetail {
+        true => format!(
+            "lacks the modules for these types: {needed}. It keeps their values from a snapshot, but needs a new \
+             snapshot after each command that changes one"
+        ),
+        false => format!(
+            "needs the modules for these types: {needed}. Check its MODULE LIST: without them, Redis and Valkey \
+             refuse the snapshot and skip the commands of these modules"
+        ),
+    })
+}
