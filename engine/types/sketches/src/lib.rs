@@ -2,15 +2,17 @@
 
 #![forbid(unsafe_code)]
 
+mod filters;
 mod hash;
 mod table;
 
 use dovetail_context::command::Module;
+use filters::{bloom, cuckoo};
 
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {
     name: "bf",
     version: 80200,
-    types: &[],
-    families: &[],
+    types: &[&bloom::REDIS_TYPE, &bloom::VALKEY_TYPE, &cuckoo::TYPE],
+    families: &[bloom::SPECS, cuckoo::SPECS],
 };

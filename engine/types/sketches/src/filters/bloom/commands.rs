@@ -1,0 +1,281 @@
+//! The commands `BF.*`.
+
+use super::info::{card, debug, info};
+use super::redis::{self, RedisBloom, packed_contains};
+use super::request::{OVER_VALKEY_LIMIT, RESERVE_EVENT, Request, acts_as_valkey, bounds, refusal};
+use super::valkey::ValkeyBloom;
+use crate::filters::adding::Items;
+use crate::filters::chunks::{self, Loading, Misplaced};
+use crate::filters::stored::{Open, put, store, whole};
+use crate::filters::{EXISTS, read_any, read_existing, wrong_arity};
+use dovetail_base::number::parse_i64;
+use dovetail_config::BloomFormat;
+use dovetail_context::command::rows::{CREATE, FAST_READ, GROW, INSERT, READ, UPDATE};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{Entry, Key};
+use dovetail_dataset::value::module::{boxed, boxed_mut, packed};
+use dovetail_resp::{Args, Reply};
+
+const ONE_ITEM: &str = "O(K) where K is the number of hashes in all tables of the filter";
+const EACH_ITEM: &str =
+    "O(K) for each item, where K is the number of hashes in all tables of the filter";
+const EACH_TABLE: &str = "O(N) where N is the number of tables of the filter";
+const EACH_BYTE: &str = "O(N) where N is the number of bytes";
+
+/// The rows of the commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::new("bf.reserve", -4, reserve)
+        .of(Group::Bloom, "1.0.0", "O(1)")
+        .flags(GROW)
+        .keys(&[Keys::first(CREATE)])
+        .doc("key error_rate capacity [EXPANSION expansion] [NONSCALING]", "Creates an empty Bloom filter."),
+    Spec::new("bf.add", 3, add)
+        .of(Group::Bloom, "1.0.0", ONE_ITEM)
+        .flags(GROW)
+        .keys(&[Keys::first(INSERT)])
+        .doc("key item", "Adds an item to a Bloom filter, and creates the filter if necessary."),
+    Spec::new("bf.madd", -3, madd)
+        .of(Group::Bloom, "1.0.0", EACH_ITEM)
+        .flags(GROW)
+        .keys(&[Keys::first(INSERT)])
+        .doc("key item [item ...]", "Adds items to a Bloom filter, and creates the filter if necessary."),
+    Spec::new("bf.insert", -2, insert)
+        .of(Group::Bloom, "1.0.0", EACH_ITEM)
+        .flags(GROW)
+        .keys(&[Keys::first(INSERT)])
+        .doc(
+            "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] [SEED seed] \
+             [TIGHTENING ratio] [VALIDATESCALETO capacity] ITEMS item [item ...]",
+            "Adds items to a Bloom filter, and creates the filter with the given options if necessary.",
+        ),
+    Spec::new("bf.exists", 3, exists)
+        .of(Group::Bloom, "1.0.0", ONE_ITEM)
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc("key item", "Tells whether an item may have been added to a Bloom filter."),
+    Spec::new("bf.mexists", -3, mexists)
+        .of(Group::Bloom, "1.0.0", EACH_ITEM)
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc("key item [item ...]", "Tells for each item whether it may have been added to a Bloom filter."),
+    Spec::new("bf.card", 2, card)
+        .of(Group::Bloom, "2.4.4", EACH_TABLE)
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc("key", "Returns the number of items that a Bloom filter has accepted as new."),
+    Spec::new("bf.info", -2, info)
+        .of(Group::Bloom, "1.0.0", EACH_TABLE)
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc(
+            "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION | ERROR | TIGHTENING | MAXSCALEDCAPACITY]",
+            "Returns the capacity, size and other figures of a Bloom filter.",
+        ),
+    Spec::new("bf.debug", 2, debug)
+        .of(Group::Bloom, "1.0.0", EACH_TABLE)
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc("key", "Describes each table of a Bloom filter."),
+    Spec::new("bf.scandump", 3, scandump)
+        .of(Group::Bloom, "1.0.0", EACH_BYTE)
+        .flags(Flags::READONLY)
+        .keys(&[Keys::first(READ)])
+        .doc("key iterator", "Returns the next chunk of a Bloom filter, for BF.LOADCHUNK."),
+    Spec::new("bf.loadchunk", 4, loadchunk)
+        .of(Group::Bloom, "1.0.0", EACH_BYTE)
+        .flags(GROW)
+        .keys(&[Keys::first(UPDATE)])
+        .doc("key iterator data", "Restores one chunk of a Bloom filter from BF.SCANDUMP."),
+    Spec::new("bf.load", 3, load)
+        .of(Group::Bloom, "1.0.0", EACH_BYTE)
+        .flags(GROW)
+        .keys(&[Keys::first(CREATE)])
+        .doc("key data", "Restores a Bloom filter in Valkey's format, as its append-only file holds it."),
+];
+
+/// Replies yes or no. In RESP3 this is a boolean for clients of Redis, and an integer for those of Valkey.
+#[inline]
+fn reply_flag(reply: &mut Reply<'_>, flag: bool, as_valkey: bool) {
+    match as_valkey {
+        true => reply.integer(flag.into()),
+        false => reply.boolean(flag),
+    }
+}
+
+fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() > 7 {
+        return Err(wrong_arity(ctx));
+    }
+    let request = Request::of_reserve(args)?;
+    let key = ctx.key(args.get(1));
+    if let Some(entry) = ctx.keyspace.db(ctx.db).edit(&key) {
+        return Err(Lookup::of(entry.as_ref()).map_or(CmdError::WrongType, |_| EXISTS));
+    }
+    request.create(ctx, &key)?;
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Replies: whether the item is new.
+fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    add_or_create(ctx, &Items::one(args), None)
+}
+
+fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    add_or_create(ctx, &Items::from(args, 2), None)
+}
+
+fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (request, first) = Request::of_insert(ctx, args)?;
+    add_or_create(ctx, &Items::from(args, first), Some(&request))
+}
+
+/// Adds `items` to their filter. If it does not exist, creates it first, with the options in `request`.
+fn add_or_create(ctx: &mut Ctx<'_>, items: &Items<'_>, request: Option<&Request>) -> Outcome {
+    let key = ctx.key(items.key());
+    if !add_to_existing(ctx, &key, items, false)? {
+        request.copied().unwrap_or_default().create(ctx, &key)?;
+        add_to_existing(ctx, &key, items, true)?;
+    }
+    Ok(())
+}
+
+/// Adds `items` to the filter at `key`, and replies. Returns false, without a reply, if the key does not exist.
+/// `is_new` says that this command has created the filter.
+fn add_to_existing(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    items: &Items<'_>,
+    is_new: bool,
+) -> Result<bool, CmdError> {
+    let as_valkey = acts_as_valkey(ctx);
+    let (redis_bounds, valkey_bounds) = (
+        bounds(ctx, BloomFormat::Redis),
+        bounds(ctx, BloomFormat::Valkey),
+    );
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
+        return Ok(false);
+    };
+    let answer = |result: Result<bool, _>, format, reply: &mut Reply<'_>| {
+        let is_added = result.map_err(|reason| refusal(reason, format))?;
+        reply_flag(reply, is_added, as_valkey);
+        Ok(is_added)
+    };
+    let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
+        let added = items.add(&mut ctx.reply, &mut |item, reply| {
+            answer(filter.add(item, redis_bounds), BloomFormat::Redis, reply)
+        });
+        (added?, filter.close())
+    } else {
+        let filter = boxed_mut::<ValkeyBloom>(&mut entry).ok_or(CmdError::WrongType)?;
+        let added = items.add(&mut ctx.reply, &mut |item, reply| {
+            answer(filter.add(item, valkey_bounds), BloomFormat::Valkey, reply)
+        });
+        (added?, None)
+    };
+    if added.has_changed {
+        store(ctx, key, replacement, "bloom.add");
+        items.propagate(ctx, &[b"BF.MADD", key.bytes], added, is_new);
+    }
+    Ok(true)
+}
+
+/// A stored filter of either format, for lookups.
+#[derive(Clone, Copy)]
+enum Lookup<'e> {
+    Packed(&'e [u8]),
+    Redis(&'e RedisBloom),
+    Valkey(&'e ValkeyBloom),
+}
+
+impl<'e> Lookup<'e> {
+    /// The filter in `entry`; `None` for a value of another type.
+    #[inline]
+    fn of(entry: Entry<'e>) -> Option<Self> {
+        (boxed(entry).map(Self::Redis))
+            .or_else(|| packed(entry, &redis::TYPE).map(Self::Packed))
+            .or_else(|| boxed(entry).map(Self::Valkey))
+    }
+
+    fn contains(self, item: &[u8]) -> bool {
+        match self {
+            Self::Packed(bytes) => packed_contains(bytes, item),
+            Self::Redis(filter) => filter.contains(item),
+            Self::Valkey(filter) => filter.contains(item),
+        }
+    }
+}
+
+/// Replies for each item whether the filter may have it. As in Redis, a key of another type has no items.
+fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let as_valkey = acts_as_valkey(ctx);
+    read_any(ctx, args, |entry, reply| {
+        let filter = entry.and_then(Lookup::of);
+        for item in args.iter_from(2) {
+            reply_flag(
+                reply,
+                filter.is_some_and(|filter| filter.contains(item)),
+                as_valkey,
+            );
+        }
+    });
+    Ok(())
+}
+
+fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    ctx.reply.array(args.len() - 2);
+    exists(ctx, args)
+}
+
+/// Replies: the next cursor and a chunk; at the end 0 and an empty string.
+fn scandump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    read_existing(ctx, args, &mut |entry, reply| {
+        if boxed::<ValkeyBloom>(entry).is_some() {
+            return Err(CmdError::fixed(
+                "ERR a filter in Valkey's format has no chunks, use DUMP",
+            ));
+        }
+        let filter = whole::<RedisBloom>(entry)?;
+        let cursor =
+            parse_i64(args.get(2)).ok_or(CmdError::fixed("Second argument must be numeric"))?;
+        if !chunks::reply_next(&*filter, cursor, reply) {
+            reply.array(2);
+            reply.integer(0);
+            reply.bulk(b"");
+        }
+        Ok(())
+    })
+}
+
+fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    const BAD_DATA: CmdError = CmdError::fixed("ERR received bad data");
+    static TEXTS: Loading = Loading {
+        event: "bloom.loadchunk",
+        bad_header: BAD_DATA,
+        misplaced: |reason| match reason {
+            Misplaced::LowCursor => BAD_DATA,
+            Misplaced::Outside => CmdError::fixed("ERR invalid offset - no link found"),
+            Misplaced::TooLong => CmdError::fixed("ERR invalid chunk - Too big for current filter"),
+        },
+    };
+    let cursor =
+        parse_i64(args.get(2)).ok_or(CmdError::fixed("ERR Second argument must be numeric"))?;
+    let key = ctx.key(args.get(1));
+    chunks::load::<RedisBloom>(ctx, &key, (cursor, args.get(3)), &TEXTS)
+}
+
+fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    if let Some(entry) = ctx.keyspace.db(ctx.db).edit(&key) {
+        let busy = CmdError::fixed("BUSYKEY Target key name already exists.");
+        return Err(Lookup::of(entry.as_ref()).map_or(CmdError::WrongType, |_| busy));
+    }
+    let filter = ValkeyBloom::decode(args.get(2));
+    let filter = filter.map_err(|_| CmdError::fixed("ERR bloom object decoding failed"))?;
+    if filter.tables.bytes() > bounds(ctx, BloomFormat::Valkey).bytes.0 {
+        return Err(OVER_VALKEY_LIMIT);
+    }
+    put(ctx, &key, Box::new(filter), RESERVE_EVENT);
+    ctx.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,410 @@
+//! A cuckoo filter in the format of Redis, the type `MBbloomCF`.
+
+use super::buckets::{Buckets, FREE, Item};
+use crate::filters::chunks;
+use crate::filters::fields::{Fields, require};
+use crate::filters::stored::{Filter, Open};
+use crate::filters::tables::{Bounds, Refused, Tables};
+use crate::table::{Limit, TooLarge};
+use dovetail_memory::heap_bytes;
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt,
+    TypeName, ValueType,
+};
+
+const NAME: TypeName = TypeName::new("MBbloomCF");
+const VERSION: u16 = 4;
+
+/// The type of cuckoo filters.
+pub(crate) static TYPE: ModuleType = ModuleType {
+    name: NAME,
+    versions: 0..=VERSION,
+    load: |version, items| Ok(Cuckoo::load(version, items)?.into_value()),
+    unpack: Some(|bytes| Box::new(Cuckoo::unpack(bytes))),
+};
+
+/// The maximum number of tables that the format allows.
+const FORMAT_TABLES_MAX: usize = u16::MAX as usize;
+
+/// The parameters of a filter, which never change.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Shape {
+    /// The number of buckets in the first table, a power of two.
+    pub(super) buckets: u64,
+    /// The number of slots in each bucket.
+    pub(super) bucket_size: u16,
+    /// The number of items that an insertion may move before the filter grows.
+    pub(super) moves_max: u16,
+    /// The factor by which each table is larger than the one before: a power of two, or 0 if the filter does not grow.
+    pub(super) expansion: u16,
+}
+
+impl Shape {
+    /// The layout of the table with this index, which exists.
+    #[inline]
+    fn layout(self, index: usize) -> Buckets {
+        Buckets {
+            count: self.buckets << (index * self.expansion.trailing_zeros() as usize),
+            size: self.bucket_size.into(),
+        }
+    }
+
+    /// The number of bytes of the table with this index; `None` if no such table can exist.
+    fn table_bytes(self, index: usize) -> Option<u64> {
+        let factor = u64::from(self.expansion).checked_pow(u32::try_from(index).ok()?)?;
+        let bytes = self
+            .buckets
+            .checked_mul(factor)?
+            .checked_mul(self.bucket_size.into())?;
+        (bytes > 0).then_some(bytes)
+    }
+
+    /// Checks a shape from outside, for a filter with this number of `tables`. Returns the sizes of the tables.
+    fn check(self, tables: u64) -> Result<Vec<u64>, Damaged> {
+        require(
+            self.buckets.is_power_of_two(),
+            "the number of buckets is no power of two",
+        )?;
+        require(
+            self.expansion.count_ones() <= 1,
+            "the expansion is no power of two",
+        )?;
+        require(
+            (1..=255).contains(&self.bucket_size),
+            "the size of buckets is out of range",
+        )?;
+        let tables = usize::try_from(tables).unwrap_or(0);
+        require(
+            (1..=FORMAT_TABLES_MAX).contains(&tables),
+            "the number of tables is out of range",
+        )?;
+        let sizes: Option<_> = (0..tables).map(|index| self.table_bytes(index)).collect();
+        sizes.ok_or(Damaged("a table has the wrong size"))
+    }
+}
+
+/// A cuckoo filter.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Cuckoo {
+    pub(super) shape: Shape,
+    /// The number of items that were added and not deleted.
+    pub(super) items: u64,
+    /// The number of items that were deleted since the last compaction.
+    pub(super) deletes: u64,
+    /// There is at least one table.
+    tables: Tables,
+}
+
+impl Cuckoo {
+    /// Creates an empty filter.
+    pub(super) fn new(shape: Shape, limit: Limit) -> Result<Self, TooLarge> {
+        Self::without_tables(shape, 0, 0)
+            .with_tables(&[shape.table_bytes(0).ok_or(TooLarge)?], limit)
+    }
+
+    fn without_tables(shape: Shape, items: u64, deletes: u64) -> Self {
+        let tables = Tables::default();
+        Self {
+            shape,
+            items,
+            deletes,
+            tables,
+        }
+    }
+
+    /// Reads all fields of a header. Returns the filter, still without tables, and the number of its tables.
+    #[inline]
+    fn read(header: &[u8]) -> Result<(Self, u64), Damaged> {
+        let mut fields = Fields(header);
+        let (items, buckets, deletes, tables) =
+            (fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?);
+        let shape = Shape {
+            buckets,
+            bucket_size: fields.u16()?,
+            moves_max: fields.u16()?,
+            expansion: fields.u16()?,
+        };
+        fields.finish()?;
+        Ok((Self::without_tables(shape, items, deletes), tables))
+    }
+
+    fn load(version: u16, items: &mut ItemReader) -> Result<Self, Damaged> {
+        let (tables, buckets, count) = (items.unsigned()?, items.unsigned()?, items.unsigned()?);
+        require(tables <= items.left() as u64, "a table is missing")?;
+        let (deletes, bucket_size, moves_max, expansion) = match version {
+            VERSION => (
+                items.unsigned()?,
+                items.number()?,
+                items.number()?,
+                items.number()?,
+            ),
+            _ => (0, 2, 20, 1),
+        };
+        let shape = Shape {
+            buckets,
+            bucket_size,
+            moves_max,
+            expansion,
+        };
+        let mut filter = Self::without_tables(shape, count, deletes);
+        for (index, bytes) in shape.check(tables)?.into_iter().enumerate() {
+            let has_buckets = version < VERSION || items.unsigned()? == shape.layout(index).count;
+            let table = items.text()?;
+            require(
+                has_buckets && table.len() as u64 == bytes,
+                "a table has the wrong size",
+            )?;
+            filter.tables.push(table);
+        }
+        Ok(filter)
+    }
+
+    /// The number of slots that may hold `item`, for each table from the newest to the oldest.
+    pub(super) fn counts(&self, item: Item) -> impl Iterator<Item = usize> {
+        let tables = self.tables.iter().enumerate().rev();
+        tables.map(move |(index, table)| self.shape.layout(index).count(table, item))
+    }
+
+    /// Adds a copy of `item`.
+    pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
+        let (shape, newest) = (self.shape, self.tables.len() - 1);
+        let mut tables = self.tables.iter_mut().enumerate().rev();
+        let has_place = tables.any(|(index, table)| shape.layout(index).insert(table, item))
+            || shape
+                .layout(newest)
+                .displace(&mut self.tables[newest], item, shape.moves_max);
+        if !has_place {
+            if shape.expansion == 0 {
+                return Err(Refused::Full);
+            }
+            let bounds = Bounds {
+                tables: bounds.tables.min(FORMAT_TABLES_MAX),
+                ..bounds
+            };
+            let table = self
+                .tables
+                .grow(shape.table_bytes(newest + 1).ok_or(TooLarge)?, bounds)?;
+            shape.layout(newest + 1).insert(table, item);
+        }
+        self.items = self.items.wrapping_add(1);
+        Ok(())
+    }
+
+    /// Removes one copy of `item`. Returns false if there is none. After many removals it compacts the filter.
+    pub(super) fn remove(&mut self, item: Item) -> bool {
+        let mut tables = self.tables.iter_mut().enumerate().rev();
+        if !tables.any(|(index, table)| self.shape.layout(index).remove(table, item)) {
+            return false;
+        }
+        self.items = self.items.wrapping_sub(1);
+        self.deletes = self.deletes.wrapping_add(1);
+        if self.tables.len() > 1 && self.deletes as f64 > self.items as f64 * 0.1 {
+            self.compact(false);
+        }
+        true
+    }
+
+    /// Moves items from newer tables into free slots of older ones, and removes the newest tables if they become
+    /// empty. Unless `is_thorough`, it stops after the first table that keeps an item. Returns whether anything has
+    /// changed.
+    pub(super) fn compact(&mut self, is_thorough: bool) -> bool {
+        let mut has_changed = std::mem::take(&mut self.deletes) > 0;
+        for index in (1..self.tables.len()).rev() {
+            let (moved, kept) = self.move_to_older(index);
+            has_changed |= moved > 0;
+            if kept == 0 && index + 1 == self.tables.len() {
+                self.tables.pop();
+                has_changed = true;
+            } else if !is_thorough {
+                break;
+            }
+        }
+        has_changed
+    }
+
+    /// Moves each item of the table `index` to the oldest table that has room for it. Returns how many items have
+    /// moved, and how many have stayed.
+    fn move_to_older(&mut self, index: usize) -> (usize, usize) {
+        let (older, newer) = self.tables.split_at_mut(index);
+        let (shape, mut moved, mut kept) = (self.shape, 0, 0);
+        for (hash, bucket) in (0..).zip(newer[0].chunks_exact_mut(shape.bucket_size.into())) {
+            for slot in bucket.iter_mut().filter(|slot| **slot != FREE) {
+                // No older table has more buckets, so the index of this bucket has all bits of the hash that it needs.
+                let item = Item {
+                    fingerprint: *slot,
+                    hash,
+                };
+                let mut tables = older.iter_mut().enumerate();
+                if tables.any(|(index, table)| shape.layout(index).insert(table, item)) {
+                    *slot = FREE;
+                    moved += 1;
+                } else {
+                    kept += 1;
+                }
+            }
+        }
+        (moved, kept)
+    }
+}
+
+/// Reads the header of a packed filter.
+#[inline]
+fn read_packed(header: &[u8]) -> Cuckoo {
+    Cuckoo::read(header).expect("a packed header is valid").0
+}
+
+/// The number of slots that may hold `item` in a packed filter.
+pub(super) fn packed_count(bytes: &[u8], item: Item) -> usize {
+    let (header, table) = bytes.split_at(Cuckoo::PACKED_HEADER_BYTES);
+    read_packed(header).shape.layout(0).count(table, item)
+}
+
+impl Open<'_, Cuckoo> {
+    /// The number of tables.
+    pub(super) fn table_count(&mut self) -> usize {
+        match self {
+            Self::Packed(_) => 1,
+            _ => self.whole().tables.len(),
+        }
+    }
+
+    /// Whether the filter may have `item`.
+    pub(super) fn contains(&mut self, item: Item) -> bool {
+        match self {
+            Self::Packed(bytes) => packed_count(bytes, item) > 0,
+            _ => self.whole().counts(item).any(|count| count > 0),
+        }
+    }
+
+    /// Like [`Cuckoo::add`]. A packed filter is changed in place until it must grow.
+    pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
+        if let Self::Packed(bytes) = self {
+            let (header, table) = bytes.split_at_mut(Cuckoo::PACKED_HEADER_BYTES);
+            let Cuckoo {
+                shape,
+                items,
+                deletes,
+                ..
+            } = read_packed(header);
+            let layout = shape.layout(0);
+            if layout.insert(table, item) || layout.displace(table, item, shape.moves_max) {
+                write_counters(header, items.wrapping_add(1), deletes);
+                return Ok(());
+            }
+        }
+        self.whole().add(item, bounds)
+    }
+
+    /// Like [`Cuckoo::remove`]. A packed filter is changed in place.
+    pub(super) fn remove(&mut self, item: Item) -> bool {
+        let Self::Packed(bytes) = self else {
+            return self.whole().remove(item);
+        };
+        let (header, table) = bytes.split_at_mut(Cuckoo::PACKED_HEADER_BYTES);
+        let Cuckoo {
+            shape,
+            items,
+            deletes,
+            ..
+        } = read_packed(header);
+        let is_found = shape.layout(0).remove(table, item);
+        if is_found {
+            write_counters(header, items.wrapping_sub(1), deletes.wrapping_add(1));
+        }
+        is_found
+    }
+}
+
+/// Changes the two counters in a header.
+fn write_counters(header: &mut [u8], items: u64, deletes: u64) {
+    header[..8].copy_from_slice(&items.to_le_bytes());
+    header[16..24].copy_from_slice(&deletes.to_le_bytes());
+}
+
+impl Filter for Cuckoo {
+    const TYPE: &'static ModuleType = &TYPE;
+    const LOADCHUNK: &'static [u8] = b"CF.LOADCHUNK";
+    const PACKED_HEADER_BYTES: usize = 38;
+
+    fn header(&self) -> Vec<u8> {
+        let (shape, mut header) = (self.shape, Vec::with_capacity(Self::PACKED_HEADER_BYTES));
+        for number in [
+            self.items,
+            shape.buckets,
+            self.deletes,
+            self.tables.len() as u64,
+        ] {
+            header.extend_from_slice(&number.to_le_bytes());
+        }
+        for number in [shape.bucket_size, shape.moves_max, shape.expansion] {
+            header.extend_from_slice(&number.to_le_bytes());
+        }
+        header
+    }
+
+    fn from_header(header: &[u8]) -> Result<(Self, Vec<u64>), Damaged> {
+        let (filter, tables) = Self::read(header)?;
+        let sizes = filter.shape.check(tables)?;
+        Ok((filter, sizes))
+    }
+
+    fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
+    fn tables_mut(&mut self) -> &mut Tables {
+        &mut self.tables
+    }
+}
+
+impl ValueType for Cuckoo {
+    fn memory(&self) -> usize {
+        heap_bytes(size_of::<Self>()) + self.tables.memory()
+    }
+
+    fn free_effort(&self) -> usize {
+        self.tables.len()
+    }
+
+    fn drain(&mut self, budget: &mut u32) {
+        self.tables.drain(budget);
+    }
+
+    fn check(&self) {
+        let sizes = self.tables.iter().map(|table| table.len() as u64).collect();
+        assert_eq!(self.shape.check(self.tables.len() as u64), Ok(sizes));
+    }
+}
+
+impl ModuleValue for Cuckoo {
+    fn id(&self) -> ModuleId {
+        const { ModuleId::new(NAME, VERSION) }
+    }
+
+    fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+        let shape = self.shape;
+        if from == Position::START {
+            for number in [
+                self.tables.len() as u64,
+                shape.buckets,
+                self.items,
+                self.deletes,
+            ] {
+                out.unsigned(number);
+            }
+            for number in [shape.bucket_size, shape.moves_max, shape.expansion] {
+                out.unsigned(number.into());
+            }
+        }
+        let before = |index, out: &mut dyn ItemWriter| out.unsigned(shape.layout(index).count);
+        self.tables.save(from, out, &before, &|_, _| {})
+    }
+
+    fn duplicate(&self) -> Box<dyn ModuleValue> {
+        self.clone().into_value()
+    }
+
+    fn commands(&self, key: &[u8], from: Position, out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
+        chunks::rebuild(self, key, from, out)
+    }
+}

@@ -1,0 +1,8 @@
+//! Cuckoo filters, from which items can also be deleted, and the commands `CF.*`.
+
+mod buckets;
+mod commands;
+mod filter;
+
+pub(crate) use commands::SPECS;
+pub(crate) use filter::TYPE;
