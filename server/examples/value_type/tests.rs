@@ -34,7 +34,7 @@ impl Folder {
         // A process with several threads, such as this test, should not fork.
         config.persistence.snapshot_by = SnapshotBy::Slices;
         config.replication.repl_diskless_sync_delay_secs = 0;
-        config.replication.repl_diskless_load = DisklessLoad::Swapdb;
+        config.replication.repl_diskless_load = DisklessLoad::SwapDb;
         Server::start_with(config, backends).unwrap()
     }
 
