@@ -7,8 +7,12 @@
 //! - Any other *query*, such as `$..a[?@.b > 1]`, has any number of matches: see [`Path::select`].
 //! - A *computed* path, such as `$.a + 1`, yields new values: see [`Path::compute`].
 
+mod evaluate;
 mod node;
+mod number;
+mod parse;
 mod step;
+mod syntax;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -16,6 +20,7 @@ use std::ops::ControlFlow;
 pub use node::{Node, Number, Value, View};
 use step::PlainSteps;
 pub use step::{Index, Step};
+use syntax::{Segment, Term};
 
 /// The reason why a path cannot be parsed or evaluated. `Display` gives the whole error reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +59,34 @@ pub type Visit<'v, N> = &'v mut dyn FnMut(N, &[usize]) -> ControlFlow<()>;
 #[derive(Debug)]
 pub struct Path<'p> {
     is_legacy: bool,
-    steps: PlainSteps<'p>,
+    form: Form<'p>,
+}
+
+/// The way in which a path is kept.
+#[derive(Debug)]
+enum Form<'p> {
+    /// The text of a static path without white space and escapes.
+    Plain(PlainSteps<'p>),
+    /// The syntax tree of any other path.
+    Tree(Box<Term>),
+}
+
+/// The steps of a static path, in either form.
+#[derive(Clone)]
+enum Steps<'p> {
+    Plain(PlainSteps<'p>),
+    Tree(std::slice::Iter<'p, Segment>),
+}
+
+impl<'p> Iterator for Steps<'p> {
+    type Item = Step<'p>;
+
+    fn next(&mut self) -> Option<Step<'p>> {
+        match self {
+            Self::Plain(steps) => steps.next(),
+            Self::Tree(segments) => segments.next()?.step(),
+        }
+    }
 }
 
 impl<'p> Path<'p> {
@@ -64,12 +96,18 @@ impl<'p> Path<'p> {
     /// # Errors
     /// The text is not a path, or exceeds a limit.
     pub fn parse(text: &'p str) -> Result<Self, PathError> {
-        let is_legacy = !matches!(text.as_bytes(), [b'$'] | [b'$', b'.' | b'[', ..]);
-        let steps = PlainSteps::of(text.as_bytes(), is_legacy).ok_or(PathError::Syntax {
-            position: 0,
-            problem: "expected a name or an index",
-        })?;
-        Ok(Self { is_legacy, steps })
+        let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
+        if let Some(steps) = PlainSteps::of(text.as_bytes(), is_legacy) {
+            return Ok(Self {
+                is_legacy,
+                form: Form::Plain(steps),
+            });
+        }
+        let (term, is_legacy) = parse::parse(text)?;
+        Ok(Self {
+            is_legacy,
+            form: Form::Tree(Box::new(term)),
+        })
     }
 
     /// Returns true for the legacy dialect, for which commands reply with one value instead of an
@@ -85,14 +123,20 @@ impl<'p> Path<'p> {
 
     /// Returns true if the path computes new values instead of selecting parts of the document.
     pub fn is_computed(&self) -> bool {
-        false
+        matches!(&self.form, Form::Tree(term) if term.as_query().is_none())
     }
 
     /// Returns the steps from the root to the only possible match, or `None` if the path is not
     /// static. `JSON.SET` can add a member only at a static path: the last step is the new name,
     /// and the steps before it lead to the parent.
     pub fn steps(&self) -> Option<impl Iterator<Item = Step<'_>> + Clone> {
-        Some(self.steps)
+        match &self.form {
+            Form::Plain(steps) => Some(Steps::Plain(*steps)),
+            Form::Tree(term) => {
+                let query = term.as_query().filter(|query| query.is_static)?;
+                Some(Steps::Tree(query.segments.iter()))
+            }
+        }
     }
 
     /// Calls `visit` for each match, in the order of RFC 9535. A value can match more than once,
@@ -102,9 +146,15 @@ impl<'p> Path<'p> {
     /// The path is computed, or exceeds a limit; `visit` may have been called before that. The
     /// result depends only on the path and the content of the document, so replicas get the same.
     pub fn select<'a, N: Node<'a>>(&self, root: N, visit: Visit<'_, N>) -> Result<(), PathError> {
+        let steps = match &self.form {
+            Form::Plain(steps) => *steps,
+            Form::Tree(term) => {
+                return evaluate::select(term.as_query().ok_or(PathError::Computed)?, root, visit);
+            }
+        };
         let mut location = Vec::new();
         let mut node = root;
-        for step in self.steps {
+        for step in steps {
             let Some((position, child)) = step.follow(node) else {
                 return Ok(());
             };
@@ -115,12 +165,15 @@ impl<'p> Path<'p> {
         Ok(())
     }
 
-    /// Returns the values that a computed path yields, or copies of the matches of any other path.
-    /// Commands reply with them as with the matches of a JSONPath.
+    /// Returns the values that a computed path yields. Commands reply with them as with the matches
+    /// of a JSONPath. For any other path the result is empty: use [`Path::select`].
     ///
     /// # Errors
     /// The path exceeds a limit.
-    pub fn compute<'a, N: Node<'a>>(&self, _root: N) -> Result<Vec<Value>, PathError> {
-        Ok(Vec::new())
+    pub fn compute<'a, N: Node<'a>>(&self, root: N) -> Result<Vec<Value>, PathError> {
+        match &self.form {
+            Form::Tree(term) if self.is_computed() => evaluate::compute(term, root),
+            _ => Ok(Vec::new()),
+        }
     }
 }

@@ -81,13 +81,14 @@ impl<'p> PlainSteps<'p> {
             [] => return None,
             b"." => &[],
             _ if is_legacy => text,
-            _ => &text[1..],
+            [b'$', rest @ ..] if !text.ends_with(b"~") => rest,
+            _ => return None,
         };
         let steps = Self { rest, is_legacy };
         let mut trial = steps;
         // Only the first name of a legacy path comes without a dot.
         while trial.next().is_some() && matches!(trial.rest, [b'.' | b'[', ..]) {}
-        (trial.rest.is_empty() && !text.ends_with(b"~")).then_some(steps)
+        trial.rest.is_empty().then_some(steps)
     }
 
     /// Reads the step after a `[`, and returns it with the text after its `]`.
@@ -108,7 +109,10 @@ impl<'p> PlainSteps<'p> {
         let (count, value) = digits.fold((0, 0), |(count, value), digit| {
             (count + 1, value * 10 + i64::from(digit - b'0'))
         });
-        let rest = text[count..].strip_prefix(b"]").filter(|_| count > 0)?;
+        let is_well_formed = count == 1 || (count > 1 && text[0] != b'0');
+        let rest = text[count..]
+            .strip_prefix(b"]")
+            .filter(|_| is_well_formed)?;
         let index = Index {
             value: sign * value,
             clamps: self.is_legacy,

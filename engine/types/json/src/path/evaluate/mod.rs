@@ -1,0 +1,248 @@
+//! Evaluates a syntax tree on a document: queries here, filters and functions in the submodules.
+
+mod budget;
+mod filter;
+mod function;
+mod item;
+mod pattern;
+
+use budget::{Budget, Stop, VALUE_BYTES, match_bytes};
+use item::{Item, Items};
+use pattern::Patterns;
+
+use super::node::{Node, Value, View};
+use super::step::Step;
+use super::syntax::{Query, Segment, Selector, Slice, Term};
+use super::{PathError, Visit};
+
+/// The most levels that a query and the queries of its nested filters may descend together. This
+/// limits the stack. A filter that starts again at `$` can exceed the depth of the document.
+const MAX_DEPTH: usize = 300;
+
+/// The steps that are counted for finding a child by its name or its position.
+const LOOKUP_STEPS: usize = 4;
+
+/// Calls `visit` for each match of `query`.
+pub(super) fn select<'a, N: Node<'a>>(
+    query: &Query,
+    root: N,
+    visit: Visit<'_, N>,
+) -> Result<(), PathError> {
+    let walked = Evaluator::new(root).walk(&query.segments, root, &mut Sink::Visit(visit));
+    walked.or_else(Stop::into_result)
+}
+
+/// Returns copies of the values that `term` yields.
+pub(super) fn compute<'a, N: Node<'a>>(term: &Term, root: N) -> Result<Vec<Value>, PathError> {
+    let values = Evaluator::new(root).copies(term);
+    values.or_else(|stop| stop.into_result().map(|()| Vec::new()))
+}
+
+/// The receiver of the matches of a query.
+enum Sink<'s, 'p, N> {
+    /// The caller of [`select`].
+    Visit(Visit<'s, N>),
+    /// A test that needs to know only if there is a match.
+    First,
+    /// An expression that needs all matches.
+    Collect(&'s mut Vec<Item<'p, N>>),
+}
+
+/// The state of one evaluation.
+struct Evaluator<N> {
+    root: N,
+    /// The location of the current value. The queries of a filter add their levels at the end.
+    location: Vec<usize>,
+    budget: Budget<N>,
+    patterns: Patterns,
+}
+
+impl<'a, N: Node<'a>> Evaluator<N> {
+    fn new(root: N) -> Self {
+        Self {
+            root,
+            location: Vec::with_capacity(8),
+            budget: Budget::new(root),
+            patterns: Patterns::default(),
+        }
+    }
+
+    /// Evaluates a whole path, and copies its values.
+    fn copies(&mut self, term: &Term) -> Result<Vec<Value>, Stop> {
+        let items = match term {
+            Term::Test(test) => return Ok(vec![Value::Bool(self.test(test, self.root)?)]),
+            Term::Values(expression) => self.evaluate(expression, self.root)?,
+        };
+        let mut values = Vec::new();
+        for item in items.as_slice() {
+            values.push(item.copy(&mut self.budget)?);
+        }
+        Ok(values)
+    }
+
+    /// Returns the matches of a query in an expression. `current` is the value of `@`.
+    fn matches<'p>(&mut self, query: &Query, current: N) -> Result<Items<'p, N>, Stop> {
+        let mut node = if query.from_root { self.root } else { current };
+        if !query.is_static {
+            let mut items = Vec::new();
+            self.walk(&query.segments, node, &mut Sink::Collect(&mut items))?;
+            return Ok(Items::List(items));
+        }
+        for step in query.segments.iter().filter_map(Segment::step) {
+            match self.follow(step, node)? {
+                Some((_, child)) => node = child,
+                None => return Ok(Items::Nothing),
+            }
+        }
+        Ok(Items::One(Item::Document(node)))
+    }
+
+    /// Returns true if a query in a filter has a match. `current` is the value of `@`.
+    fn has_match(&mut self, query: &Query, current: N) -> Result<bool, Stop> {
+        let start = if query.from_root { self.root } else { current };
+        match self.walk(&query.segments, start, &mut Sink::First) {
+            Ok(()) => Ok(false),
+            Err(Stop::Satisfied) => Ok(true),
+            Err(stop) => Err(stop),
+        }
+    }
+
+    /// Applies `segments` to `node`, depth first, and gives the matches to `sink`.
+    fn walk(
+        &mut self,
+        segments: &[Segment],
+        node: N,
+        sink: &mut Sink<'_, '_, N>,
+    ) -> Result<(), Stop> {
+        let Some((segment, rest)) = segments.split_first() else {
+            return self.emit(node, sink);
+        };
+        if !matches!(node.view(), View::Array | View::Object) {
+            return Ok(());
+        }
+        for selector in &segment.selectors {
+            self.apply_selector(selector, rest, node, sink)?;
+        }
+        if segment.descends {
+            for child in node.children().map(|child| child.1).enumerate() {
+                self.enter(segments, child, sink)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies `segments` to a child of the current value, which comes with its position.
+    fn enter(
+        &mut self,
+        segments: &[Segment],
+        (position, child): (usize, N),
+        sink: &mut Sink<'_, '_, N>,
+    ) -> Result<(), Stop> {
+        self.budget.spend(1)?;
+        if self.location.len() == MAX_DEPTH {
+            return Err(Stop::TooDeep);
+        }
+        self.location.push(position);
+        let walked = self.walk(segments, child, sink);
+        self.location.pop();
+        walked
+    }
+
+    fn emit(&mut self, node: N, sink: &mut Sink<'_, '_, N>) -> Result<(), Stop> {
+        match sink {
+            Sink::Visit(visit) => {
+                self.budget.hold(match_bytes(self.location.len()))?;
+                visit(node, &self.location)
+                    .continue_value()
+                    .ok_or(Stop::Satisfied)
+            }
+            Sink::First => Err(Stop::Satisfied),
+            Sink::Collect(items) => {
+                items.push(Item::Document(node));
+                self.budget.hold(VALUE_BYTES)
+            }
+        }
+    }
+
+    fn follow(&mut self, step: Step<'_>, node: N) -> Result<Option<(usize, N)>, Stop> {
+        if let Step::Name(name) = step {
+            self.budget.read(name)?;
+        }
+        self.budget.spend(LOOKUP_STEPS)?;
+        Ok(step.follow(node))
+    }
+
+    /// Applies `rest` to each child of `node` that `selector` selects.
+    fn apply_selector(
+        &mut self,
+        selector: &Selector,
+        rest: &[Segment],
+        node: N,
+        sink: &mut Sink<'_, '_, N>,
+    ) -> Result<(), Stop> {
+        self.budget.spend(1)?;
+        let filter = match selector {
+            Selector::Name(name) => return self.apply_step(Step::Name(name), rest, node, sink),
+            Selector::Index(index) => {
+                return self.apply_step(Step::Index(*index), rest, node, sink);
+            }
+            Selector::Slice(slice) => return self.apply_slice(*slice, rest, node, sink),
+            Selector::Wildcard => None,
+            Selector::Filter(test) => Some(test),
+        };
+        for (position, (_, child)) in node.children().enumerate() {
+            if filter.map_or(Ok(true), |test| self.test(test, child))? {
+                self.enter(rest, (position, child), sink)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_step(
+        &mut self,
+        step: Step<'_>,
+        rest: &[Segment],
+        node: N,
+        sink: &mut Sink<'_, '_, N>,
+    ) -> Result<(), Stop> {
+        match self.follow(step, node)? {
+            Some(child) => self.enter(rest, child, sink),
+            None => Ok(()),
+        }
+    }
+
+    fn apply_slice(
+        &mut self,
+        slice: Slice,
+        rest: &[Segment],
+        node: N,
+        sink: &mut Sink<'_, '_, N>,
+    ) -> Result<(), Stop> {
+        if !matches!(node.view(), View::Array) {
+            return Ok(());
+        }
+        let (first, count) = slice.first_and_count(node.child_count());
+        // A lookup in a packed array starts at its first element, so one pass is faster unless it
+        // skips most of what it reads.
+        if slice.step == 1 && first / 16 < count {
+            self.budget.spend(first)?;
+            for (position, (_, child)) in node.children().enumerate().skip(first).take(count) {
+                self.enter(rest, (position, child), sink)?;
+            }
+            return Ok(());
+        }
+        let stride = usize::try_from(slice.step.unsigned_abs()).unwrap_or(usize::MAX);
+        for distance in (0..count).map(|taken| taken * stride) {
+            let position = if slice.step > 0 {
+                first + distance
+            } else {
+                first - distance
+            };
+            self.budget.spend(LOOKUP_STEPS)?;
+            if let Some(child) = node.element(position) {
+                self.enter(rest, (position, child), sink)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,212 @@
+//! The syntax tree of a path.
+
+use super::node::Value;
+use super::step::{Index, Step};
+
+/// A sequence of segments that selects values: `$.a[*]`, or `@.b` inside a filter.
+#[derive(Debug)]
+pub(super) struct Query {
+    /// True if the query starts at the root, false if at the value that a filter tests.
+    pub(super) from_root: bool,
+    /// True if each segment is one name or one index, so that there is at most one match.
+    pub(super) is_static: bool,
+    pub(super) segments: Vec<Segment>,
+}
+
+/// One part of a query, such as `.a`, `[1, 2]` or `..*`.
+#[derive(Debug)]
+pub(super) struct Segment {
+    /// True after `..`: the selectors apply to a value and to all of its descendants.
+    pub(super) descends: bool,
+    pub(super) selectors: Vec<Selector>,
+}
+
+impl Segment {
+    /// Returns the segment as a step, if it is one name or one index.
+    pub(super) fn step(&self) -> Option<Step<'_>> {
+        match &self.selectors[..] {
+            _ if self.descends => None,
+            [Selector::Name(name)] => Some(Step::Name(name)),
+            [Selector::Index(index)] => Some(Step::Index(*index)),
+            _ => None,
+        }
+    }
+}
+
+/// A rule that selects children of a value.
+#[derive(Debug)]
+pub(super) enum Selector {
+    Name(Vec<u8>),
+    Index(Index),
+    Wildcard,
+    Slice(Slice),
+    Filter(Box<Test>),
+}
+
+/// The selector `[start:end:step]`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slice {
+    pub(super) start: Option<i64>,
+    pub(super) end: Option<i64>,
+    pub(super) step: i64,
+}
+
+impl Slice {
+    /// Returns the first selected position in an array of `length` elements, and the number of
+    /// selected positions.
+    pub(super) fn first_and_count(self, length: usize) -> (usize, usize) {
+        let (length, step) = (length as i128, i128::from(self.step));
+        let (lowest, highest) = if step > 0 {
+            (0, length)
+        } else {
+            (-1, length - 1)
+        };
+        let bound = |index: i64| {
+            let position = i128::from(index) + if index < 0 { length } else { 0 };
+            position.clamp(lowest, highest)
+        };
+        let (first, end) = if step > 0 {
+            (lowest, highest)
+        } else {
+            (highest, lowest)
+        };
+        let (first, end) = (self.start.map_or(first, bound), self.end.map_or(end, bound));
+        let count = (end - first + step - step.signum())
+            .checked_div(step)
+            .unwrap_or(0);
+        (first.try_into().unwrap_or(0), count.try_into().unwrap_or(0))
+    }
+}
+
+/// A condition, as in a filter.
+#[derive(Debug)]
+pub(super) enum Test {
+    Constant(bool),
+    /// True if the query has a match.
+    Exists(Query),
+    Not(Box<Self>),
+    All(Vec<Self>),
+    Any(Vec<Self>),
+    Relation(Box<(Expression, Relation, Expression)>),
+}
+
+/// An operator or a function that takes two operands and is true or false.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Relation {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Matches(PatternUse),
+    In,
+    NotIn,
+    SubsetOf,
+    AnyOf,
+    NoneOf,
+    Size,
+    Empty,
+}
+
+/// The way in which a regular expression is applied to a string.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PatternUse {
+    /// `match()`: an I-Regexp must match the whole string.
+    Match,
+    /// `search()`: an I-Regexp must match a part of the string.
+    Search,
+    /// `=~`: a pattern in the syntax of Rust's `regex` must match a part of the string.
+    Operator,
+}
+
+/// A literal or a query, and the functions that are applied to it from left to right.
+///
+/// `abs(@.a) + 1` is `@.a` with the calls `abs()` and `add(1)`. A long chain of operators thus
+/// makes no deep tree, which would need a deep stack.
+#[derive(Debug)]
+pub(super) struct Expression {
+    pub(super) source: Source,
+    pub(super) calls: Vec<Call>,
+}
+
+/// The start of an expression.
+#[derive(Debug)]
+pub(super) enum Source {
+    Literal(Value),
+    Query(Query),
+}
+
+/// A function with its arguments after the first one.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) function: Function,
+    pub(super) arguments: Vec<Expression>,
+}
+
+/// A function or an operator that yields values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Function {
+    Length,
+    Count,
+    Value,
+    Keys,
+    First,
+    Last,
+    Index,
+    Append,
+    Concat,
+    Unary(Unary),
+    Binary(Binary),
+    Aggregate(Aggregate),
+}
+
+/// A function of one number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unary {
+    Plus,
+    Minus,
+    Abs,
+    Ceiling,
+    Floor,
+}
+
+/// An operator between two numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Binary {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+}
+
+/// A function of a list of numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+    Average,
+    StandardDeviation,
+}
+
+/// A parsed path or a part of it: either something that yields values, or a condition.
+#[derive(Debug)]
+pub(super) enum Term {
+    Values(Expression),
+    Test(Test),
+}
+
+impl Term {
+    /// Returns the query, if the term is a query and nothing else.
+    pub(super) fn as_query(&self) -> Option<&Query> {
+        match self {
+            Self::Values(Expression {
+                source: Source::Query(query),
+                calls,
+            }) if calls.is_empty() => Some(query),
+            _ => None,
+        }
+    }
+}
