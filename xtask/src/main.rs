@@ -11,6 +11,7 @@ mod lab;
 mod layers;
 mod package;
 mod peers;
+mod peers_with_modules;
 mod programs;
 mod setup;
 mod suites;
@@ -69,7 +70,7 @@ enum Task {
         /// A folder that does not exist yet.
         folder: PathBuf,
     },
-    /// Install Redis 8 and Valkey 9 to compare with (needs root, about 300 MB).
+    /// Install Redis 8, its modules, and Valkey 9 to compare with (needs root, about 500 MB).
     Peers {
         /// The folder; by default $DOVETAIL_PEERS, or ~/.cache/dovetail-peers.
         dir: Option<PathBuf>,

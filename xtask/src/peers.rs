@@ -1,4 +1,4 @@
-//! `cargo x peers`: installs Redis 8.0 and 8.10 and Valkey 9, to compare Dovetail with them.
+//! `cargo x peers`: installs Redis 8.0 and 8.10, Valkey 9, and Redis with modules, to compare Dovetail with them.
 //!
 //! Shape: a minimal Debian unstable is unpacked into DIR/root. Its servers are copied to DIR/redis8
 //! and DIR/valkey9 and changed to use the loader and the libraries in DIR/root. So they run as
@@ -75,7 +75,8 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
         );
         println!("{}: {}", server.display(), says.trim());
     }
-    install_redis810(&dir, &libraries, &loader)
+    install_redis810(&dir, &libraries, &loader)?;
+    crate::peers_with_modules::install(&dir)
 }
 
 /// Installs `DIR/redis810/redis-server`, for machines with an x86-64 processor.
