@@ -1,5 +1,5 @@
-//! Checks that all members of each seam keep its contract: pollers, disks, persistence, eviction policies and
-//! replication modes, including the simulated ones.
+//! Checks that all members of each seam keep its contract: pollers, disks, persistence, eviction policies,
+//! replication modes and types of values, including the simulated ones.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -14,6 +14,7 @@ mod persistence;
 mod replication;
 mod rig;
 mod switching;
+mod value_types;
 
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalFeatures, Uring};

@@ -4,6 +4,7 @@ use super::{Engine, Parts};
 use dovetail_base::{ConnId, ListenerId, Now};
 use dovetail_config::Config;
 use dovetail_context::command::Spec;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::disk::NullDisk;
@@ -145,6 +146,12 @@ impl Embedded {
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.engine.failure()
+    }
+
+    /// The databases, for reading values without a command.
+    #[must_use]
+    pub fn stored_data(&self) -> &Keyspace {
+        &self.engine.world.keyspace
     }
 
     /// Runs one request made of `words` and returns the bytes of its reply.

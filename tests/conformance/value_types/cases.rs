@@ -1,0 +1,193 @@
+//! The cases for values that are not damaged.
+
+use super::items::Saved;
+use super::members::Member;
+use super::rig::{KEY, Rig, restore};
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::rdb::Compression;
+use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
+use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::rebuild::{
+    AddCommand, CommandSink, DeadlineCommand, Word, commands_from,
+};
+use dovetail_dataset::value::{Item, Kind, kind_of, module, with_text};
+use dovetail_memory::Body;
+use dovetail_tests::generate::{Command, words};
+use dovetail_tests::value::shown;
+
+/// No part of a value may have more bytes than this. The long values of several members have more.
+const PART_BYTES_MAX: usize = 1 << 20;
+
+/// Asserts that two engines have equal values, which also stay equal when both get the same changes. Otherwise a replica
+/// that has loaded the value would drift away from its primary.
+fn assert_equal_from_now_on(member: &Member, one: &mut Rig, other: &mut Rig) {
+    other.check(KEY);
+    assert_eq!(one.digest(KEY), other.digest(KEY));
+    for command in member
+        .reads
+        .iter()
+        .chain(&member.changes)
+        .chain(&member.reads)
+    {
+        assert_eq!(one.must(command), other.must(command), "{}", shown(command));
+    }
+    assert_eq!(one.digest(KEY), other.digest(KEY), "after the same changes");
+    other.check(KEY);
+}
+
+pub(super) fn a_restored_value_equals_the_dumped_one(member: &Member) {
+    let (mut rig, mut other) = (Rig::with(member), Rig::empty(2));
+    other.must(&restore(rig.dump()));
+    assert_equal_from_now_on(member, &mut rig, &mut other);
+    rig.must(&restore(other.dump()));
+    assert_eq!(rig.digest(KEY), other.digest(KEY), "the changed value");
+}
+
+pub(super) fn saving_in_parts_equals_saving_at_once(member: &Member) {
+    let rig = Rig::with(member);
+    let entry = rig.entry(KEY).unwrap();
+    let is_long = matches!(entry.body(), Body::Object(value) if value.is_long());
+    assert_eq!(is_long, member.is_long);
+    let (mut partial, mut steps) = (PartialDump::new(Compression::Off), 1);
+    while !partial.advance(entry) {
+        steps += 1;
+    }
+    assert_eq!(steps > 1, member.is_long, "{steps} steps");
+    assert!(partial.finish().concat() == dump(entry, Compression::Off));
+    if kind_of(entry) == Kind::Module {
+        let at_once = module::with_value(entry, |value| Saved::of(value, None));
+        for limit in [1, 100, 16 << 10] {
+            let in_parts = module::with_value(entry, |value| Saved::of(value, Some(limit)));
+            assert!(in_parts.items == at_once.items, "parts of {limit} bytes");
+            assert!(
+                in_parts.largest_part <= PART_BYTES_MAX,
+                "{} bytes",
+                in_parts.largest_part
+            );
+        }
+    }
+}
+
+/// Collects the commands that rebuild a value.
+#[derive(Default)]
+struct Commands(Vec<Command>);
+
+impl CommandSink for Commands {
+    fn begin(&mut self, command: AddCommand) {
+        self.0.push(vec![command.name.into(), KEY.into()]);
+    }
+
+    fn element(&mut self, words: &[Word<'_>]) {
+        let command = self.0.last_mut().unwrap();
+        for word in words {
+            word.with_text(KEY.as_bytes(), |text| command.push(text.to_vec()));
+        }
+    }
+
+    fn command(&mut self, words: &[Word<'_>]) {
+        self.0.push(Vec::new());
+        self.element(words);
+    }
+
+    fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>) {
+        let head = words(&format!(
+            "{} {KEY} {at} {} 1",
+            command.name, command.keyword
+        ));
+        self.0
+            .push([head, vec![with_text(element, <[u8]>::to_vec)]].concat());
+    }
+
+    fn restore(&mut self, entry: Entry<'_>) {
+        self.0.push(restore(dump(entry, Compression::On)));
+    }
+}
+
+pub(super) fn its_commands_rebuild_the_value(member: &Member) {
+    let (mut rig, mut other) = (Rig::with(member), Rig::empty(2));
+    let (mut commands, mut from) = (Commands::default(), Some(PartStart::BEGINNING));
+    while let Some(start) = from {
+        from = commands_from(rig.entry(KEY).unwrap(), start, &mut commands);
+    }
+    for command in &commands.0 {
+        other.must(command);
+    }
+    assert_equal_from_now_on(member, &mut rig, &mut other);
+}
+
+pub(super) fn a_copy_is_independent(member: &Member) {
+    let mut rig = Rig::with(member);
+    let before = rig.digest(KEY);
+    let change = |rig: &mut Rig| {
+        member
+            .changes
+            .iter()
+            .for_each(|command| drop(rig.must(command)));
+        rig.check(KEY);
+        rig.digest(KEY)
+    };
+    rig.say("COPY k copy");
+    let after = change(&mut rig);
+    assert_eq!(rig.digest("copy"), before, "the original was changed");
+    rig.say("COPY copy k REPLACE");
+    assert_eq!(
+        change(&mut rig),
+        after,
+        "a copy changes as the original does"
+    );
+    assert_eq!(rig.digest("copy"), before, "a copy was changed");
+    rig.check("copy");
+}
+
+pub(super) fn each_change_changes_the_digest_and_no_read_does(member: &Member) {
+    let mut rig = Rig::with(member);
+    let mut digest = rig.digest(KEY);
+    member
+        .reads
+        .iter()
+        .for_each(|command| drop(rig.must(command)));
+    assert_eq!(rig.digest(KEY), digest, "after the reads");
+    for command in &member.changes {
+        rig.must(command);
+        rig.check(KEY);
+        let before = std::mem::replace(&mut digest, rig.digest(KEY));
+        assert_ne!(before, digest, "{}", shown(command));
+    }
+}
+
+/// Compares the memory with the length of the saved value, which is a rough measure of its content.
+pub(super) fn the_reported_memory_is_plausible(member: &Member) {
+    let mut rig = Rig::with(member);
+    for when in ["built", "restored"] {
+        let saved = serialized_length(rig.entry(KEY).unwrap(), Compression::Off);
+        let memory = rig.say("MEMORY USAGE k SAMPLES 0").integer().unwrap();
+        let plausible = saved / 8..=saved * 8 + 2048;
+        assert!(
+            plausible.contains(&memory.try_into().unwrap()),
+            "{when}: {memory} bytes for {saved} saved ones"
+        );
+        let payload = rig.dump();
+        rig.must(&restore(payload));
+    }
+}
+
+pub(super) fn draining_ends(member: &Member) {
+    let rig = Rig::with(member);
+    let Body::Object(value) = rig.entry(KEY).unwrap().body() else {
+        return assert!(!member.is_long, "a long value is not stored in its record");
+    };
+    for step in [1, 7, u32::MAX] {
+        let mut value = value.duplicate();
+        // The effort is an estimate.
+        let mut calls_left = 4 * value.free_effort() + 16;
+        while value.free_effort() > 0 {
+            let mut budget = step;
+            value.drain(&mut budget);
+            assert!(
+                budget == 0 || value.free_effort() == 0,
+                "{budget} of {step} are unused"
+            );
+            calls_left = calls_left.checked_sub(1).expect("draining ends");
+        }
+    }
+}

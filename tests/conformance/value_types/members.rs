@@ -1,0 +1,354 @@
+//! The members of the seam: for each one a value, and commands that read and change it.
+
+use super::items::payload;
+use super::rig::restore;
+use dovetail_seam::value_type::ModuleItem::{Double, Float, Signed, Text, Unsigned};
+use dovetail_seam::value_type::{ModuleId, ModuleItem, TypeName};
+use dovetail_tests::generate::{Command, words};
+
+/// A value of one type. All commands name the key `k`.
+pub(super) struct Member {
+    /// The reply of TYPE.
+    pub(super) type_name: &'static str,
+    /// The commands that make the value.
+    pub(super) build: Vec<Command>,
+    /// Commands that show the value and do not change it.
+    pub(super) reads: Vec<Command>,
+    /// Commands of which each one changes the value a little, in this order.
+    pub(super) changes: Vec<Command>,
+    /// Whether the value is so large that it must be saved in parts.
+    pub(super) is_long: bool,
+}
+
+/// Splits commands at `; `.
+fn commands(text: &str) -> Vec<Command> {
+    text.split_terminator("; ").map(words).collect()
+}
+
+fn member(type_name: &'static str, build: &str, reads: &str, changes: &str) -> Member {
+    Member {
+        type_name,
+        build: commands(build),
+        reads: commands(reads),
+        changes: commands(changes),
+        is_long: false,
+    }
+}
+
+/// `pattern` `count` times, with 1, 2 and so on in place of `#`.
+fn repeated(pattern: &str, count: usize) -> String {
+    (1..=count)
+        .map(|number| pattern.replace('#', &number.to_string()))
+        .collect()
+}
+
+impl Member {
+    /// The member of the same type whose long value `build` makes.
+    fn long(self, build: &str) -> Self {
+        Self {
+            build: commands(build),
+            is_long: true,
+            ..self
+        }
+    }
+
+    /// The member whose value is restored from `items`.
+    fn restored(self, version: u16, items: &[ModuleItem]) -> Self {
+        let id = ModuleId::new(TypeName::new(self.type_name), version);
+        Self {
+            build: vec![restore(payload(id, items))],
+            ..self
+        }
+    }
+}
+
+/// An element of 400 bytes with its number.
+fn wide() -> String {
+    format!("#{}", "-".repeat(400))
+}
+
+pub(super) fn string() -> Member {
+    member(
+        "string",
+        "SET k hello",
+        "GETRANGE k 0 99",
+        "APPEND k !; SETRANGE k 1 E",
+    )
+}
+
+pub(super) fn long_string() -> Member {
+    string().long("SETRANGE k 1500000 end")
+}
+
+pub(super) fn list() -> Member {
+    member(
+        "list",
+        "RPUSH k a 1 b 70000",
+        "LRANGE k 0 9",
+        "LSET k 1 x; LMOVE k k LEFT RIGHT; RPOP k",
+    )
+}
+
+pub(super) fn long_list() -> Member {
+    list().long(&format!(
+        "RPUSH k{}",
+        repeated(&format!(" {}", wide()), 1_000)
+    ))
+}
+
+pub(super) fn hash() -> Member {
+    let changes = "HSET k f1 x; HPEXPIREAT k 33177117420000 FIELDS 1 f1; HDEL k f2";
+    member(
+        "hash",
+        "HSET k f1 a f2 2 f3 c",
+        "HMGET k f1 f2 f3; HLEN k",
+        changes,
+    )
+}
+
+pub(super) fn long_hash() -> Member {
+    hash().long(&format!(
+        "HSET k{}",
+        repeated(&format!(" f# {}", wide()), 1_000)
+    ))
+}
+
+pub(super) fn set() -> Member {
+    member(
+        "set",
+        "SADD k 1 2 70000",
+        "SMISMEMBER k 1 2 x; SCARD k",
+        "SADD k 5; SADD k x; SREM k 5",
+    )
+}
+
+pub(super) fn long_set() -> Member {
+    set().long(&format!(
+        "SADD k{}",
+        repeated(&format!(" {}", wide()), 1_000)
+    ))
+}
+
+pub(super) fn sorted_set() -> Member {
+    member(
+        "zset",
+        "ZADD k 1 a 2.5 b 3 c",
+        "ZRANGE k 0 9 WITHSCORES",
+        "ZADD k 9 x; ZINCRBY k 0.5 x; ZPOPMIN k",
+    )
+}
+
+pub(super) fn long_sorted_set() -> Member {
+    sorted_set().long(&format!(
+        "ZADD k{}",
+        repeated(&format!(" # {}", wide()), 1_000)
+    ))
+}
+
+pub(super) fn stream() -> Member {
+    let build = "XADD k 1 a 1; XADD k 2 a 2; XADD k 3 b 3; XGROUP CREATE k g 0; XREADGROUP GROUP g c COUNT 2 STREAMS k >";
+    member(
+        "stream",
+        build,
+        "XRANGE k - + COUNT 9; XLEN k",
+        "XADD k 5000 a 4; XDEL k 3; XGROUP CREATE k h 0",
+    )
+}
+
+pub(super) fn long_stream() -> Member {
+    stream().long(&repeated(&format!("XADD k # a {}; ", wide()), 1_000))
+}
+
+/// A value of a module that the server does not have. It can only be replaced.
+pub(super) fn opaque() -> Member {
+    let items = |last| {
+        [
+            Unsigned(7),
+            Signed(9),
+            Float(0.5),
+            Text(b"12".to_vec()),
+            Text(Vec::new()),
+            Double(last),
+        ]
+    };
+    let member = || member("Unknown-1", "", "TYPE k", "");
+    Member {
+        changes: member().restored(3, &items(2.0)).build,
+        ..member().restored(3, &items(1.0))
+    }
+}
+
+pub(super) fn long_opaque() -> Member {
+    let mut items: Vec<_> = (0..5_000).map(Unsigned).collect();
+    items.insert(100, Text(vec![7; 1_500_000]));
+    opaque().long("").restored(3, &items)
+}
+
+pub(super) fn json() -> Member {
+    member(
+        "ReJSON-RL",
+        r#"JSON.SET k $ {"n":1,"s":"a\n\u00e9","b":true,"l":[1.5,null,{"n":-7},[]],"o":{"n":18446744073709551615}}"#,
+        "JSON.GET k $.n $.s $.l[0:3]; JSON.RESP k $.o; JSON.OBJLEN k $; JSON.TYPE k $.l[-1]",
+        r#"JSON.SET k $.n 1.0; JSON.STRAPPEND k $.s "x"; JSON.TOGGLE k $.b; JSON.ARRINSERT k $.l 1 {}; JSON.DEL k $.o.n; JSON.MERGE k $.o {"x":[]}"#,
+    )
+}
+
+pub(super) fn long_json() -> Member {
+    let elements = repeated(&format!(r#"{{"n":#,"s":"{}"}},"#, wide()), 3_000);
+    let (names, text) = (repeated(r#""name#":#.5,"#, 2_000), "t".repeat(100_000));
+    json().long(&format!(
+        r#"JSON.SET k $ {{"n":1,"s":"{text}","b":true,"l":[{elements}0],"o":{{{names}"n":2}}}}"#
+    ))
+}
+
+pub(super) fn bloom() -> Member {
+    let build = format!("BF.RESERVE k 0.01 4; BF.MADD k{}", repeated(" #", 10));
+    let changes = format!("BF.ADD k new; BF.MADD k{}", repeated(" n#", 30));
+    member(
+        "MBbloom--",
+        &build,
+        "BF.MEXISTS k 1 2 3 x y z; BF.INFO k; BF.CARD k",
+        &changes,
+    )
+}
+
+pub(super) fn long_bloom() -> Member {
+    bloom().long(&format!(
+        "BF.RESERVE k 0.01 1000000; BF.MADD k{}",
+        repeated(" #", 1_000)
+    ))
+}
+
+/// A filter of Valkey's module for ten items, with the rate 0.01. It has 12 bytes and 7 hash functions.
+pub(super) fn valkey_bloom() -> Member {
+    let table = [
+        &[1][..],
+        &12_u64.to_le_bytes(),
+        &7_u32.to_le_bytes(),
+        &[5; 32],
+        &[0x11; 12],
+    ]
+    .concat();
+    let head = [
+        Unsigned(1),
+        Unsigned(2),
+        Double(0.01),
+        Double(0.5),
+        Unsigned(1),
+    ];
+    let items = [&head[..], &[Text(table), Unsigned(10), Unsigned(3)]].concat();
+    let type_name = "bloomfltr";
+    Member {
+        type_name,
+        ..bloom()
+    }
+    .restored(1, &items)
+}
+
+pub(super) fn cuckoo() -> Member {
+    let build = format!(
+        "CF.RESERVE k 8 EXPANSION 2; CF.INSERT k ITEMS{}",
+        repeated(" #", 14)
+    );
+    let changes = format!(
+        "CF.ADD k 1; CF.DEL k 2; CF.INSERT k ITEMS{}; CF.DEL k 3",
+        repeated(" n#", 30)
+    );
+    member(
+        "MBbloomCF",
+        &build,
+        "CF.MEXISTS k 1 2 3 x y z; CF.COUNT k 1; CF.INFO k",
+        &changes,
+    )
+}
+
+pub(super) fn long_cuckoo() -> Member {
+    cuckoo().long(&format!(
+        "CF.RESERVE k 2000000; CF.INSERT k ITEMS{}",
+        repeated(" #", 1_000)
+    ))
+}
+
+pub(super) fn count_min() -> Member {
+    let build = "CMS.INITBYDIM k 10 3; CMS.INCRBY k a 1 b 70000";
+    member(
+        "CMSk-TYPE",
+        build,
+        "CMS.QUERY k a b c; CMS.INFO k",
+        "CMS.INCRBY k c 1; CMS.MERGE k 1 k WEIGHTS 2",
+    )
+}
+
+pub(super) fn long_count_min() -> Member {
+    count_min().long(&format!(
+        "CMS.INITBYDIM k 100000 4; CMS.INCRBY k{}",
+        repeated(" # #", 1_000)
+    ))
+}
+
+/// Its few counters make items collide, so that random numbers decide which counter decays.
+pub(super) fn top_k() -> Member {
+    let changes = format!(
+        "TOPK.INCRBY k new 500; TOPK.ADD k{}",
+        repeated(" # # n#", 40)
+    );
+    let reads = "TOPK.LIST k WITHCOUNT; TOPK.COUNT k a b c; TOPK.QUERY k a x; TOPK.INFO k";
+    member(
+        "TopK-TYPE",
+        "TOPK.RESERVE k 3 4 2 0.9; TOPK.ADD k a a a b b c d e a f b",
+        reads,
+        &changes,
+    )
+}
+
+pub(super) fn long_top_k() -> Member {
+    top_k().long(&format!(
+        "TOPK.RESERVE k 500 50000 4 0.9; TOPK.ADD k{}",
+        repeated(&format!(" {}", wide()), 600)
+    ))
+}
+
+pub(super) fn t_digest() -> Member {
+    member(
+        "TDIS-TYPE",
+        &format!(
+            "TDIGEST.CREATE k COMPRESSION 10; TDIGEST.ADD k{}",
+            repeated(" #.5", 100)
+        ),
+        "TDIGEST.QUANTILE k 0 0.3 0.99; TDIGEST.CDF k 7; TDIGEST.RANK k 7; TDIGEST.BYREVRANK k 2; TDIGEST.TRIMMED_MEAN k 0.1 0.9",
+        &format!(
+            "TDIGEST.ADD k 7; TDIGEST.ADD k{}; TDIGEST.MERGE k 1 k; TDIGEST.RESET k",
+            repeated(" -#", 80)
+        ),
+    )
+}
+
+pub(super) fn long_t_digest() -> Member {
+    t_digest().long(&format!(
+        "TDIGEST.CREATE k COMPRESSION 100000; TDIGEST.ADD k{}",
+        repeated(" #", 10_000)
+    ))
+}
+
+pub(super) fn series() -> Member {
+    let create = "TS.CREATE k CHUNK_SIZE 48 RETENTION 900000 DUPLICATE_POLICY LAST LABELS room a";
+    member(
+        "TSDB-TYPE",
+        &format!("{create}; TS.MADD{}", repeated(" k #0 #.1", 20)),
+        "TS.GET k; TS.RANGE k - + COUNT 30; TS.REVRANGE k - + COUNT 5 AGGREGATION twa 25 EMPTY; TS.MGET WITHLABELS FILTER room=a",
+        "TS.ADD k 15 1; TS.ADD k 20 0; TS.DEL k 30 60; TS.INCRBY k 1 TIMESTAMP 800000; TS.ALTER k LABELS room b; TS.ALTER k RETENTION 9",
+    )
+}
+
+pub(super) fn uncompressed_series() -> Member {
+    let mut member = series();
+    member.build[0].splice(2..2, words("ENCODING UNCOMPRESSED"));
+    member
+}
+
+pub(super) fn long_series() -> Member {
+    series().long(&format!(
+        "TS.CREATE k DUPLICATE_POLICY LAST LABELS room a; TS.MADD{}",
+        repeated(" k #0 0.#1234567#", 20_000)
+    ))
+}
