@@ -3,9 +3,11 @@
 use crate::life::dovetail;
 use crate::rig::{Cluster, Member};
 use anyhow::{Context, Result, ensure};
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
+use dovetail_tests::generate::{Family, MODULE_TAG, Plan};
 use dovetail_tests::process::free_port;
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::value::Value;
@@ -109,6 +111,44 @@ fn a_killed_target_deletes_what_had_arrived_and_gets_the_slots_with_the_next_mov
     cluster.members[REPLICA].restart()?;
     ensure_complete(&cluster)?;
     move_again(&cluster)
+}
+
+#[test]
+fn values_of_modules_move_with_their_slot() -> Result<()> {
+    ensure!(slot_of(MODULE_TAG.as_bytes()) == SLOT);
+    let cluster = cluster()?;
+    let plan = Plan {
+        seed: 1,
+        families: Family::MODULES.to_vec(),
+        commands: 2_000,
+        senders: 1,
+        listeners: 0,
+    };
+    let mut source = cluster.members[SOURCE].client()?;
+    for batch in plan.commands().chunks(20) {
+        source.pipeline(batch)?;
+    }
+    // The rule is an example of data that no payload of DUMP has.
+    for line in [
+        "TS.CREATE {a}from",
+        "TS.CREATE {a}to LABELS moved yes",
+        "TS.CREATERULE {a}from {a}to AGGREGATION sum 10",
+    ] {
+        source.expect(line, "+OK\r\n")?;
+    }
+    source.expect("TS.ADD {a}from 1 5", ":1\r\n")?;
+    let digest = source.say("DEBUG DIGEST")?.text();
+    move_again(&cluster)?;
+    let (target, replica) = (&cluster.members[TARGET], &cluster.members[REPLICA]);
+    await_same_offset(&[target.server()?, replica.server()?])?;
+    for member in [target, replica] {
+        ensure!(member.say("DEBUG DIGEST")? == digest, "the values differ");
+    }
+    let mut client = target.client()?;
+    client.expect("TS.ADD {a}from 11 1", ":11\r\n")?;
+    client.expect("TS.GET {a}to", "*2\r\n:0\r\n+5\r\n")?;
+    client.expect("TS.QUERYINDEX moved=yes", "*1\r\n$5\r\n{a}to\r\n")?;
+    source.expect("TS.QUERYINDEX moved=yes", "*0\r\n")
 }
 
 #[test]

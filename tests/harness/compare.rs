@@ -4,6 +4,7 @@
 //! elements. Errors must always be the same.
 
 use crate::differences::{is_stand_in, wanted};
+use crate::module_differences;
 use crate::scores;
 use crate::value::Value;
 
@@ -44,6 +45,9 @@ enum Similarity {
 /// Compares two replies. Returns `None` if they count as equal, and otherwise the expected reply.
 #[must_use]
 pub fn mismatch(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> Option<Value> {
+    if module_differences::is_intended(args, subject, oracle) {
+        return None;
+    }
     let oracle = wanted(args, subject, oracle);
     // In Redis, ZSCAN prints scores in the long form for one encoding and in the short form for the other.
     // Newer servers that stand in for the subject do not always print the shortest form.

@@ -15,6 +15,7 @@ pub mod differences;
 pub mod durable;
 pub mod generate;
 pub mod load;
+pub mod module_differences;
 pub mod nats;
 pub mod oracle;
 pub mod own_network;

@@ -46,11 +46,14 @@ pub enum NewerServer {
     Redis810,
     /// Valkey 9.1
     Valkey9,
+    /// Redis 8.2 with the modules for JSON, sketches, time series and search
+    RedisWithModules,
+    /// Redis Stack 7.4, which has the same modules
+    RedisStack,
 }
 
 impl NewerServer {
-    /// A launch of `redis8/redis-server`, `redis810/redis-server` or `valkey9/valkey-server` from the folder `DOVETAIL_PEERS`, or from
-    /// the user's cache folder.
+    /// A launch of this server from the folder `DOVETAIL_PEERS`, or from the user's cache folder.
     ///
     /// # Errors
     /// When it is not installed.
@@ -66,6 +69,8 @@ impl NewerServer {
             Self::Redis8 => "redis8/redis-server",
             Self::Redis810 => "redis810/redis-server",
             Self::Valkey9 => "valkey9/valkey-server",
+            Self::RedisWithModules => "types/bin/redis-full",
+            Self::RedisStack => "types/bin/redis-stack",
         });
         if !program.is_file() {
             bail!(

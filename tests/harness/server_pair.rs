@@ -109,11 +109,7 @@ impl ServerPair {
     /// # Errors
     /// When one of the servers refuses.
     pub fn pair(&self) -> Result<ClientPair> {
-        Ok(ClientPair {
-            subject: self.subject.client()?,
-            oracle: self.oracle.client().context("the oracle")?,
-            queued: None,
-        })
+        ClientPair::connect(&self.subject, &self.oracle)
     }
 
     /// The server under test.
@@ -264,6 +260,29 @@ impl ServerPair {
 }
 
 impl ClientPair {
+    /// Connects to both servers.
+    ///
+    /// # Errors
+    /// When one of them refuses.
+    pub fn connect(subject: &Server, oracle: &Server) -> Result<Self> {
+        Ok(Self {
+            subject: subject.client()?,
+            oracle: oracle.client().context("the oracle")?,
+            queued: None,
+        })
+    }
+
+    /// Compares all keys of both servers. Afterwards the connections use database 0.
+    ///
+    /// # Errors
+    /// When they differ.
+    pub fn ensure_same_keys(&mut self) -> Result<()> {
+        if let Some(mismatch) = self.final_state(0)?.first() {
+            bail!("{mismatch}");
+        }
+        self.both(&words("SELECT 0")).map(drop)
+    }
+
     /// Sends a command to both and returns both replies.
     ///
     /// # Errors
@@ -427,12 +446,13 @@ impl ClientPair {
             for key in keys.items().unwrap_or_default() {
                 let key = key.bytes().unwrap_or_default().to_vec();
                 let (kind, _) = self.both(&[b"TYPE".to_vec(), key.clone()])?;
-                let (read, rest) = reading(&kind.text());
-                let mut commands: Vec<Command> = ["TYPE", "PTTL", read, "OBJECT ENCODING"]
-                    .iter()
-                    .map(|name| words(name).into_iter().chain([key.clone()]).collect())
-                    .collect();
-                commands[2].extend(rest.iter().map(|word| word.as_bytes().to_vec()));
+                let reads = ["TYPE KEY", "PTTL KEY", "OBJECT ENCODING KEY"].iter();
+                let with_key = |read: &&str| {
+                    let fill = |word: Vec<u8>| if word == b"KEY" { key.clone() } else { word };
+                    words(read).into_iter().map(fill).collect()
+                };
+                let commands: Vec<Command> =
+                    reads.chain(reading(&kind.text())).map(with_key).collect();
                 found.extend(self.send(at, 0, &commands)?);
             }
             if !found.is_empty() {
@@ -468,15 +488,37 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// The command that reads a whole key of this type, and the arguments after the key.
-fn reading(kind: &str) -> (&'static str, &'static [&'static str]) {
+/// The commands that show the whole value of the key `KEY` of this type, or as much of it as commands can.
+fn reading(kind: &str) -> &'static [&'static str] {
     match kind {
-        "list" => ("LRANGE", &["0", "-1"]),
-        "hash" => ("HGETALL", &[]),
-        "set" => ("SMEMBERS", &[]),
-        "zset" => ("ZRANGE", &["0", "-1", "WITHSCORES"]),
-        "stream" => ("XRANGE", &["-", "+"]),
-        _ => ("GET", &[]),
+        "list" => &["LRANGE KEY 0 -1"],
+        "hash" => &["HGETALL KEY"],
+        "set" => &["SMEMBERS KEY"],
+        "zset" => &["ZRANGE KEY 0 -1 WITHSCORES"],
+        "stream" => &["XRANGE KEY - +"],
+        "ReJSON-RL" => &["JSON.GET KEY"],
+        "MBbloom--" => &[
+            "BF.SCANDUMP KEY 0",
+            "BF.SCANDUMP KEY 1",
+            "BF.MEXISTS KEY i0 i1 i2 i3 i4 i5 i6 i7",
+        ],
+        "MBbloomCF" => &[
+            "CF.INFO KEY",
+            "CF.SCANDUMP KEY 1",
+            "CF.MEXISTS KEY i0 i1 i2 i3 i4 i5 i6 i7",
+        ],
+        "CMSk-TYPE" => &["CMS.INFO KEY", "CMS.QUERY KEY i0 i1 i2 i3 i4 i5 i6 i7"],
+        "TopK-TYPE" => &[
+            "TOPK.INFO KEY",
+            "TOPK.LIST KEY WITHCOUNT",
+            "TOPK.COUNT KEY i0 i1 i2 i3 i4 i5 i6 i7",
+        ],
+        "TDIS-TYPE" => &[
+            "TDIGEST.INFO KEY",
+            "TDIGEST.QUANTILE KEY 0 0.1 0.3 0.5 0.7 0.9 1",
+        ],
+        "TSDB-TYPE" => &["TS.INFO KEY", "TS.RANGE KEY - + LATEST"],
+        _ => &["GET KEY"],
     }
 }
 

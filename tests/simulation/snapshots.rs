@@ -38,6 +38,11 @@ const FAMILIES: &[Family] = &[
     Family::Places,
     Family::Sorting,
     Family::Mixed,
+    Family::Json,
+    Family::Filters,
+    Family::Counters,
+    Family::Series,
+    Family::ModuleKeys,
 ];
 
 /// Commands that change much at once.

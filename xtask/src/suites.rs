@@ -431,6 +431,35 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup-peers"])
     .long()
     .waits(),
+    target!(
+        "types",
+        30,
+        "do JSON, sketches and time series work with all other features?"
+    )
+    .needs(&["build"])
+    .waits(),
+    suite(
+        "real-modules",
+        180,
+        "do JSON, sketches and time series answer as in Redis, and do their data cross?",
+        &[(
+            Program::Cargo,
+            &[
+                "test",
+                "--workspace",
+                "--exclude",
+                "dovetail-jetstream",
+                "--no-fail-fast",
+                "--test",
+                "types",
+                "--",
+                "--ignored",
+            ],
+        )],
+    )
+    .needs(&["build", "setup-peers"])
+    .long()
+    .waits(),
     target!("clients", 70, "do the client libraries work with it?")
         .needs(SERVERS)
         .waits(),

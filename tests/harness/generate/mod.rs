@@ -6,17 +6,21 @@
 
 mod bitmaps;
 mod conditions;
+mod documents;
 mod functions;
 mod hashes;
 mod hyperloglogs;
 mod lists;
 mod members;
 mod mixed;
+mod modules;
 mod places;
 mod producers;
 mod rows;
 mod scripts;
+mod series;
 mod sets;
+mod sketches;
 mod sorted_sets;
 mod sorting;
 mod streams;
@@ -27,6 +31,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+pub use modules::{MODULE_TAG, RELAY};
 pub use rows::Family;
 use rows::{Placement, Row};
 use template::Template;
@@ -47,6 +52,10 @@ const TABLES: &[&[Row]] = &[
     places::ROWS,
     producers::ROWS,
     mixed::ROWS,
+    documents::ROWS,
+    sketches::ROWS,
+    series::ROWS,
+    modules::ROWS,
 ];
 
 /// The commands that iterate over a collection.
@@ -112,6 +121,16 @@ impl Plan {
         generator.closing(&mut steps);
         steps
     }
+
+    /// Generates only the commands of the steps, for a test that sends them all over one connection.
+    #[must_use]
+    pub fn commands(&self) -> Vec<Command> {
+        let sent = self.stream().into_iter().flat_map(|step| match step {
+            Step::Send { commands, .. } => commands,
+            Step::Scan { .. } | Step::Drain { .. } => Vec::new(),
+        });
+        sent.collect()
+    }
 }
 
 struct Generator<'a> {
@@ -126,12 +145,18 @@ struct Generator<'a> {
 
 impl<'a> Generator<'a> {
     fn new(plan: &'a Plan) -> Self {
+        let placement = |row: &Row| match row.placement {
+            Placement::Valid if plan.families.contains(&Family::BadArguments) => {
+                Placement::Anywhere
+            }
+            placement => placement,
+        };
         let rows: Vec<(u32, Placement, Template)> = TABLES
             .iter()
             .copied()
             .flatten()
             .filter(|row| plan.families.contains(&row.family))
-            .map(|row| (row.weight, row.placement, Template::parse(row.template)))
+            .map(|row| (row.weight, placement(row), Template::parse(row.template)))
             .collect();
         let total = rows.iter().map(|(weight, ..)| weight).sum();
         Self {

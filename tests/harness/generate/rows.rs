@@ -45,6 +45,32 @@ pub enum Family {
     Sorting,
     /// Commands that accept keys of any type.
     Mixed,
+    /// JSON documents.
+    Json,
+    /// Bloom and cuckoo filters.
+    Filters,
+    /// Count-min sketches, top-k sketches and t-digests.
+    Counters,
+    /// Time series.
+    Series,
+    /// Commands for keys of any type, sent to the keys of the four families above.
+    ModuleKeys,
+    /// More commands for the types of modules, which only Dovetail gets: their results depend on time or chance, or
+    /// Redis's modules lack them or change the data in another way.
+    ModuleExtras,
+    /// No commands of its own: it makes one in ten commands of all other families invalid. Only Dovetail gets them.
+    BadArguments,
+}
+
+impl Family {
+    /// The families for the types of modules that Redis's modules answer as Dovetail does.
+    pub const MODULES: [Self; 5] = [
+        Self::Json,
+        Self::Filters,
+        Self::Counters,
+        Self::Series,
+        Self::ModuleKeys,
+    ];
 }
 
 /// Where a template may be used.

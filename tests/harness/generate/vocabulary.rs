@@ -1,10 +1,12 @@
 //! Words for the slots of templates: few keys, so that commands use the same ones, and numbers at limits.
 
+use std::cell::Cell;
+
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
-use super::{bitmaps, members, places, streams};
+use super::{bitmaps, members, modules, places, streams};
 
 /// The words that stay the same within one expansion of a template.
 #[derive(Clone, Debug)]
@@ -12,6 +14,8 @@ pub(super) struct Bound {
     key: Vec<u8>,
     /// The suffix of the names of the bound collections.
     pub(super) digit: u8,
+    /// The time of the latest sample of a series; the next sample gets a later one.
+    pub(super) time: Cell<u64>,
 }
 
 impl Bound {
@@ -20,6 +24,7 @@ impl Bound {
         Self {
             key: key(rng),
             digit: rng.random_range(b'1'..=b'3'),
+            time: Cell::new(100),
         }
     }
 }
@@ -200,6 +205,7 @@ pub(super) fn word(name: &str, rng: &mut SmallRng, bound: &Bound) -> Vec<u8> {
             .or_else(|| bitmaps::word(other, rng))
             .or_else(|| streams::word(other, rng))
             .or_else(|| places::word(other, rng))
+            .or_else(|| modules::word(other, rng, bound))
             .unwrap_or_else(|| panic!("no slot is called {other:?}")),
     }
 }
@@ -219,7 +225,8 @@ pub(super) fn junk(rng: &mut SmallRng) -> Vec<u8> {
     }
 }
 
-fn one(rng: &mut SmallRng, words: &[&str]) -> Vec<u8> {
+/// One of `words`, at random.
+pub(super) fn one(rng: &mut SmallRng, words: &[&str]) -> Vec<u8> {
     words
         .choose(rng)
         .map(|word| word.as_bytes().to_vec())

@@ -1,0 +1,198 @@
+//! The list of all intended differences between the replies of Redis's modules and those of Dovetail.
+//!
+//! The modules that can be installed are JSON 2.8, Bloom 2.8 and time series 1.12. Dovetail aims at the newer ones that
+//! come with Redis 8. Commands after which the two servers would hold different data are not listed here: they are not
+//! compared, and belong to `Family::ModuleExtras` of the generator.
+
+use crate::value::Value;
+
+/// An intended difference.
+#[derive(Clone, Copy, Debug)]
+pub struct ModuleDifference {
+    /// The beginning of the names of the affected commands.
+    pub commands: &'static str,
+    /// The reason for the difference.
+    pub reason: &'static str,
+    /// Removes the difference from a reply of either server.
+    remove: fn(Value) -> Value,
+}
+
+/// All intended differences.
+pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
+    ModuleDifference {
+        commands: "JSON.",
+        reason: "since Redis 8.2 errors name neither the path nor the value that was found",
+        remove: without_path,
+    },
+    ModuleDifference {
+        commands: "JSON.GET",
+        reason: "the module moves a name when it removes another one, and lists several paths in random order",
+        remove: with_sorted_names,
+    },
+    ModuleDifference {
+        commands: "TOPK.LIST",
+        reason: "items with equal counts have no fixed order",
+        remove: with_sorted_items,
+    },
+    ModuleDifference {
+        commands: "TDIGEST.INFO",
+        reason: "the module compresses a digest when it is read; in Dovetail a read changes nothing",
+        remove: |reply| {
+            let names = [
+                "Merged nodes",
+                "Unmerged nodes",
+                "Merged weight",
+                "Unmerged weight",
+            ];
+            masked(
+                masked(reply, &names),
+                &["Total compressions", "Memory usage"],
+            )
+        },
+    },
+    ModuleDifference {
+        commands: "TS.INFO",
+        reason: "samples are stored differently in memory",
+        remove: |reply| masked(reply, &["memoryUsage", "chunkCount"]),
+    },
+];
+
+/// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows.
+#[must_use]
+pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
+    // A script that relays a command has one key, and then the words of that command.
+    let is_relayed = args
+        .get(1)
+        .is_some_and(|it| it == crate::generate::RELAY.as_bytes());
+    let Some(name) = args.get(if is_relayed { 4 } else { 0 }) else {
+        return false;
+    };
+    let name = name.to_ascii_uppercase();
+    let rows = MODULE_DIFFERENCES
+        .iter()
+        .filter(|row| name.starts_with(row.commands.as_bytes()));
+    let plain = |reply: &Value| {
+        rows.clone()
+            .fold(reply.clone(), |reply, row| (row.remove)(reply))
+    };
+    name.contains(&b'.') && plain(subject) == plain(oracle)
+}
+
+fn without_path(reply: Value) -> Value {
+    if !reply.is_error() {
+        return reply;
+    }
+    let text = reply.text();
+    let text = text.split(" but found ").next().unwrap_or_default();
+    let text = match (text.split_once("Path '"), text.rsplit_once("' does not")) {
+        (Some((before, _)), Some((_, after))) => format!("{before}Path does not{after}"),
+        _ => text.to_owned(),
+    };
+    Value::Error(text.into_bytes())
+}
+
+/// Sorts the members of all objects, in maps and in JSON texts.
+fn with_sorted_names(reply: Value) -> Value {
+    match reply {
+        Value::Array(items) => Value::Array(items.into_iter().map(with_sorted_names).collect()),
+        Value::Map(pairs) => {
+            let pairs = pairs
+                .into_iter()
+                .map(|(name, value)| (name, with_sorted_names(value)));
+            let mut pairs: Vec<_> = pairs.collect();
+            pairs.sort();
+            Value::Map(pairs)
+        }
+        Value::Bulk(text) => Value::Bulk(sorted_text(&text).unwrap_or(text)),
+        other => other,
+    }
+}
+
+/// A JSON text with the members of its objects sorted; `None` if its brackets do not match.
+fn sorted_text(text: &[u8]) -> Option<Vec<u8>> {
+    // For each open object or array: its finished members, and the text of the current one.
+    let mut open = vec![(Vec::new(), Vec::new())];
+    let (mut in_string, mut is_escaped) = (false, false);
+    for &byte in text {
+        let (members, current) = open.last_mut()?;
+        match (in_string, byte) {
+            (false, b'{' | b'[') => open.push((Vec::new(), Vec::new())),
+            (false, b',') => members.push(std::mem::take(current)),
+            (false, b'}' | b']') => {
+                members.push(std::mem::take(current));
+                if byte == b'}' {
+                    members.sort();
+                }
+                let opening = if byte == b'}' { b"{" } else { b"[" };
+                let whole = [opening, &members.join(&b',')[..], &[byte]].concat();
+                open.pop();
+                open.last_mut()?.1.extend(whole);
+            }
+            _ => current.push(byte),
+        }
+        in_string ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    match open.as_slice() {
+        [(members, whole)] if members.is_empty() => Some(whole.clone()),
+        _ => None,
+    }
+}
+
+/// Sorts the items of TOPK.LIST. If they have counts, the counts also stay in their order.
+fn with_sorted_items(reply: Value) -> Value {
+    let Value::Array(items) = &reply else {
+        return reply;
+    };
+    let counts: Vec<Value> = items
+        .iter()
+        .filter(|it| it.integer().is_some())
+        .cloned()
+        .collect();
+    let width = if counts.is_empty() { 1 } else { 2 };
+    let mut pairs: Vec<_> = items.chunks(width).collect();
+    pairs.sort();
+    Value::Array([counts, pairs.concat()].concat())
+}
+
+/// A map of either protocol, without the values of these names.
+fn masked(mut reply: Value, names: &[&str]) -> Value {
+    let mask = |name: &Value, value: &mut Value| {
+        if names.contains(&name.text().as_str()) {
+            *value = Value::Null;
+        }
+    };
+    match &mut reply {
+        Value::Map(pairs) => pairs.iter_mut().for_each(|(name, value)| mask(name, value)),
+        Value::Array(items) => {
+            for [name, value] in items.as_chunks_mut().0 {
+                mask(name, value);
+            }
+        }
+        _ => {}
+    }
+    reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generate::words;
+
+    #[test]
+    fn names_of_a_document_may_have_any_order_but_elements_may_not() {
+        let is_same = |ours, theirs| {
+            is_intended(
+                &words("JSON.GET k"),
+                &Value::bulk(ours),
+                &Value::bulk(theirs),
+            )
+        };
+        assert!(is_same(
+            r#"[{"a":"},\"","b":[1,2]}]"#,
+            r#"[{"b":[1,2],"a":"},\""}]"#
+        ));
+        assert!(!is_same(r#"{"b":[1,2]}"#, r#"{"b":[2,1]}"#));
+        assert!(!is_same(r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#));
+    }
+}

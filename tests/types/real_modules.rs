@@ -1,0 +1,188 @@
+//! Compares Dovetail with the modules of Redis, and passes data between the two in both directions.
+//!
+//! `dovetail_tests::module_differences` lists the replies that differ on purpose.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{Findings, await_no_child, copy_with, field, seed, start_in_dir};
+use dovetail_tests::generate::{Command, Family, Plan, words};
+use dovetail_tests::oracle::NewerServer::{self, RedisStack, RedisWithModules};
+use dovetail_tests::replicas::{
+    await_replication, await_same_offset, quick_replication, replicate_from,
+};
+use dovetail_tests::server_pair::{ClientPair, ServerPair};
+use dovetail_tests::setup::{self, ShortError};
+use dovetail_tests::{Launch, Server, Setup};
+
+use crate::workload::{is_one_of, plan, rounds, run};
+
+/// Declares tests that only the suite `real-modules` runs.
+macro_rules! with_real_modules {
+    ($($name:ident: $case:expr;)*) => { $(
+        #[test]
+        #[ignore = "the suite real-modules, which installs Redis with its modules, runs it"]
+        fn $name() -> Result<(), ShortError> {
+            $case
+        }
+    )* };
+}
+
+with_real_modules! {
+    documents_answer_as_in_redis: compare(RedisWithModules, &[Family::Json], 0);
+    filters_answer_as_in_redis: compare(RedisWithModules, &[Family::Filters], 0);
+    counters_answer_as_in_redis: compare(RedisWithModules, &[Family::Counters], 0);
+    series_answer_as_in_redis: compare(RedisWithModules, &[Family::Series], 0);
+    all_types_answer_as_in_redis_stack: compare(RedisStack, &Family::MODULES, 0);
+    events_of_documents_equal_those_of_redis: compare(RedisWithModules, &[Family::Json], 2);
+    payloads_cross_in_both_directions: cross(by_payloads);
+    snapshots_cross_in_both_directions: cross(by_snapshot);
+    logs_cross_in_both_directions_after_a_kill: cross(by_log);
+    redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", load_commands);
+    replicas_follow_in_both_directions: cross(by_replication);
+}
+
+/// Compares the replies to generated commands in both protocols, and the events if there are `listeners`.
+fn compare(oracle: NewerServer, families: &[Family], listeners: usize) -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let options = [("notify-keyspace-events", "KEA")];
+        let mut servers = ServerPair::start_with(setup, oracle.launch()?, &options)?;
+        for round in 0..rounds() {
+            servers.run_plan(&Plan {
+                families: families.to_vec(),
+                listeners,
+                ..plan(seed()? + round, 6_000, &[])
+            })?;
+        }
+        Ok(())
+    })
+}
+
+/// Starts a writer with generated data, and a reader that gets these data from it. Returns both, in this order.
+type Transfer = fn(writer: &Launch, reader: &Launch) -> Result<[Server; 2]>;
+
+/// Passes data from Dovetail to each real server, and the other way.
+fn cross(transfer: Transfer) -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let mut findings = Findings::default();
+        for real in [RedisWithModules, RedisStack] {
+            let (ours, theirs) = (
+                quick_replication(setup.launch()),
+                quick_replication(real.launch()?),
+            );
+            let to =
+                transfer(&ours, &theirs).and_then(|[ours, theirs]| ensure_alike(&ours, &theirs));
+            findings.row(&format!("to {real:?}"), to);
+            let from =
+                transfer(&theirs, &ours).and_then(|[theirs, ours]| ensure_alike(&ours, &theirs));
+            findings.row(&format!("from {real:?}"), from);
+        }
+        findings.verdict()
+    })
+}
+
+/// Both servers have the same keys, and answer further commands alike.
+fn ensure_alike(ours: &Server, theirs: &Server) -> Result<()> {
+    let mut pair = ClientPair::connect(ours, theirs)?;
+    ensure!(
+        pair.expect_same(&words("DBSIZE"))?.integer() > Some(10),
+        "there are too few keys"
+    );
+    pair.ensure_same_keys()
+        .with_context(|| format!("seed {:?}", seed()))?;
+    for command in later_commands(9)? {
+        pair.expect_same(&command).context("a later command")?;
+    }
+    pair.ensure_same_keys().context("after more commands")
+}
+
+/// Sends the generated commands with this number.
+fn work(server: &Server, number: u64) -> Result<()> {
+    run(server, &plan(seed()? + number, 2_000, &[]))
+}
+
+/// Generated commands for data that were loaded. They add nothing to top-k sketches: after Redis has loaded one, its
+/// counts differ from those of the original, even with the decay 1.
+fn later_commands(number: u64) -> Result<Vec<Command>> {
+    let mut commands = plan(seed()? + number, 1_500, &[]).commands();
+    commands.retain(|command| !is_one_of(command, &["TOPK.ADD", "TOPK.INCRBY"]));
+    Ok(commands)
+}
+
+fn work_later(server: &Server, number: u64) -> Result<()> {
+    let mut client = server.client()?;
+    later_commands(number)?
+        .chunks(20)
+        .try_for_each(|batch| client.pipeline(batch).map(drop))
+}
+
+fn by_payloads(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+    let servers = [writer.start()?, reader.start()?];
+    work(&servers[0], 0)?;
+    let (mut from, mut to) = (servers[0].client()?, servers[1].client()?);
+    // A payload has no rules of time series.
+    from.say("TS.DELETERULE {a}source {a}rollup")?;
+    for key in from.say("KEYS *")?.items().context("keys")? {
+        let key = key.bytes().context("a key")?;
+        let payload = from.call(&[b"DUMP", key])?;
+        let deadline = from
+            .call(&[b"PEXPIRETIME", key])?
+            .integer()
+            .context("a time")?
+            .max(0)
+            .to_string();
+        let payload = payload.bytes().context("a payload")?;
+        let reply = to.call(&[b"RESTORE", key, deadline.as_bytes(), payload, b"ABSTTL"])?;
+        ensure!(!reply.is_error(), "{}: {reply}", key.escape_ascii());
+    }
+    Ok(servers)
+}
+
+fn by_snapshot(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+    let writer = writer.start()?;
+    work(&writer, 1)?;
+    writer.client()?.expect("SAVE", "+OK\r\n")?;
+    let reader = start_in_dir(reader, copy_with(writer.dir(), "stdout.log", b"")?)?;
+    Ok([writer, reader])
+}
+
+/// The log has a rewritten base and later commands. Its writer is killed, and both servers then start from it.
+fn by_log(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+    let logging = |launch: &Launch| {
+        launch
+            .clone()
+            .option("appendonly", "yes")
+            .option("appendfsync", "always")
+    };
+    let killed = logging(writer).start()?;
+    work(&killed, 2)?;
+    let mut client = killed.client()?;
+    ensure!(!client.say("BGREWRITEAOF")?.is_error());
+    await_no_child(&mut client)?;
+    work_later(&killed, 3)?;
+    let files = killed.into_dir();
+    let copy = copy_with(files.path(), "stdout.log", b"")?;
+    Ok([
+        start_in_dir(&logging(writer), files)?,
+        start_in_dir(&logging(reader), copy)?,
+    ])
+}
+
+/// There is no other direction: Redis with these modules refuses to start unless its log has a preamble.
+fn load_commands(setup: &Setup) -> Result<()> {
+    let ours = setup.launch().option("aof-use-rdb-preamble", "no");
+    let [ours, theirs] = by_log(&ours, &RedisWithModules.launch()?)?;
+    ensure_alike(&ours, &theirs)
+}
+
+/// The replica gets a snapshot and later commands, and then becomes a primary.
+fn by_replication(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+    let (primary, replica) = (writer.start()?, reader.start()?);
+    work(&primary, 4)?;
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    work_later(&primary, 5)?;
+    await_same_offset(&[&primary, &replica])?;
+    let syncs = field(&mut primary.client()?, "sync_full")?;
+    ensure!(syncs == "1", "the replica has lost its link");
+    replica.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    Ok([primary, replica])
+}
