@@ -2,10 +2,12 @@
 
 #![forbid(unsafe_code)]
 
+mod counters;
 mod filters;
 mod hash;
 mod table;
 
+use counters::{count_min, tdigest, top_k};
 use dovetail_context::command::Module;
 use filters::{bloom, cuckoo};
 
@@ -13,6 +15,19 @@ use filters::{bloom, cuckoo};
 pub static MODULE: Module = Module {
     name: "bf",
     version: 80200,
-    types: &[&bloom::REDIS_TYPE, &bloom::VALKEY_TYPE, &cuckoo::TYPE],
-    families: &[bloom::SPECS, cuckoo::SPECS],
+    types: &[
+        &bloom::REDIS_TYPE,
+        &bloom::VALKEY_TYPE,
+        &cuckoo::TYPE,
+        &count_min::TYPE,
+        &top_k::TYPE,
+        &tdigest::TYPE,
+    ],
+    families: &[
+        bloom::SPECS,
+        cuckoo::SPECS,
+        count_min::SPECS,
+        top_k::SPECS,
+        tdigest::SPECS,
+    ],
 };

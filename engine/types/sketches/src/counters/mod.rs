@@ -1,0 +1,9 @@
+//! The sketches that count: count-min sketches, top-k and t-digests.
+
+pub(crate) mod count_min;
+mod grid;
+mod reserved;
+#[cfg(test)]
+mod saved;
+pub(crate) mod tdigest;
+pub(crate) mod top_k;

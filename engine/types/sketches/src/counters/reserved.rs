@@ -1,0 +1,108 @@
+//! Key lookups for the sketches that a client must create before it adds to them: count-min, top-k and t-digest.
+
+use dovetail_base::number::parse_i64;
+use dovetail_context::command::collections::{notify_key_miss, notify_write};
+use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
+use dovetail_dataset::value::module::{boxed, boxed_mut};
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::ModuleValue;
+
+/// A sketch whose commands fail if its key does not exist.
+pub(crate) trait Reserved: ModuleValue {
+    /// The error for a key that does not exist.
+    const MISSING: CmdError;
+}
+
+/// Calls `answer` to reply from the sketch at word 1.
+pub(crate) fn read<T: Reserved>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    answer: fn(&T, &Args<'_>, &mut Reply<'_>) -> Outcome,
+) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
+        notify_key_miss(ctx, &key);
+        return Err(T::MISSING);
+    };
+    let sketch = boxed(entry).ok_or(CmdError::WrongType)?;
+    answer(sketch, args, &mut ctx.reply)
+}
+
+/// Calls `change` to change the sketch at word 1 and to reply. If it returns true, the sketch has changed, and
+/// clients get the keyspace notification `event`.
+pub(crate) fn edit<T: Reserved>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    event: &'static str,
+    change: impl FnOnce(&mut T, &mut Reply<'_>) -> Result<bool, CmdError>,
+) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let mut entry = ctx.keyspace.db(ctx.db).edit(&key).ok_or(T::MISSING)?;
+    let sketch = boxed_mut(&mut entry).ok_or(CmdError::WrongType)?;
+    if change(sketch, &mut ctx.reply)? {
+        module::changed(ctx, &key, event);
+    }
+    Ok(())
+}
+
+/// Returns the sketch at `key`, or `None` if the key does not exist. The lookup counts as neither hit nor miss.
+pub(crate) fn peek<'c, T: Reserved>(
+    ctx: &'c Ctx<'_>,
+    key: &Key<'_>,
+) -> Result<Option<&'c T>, CmdError> {
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+    entry
+        .map(|entry| boxed(entry).ok_or(CmdError::WrongType))
+        .transpose()
+}
+
+/// Returns the sketch at the key `name`, which a merge reads.
+pub(crate) fn source<'c, T: Reserved>(
+    ctx: &'c mut Ctx<'_>,
+    name: &[u8],
+) -> Result<&'c T, CmdError> {
+    let key = ctx.key(name);
+    if ctx.keyspace.peek_db(ctx.db).read(&key).is_none() {
+        notify_key_miss(ctx, &key);
+    }
+    peek(ctx, &key)?.ok_or(T::MISSING)
+}
+
+/// Returns the key at word 1 for a new sketch, or the error `exists` if the key holds a value of any type.
+pub(crate) fn free_key<'k>(
+    ctx: &Ctx<'_>,
+    args: &Args<'k>,
+    exists: CmdError,
+) -> Result<Key<'k>, CmdError> {
+    let key = ctx.key(args.get(1));
+    match ctx.keyspace.peek_db(ctx.db).peek(&key) {
+        Some(_) => Err(exists),
+        None => Ok(key),
+    }
+}
+
+/// Stores `sketch` at `key`, without an expiry time, adds the keyspace notification `event`, and replies OK.
+pub(crate) fn store(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    sketch: Box<dyn ModuleValue>,
+    event: &'static str,
+) {
+    let db = ctx.keyspace.db(ctx.db);
+    let stored = db.put_module(key, sketch, Deadline::Clear);
+    notify_write(ctx, key, stored, EventClasses::MODULE, event);
+    ctx.reply.ok();
+}
+
+/// Parses `word` as an integer above 0. Anything else gives the error text `invalid`.
+pub(crate) fn positive(word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
+    let number = parse_i64(word).filter(|number| *number > 0);
+    Ok(number.ok_or(CmdError::fixed(invalid))?.cast_unsigned())
+}
+
+/// Replies with the name of a field of an INFO command, as a simple string, and with its number.
+pub(crate) fn reply_field(reply: &mut Reply<'_>, name: &str, number: u64) {
+    reply.simple(name);
+    reply.integer(number.cast_signed());
+}

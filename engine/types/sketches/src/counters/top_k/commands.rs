@@ -1,0 +1,190 @@
+//! The commands of top-k sketches: TOPK.RESERVE, ADD, INCRBY, QUERY, COUNT, LIST and INFO.
+
+use super::TopK;
+use crate::counters::reserved::{Reserved, edit, free_key, positive, read, reply_field, store};
+use crate::table::Limit;
+use dovetail_base::double::parse_score;
+use dovetail_base::number::parse_i64;
+use dovetail_context::command::options::is;
+use dovetail_context::command::rows::{CHANGE, CREATE, FAST_READ, GROW, READ};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_resp::{Args, Reply};
+
+const SINCE: &str = "2.0.0";
+const PER_ITEM: &str = "O(K+D) for each item, where K is the number of top items and D the depth";
+const INCREMENT_MAX: u32 = 100_000;
+/// The error for a wrong increment. The blanks are those of Redis.
+const BAD_INCREMENT: &[u8] =
+    b"TopK: increment must be an integer greater or equal to 0                            \
+    and smaller or equal to 100,000";
+
+impl Reserved for TopK {
+    const MISSING: CmdError = CmdError::fixed("TopK: key does not exist");
+}
+
+/// The rows of the commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::new("topk.reserve", -3, reserve)
+        .of(Group::TopK, SINCE, "O(K) for K top items")
+        .flags(GROW)
+        .keys(&[Keys::first(CREATE)])
+        .doc("key topk [width depth decay]", "Creates a top-k sketch."),
+    Spec::new("topk.add", -3, add)
+        .of(Group::TopK, SINCE, PER_ITEM)
+        .flags(GROW)
+        .keys(&[Keys::first(CHANGE)])
+        .doc(
+            "key item [item ...]",
+            "Counts items in a top-k sketch, and returns the items that they expel from the top.",
+        ),
+    Spec::new("topk.incrby", -4, increment)
+        .of(Group::TopK, SINCE, PER_ITEM)
+        .flags(GROW)
+        .keys(&[Keys::first(CHANGE)])
+        .doc(
+            "key item increment [item increment ...]",
+            "Increases the counts of items in a top-k sketch, and returns the items that they expel from the top.",
+        ),
+    Spec::new("topk.query", -3, query)
+        .of(Group::TopK, SINCE, "O(K) for each item, where K is the number of top items")
+        .flags(Flags::READONLY)
+        .keys(&[Keys::first(READ)])
+        .doc(
+            "key item [item ...]",
+            "Returns whether items are among the top items of a top-k sketch.",
+        ),
+    Spec::new("topk.count", -3, count)
+        .of(Group::TopK, SINCE, PER_ITEM)
+        .flags(Flags::READONLY)
+        .keys(&[Keys::first(READ)])
+        .doc(
+            "key item [item ...]",
+            "Estimates the counts of items in a top-k sketch.",
+        ),
+    Spec::new("topk.list", -2, list)
+        .of(Group::TopK, SINCE, "O(K*log(K)) for K top items")
+        .flags(Flags::READONLY)
+        .keys(&[Keys::first(READ)])
+        .doc(
+            "key [WITHCOUNT]",
+            "Returns the top items of a top-k sketch, the most frequent first.",
+        ),
+    Spec::new("topk.info", 2, info)
+        .of(Group::TopK, SINCE, "O(1)")
+        .flags(FAST_READ)
+        .keys(&[Keys::first(READ)])
+        .doc("key", "Returns the parameters of a top-k sketch."),
+];
+
+fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !matches!(args.len(), 3 | 6) {
+        return Err(CmdError::Arity(ctx.command_name().into()));
+    }
+    let key = free_key(ctx, args, CmdError::fixed("TopK: key already exists"))?;
+    let k = positive(args.get(2), "TopK: invalid k")?;
+    let width = positive(args.try_get(3).unwrap_or(b"8"), "TopK: invalid width")?;
+    let depth = positive(args.try_get(4).unwrap_or(b"7"), "TopK: invalid depth")?;
+    let decay = args.try_get(5).map_or(Some(0.9), parse_score);
+    let decay = decay.filter(|decay| *decay > 0.0 && *decay <= 1.0);
+    let decay = decay.ok_or(CmdError::fixed(
+        "TopK: invalid decay value. must be '<= 1' & '> 0'",
+    ))?;
+    let sketch = TopK::new(k, width, depth, decay, Limit::of(ctx))?;
+    store(ctx, &key, Box::new(sketch), "topk.reserve");
+    Ok(())
+}
+
+/// Counts `item`, and replies with the item that it expels from the top. Returns whether the sketch has changed.
+fn add_item(sketch: &mut TopK, item: &[u8], increment: u32, reply: &mut Reply<'_>) -> bool {
+    let added = sketch.add(item, increment);
+    reply.bulk_or_null(added.expelled);
+    added.has_changed
+}
+
+fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    edit(ctx, args, "topk.add", |sketch, reply| {
+        reply.array(args.len() - 2);
+        let mut has_changed = false;
+        for item in args.iter_from(2) {
+            has_changed |= add_item(sketch, item, 1, reply);
+        }
+        Ok(has_changed)
+    })
+}
+
+/// Replies: an array that ends with an error at the first wrong increment. The items before it are counted, as in
+/// Redis: a replica of Redis would differ otherwise.
+fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !args.len().is_multiple_of(2) {
+        return Err(CmdError::Arity(ctx.command_name().into()));
+    }
+    edit(ctx, args, "topk.incrby", |sketch, reply| {
+        let pairs = (2..args.len()).step_by(2);
+        let valid = pairs.clone().map_while(|pair| {
+            let increment = u32::try_from(parse_i64(args.get(pair + 1))?).ok()?;
+            (increment <= INCREMENT_MAX).then_some((args.get(pair), increment))
+        });
+        let valid_len = valid.clone().count();
+        reply.array(pairs.len().min(valid_len + 1));
+        let mut has_changed = false;
+        for (item, increment) in valid {
+            has_changed |= add_item(sketch, item, increment, reply);
+        }
+        if valid_len < pairs.len() {
+            reply.error(BAD_INCREMENT);
+        }
+        Ok(has_changed)
+    })
+}
+
+fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    read(ctx, args, |sketch: &TopK, args, reply| {
+        reply.array(args.len() - 2);
+        for item in args.iter_from(2) {
+            reply.boolean(sketch.contains(item));
+        }
+        Ok(())
+    })
+}
+
+fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    read(ctx, args, |sketch: &TopK, args, reply| {
+        reply.array(args.len() - 2);
+        for item in args.iter_from(2) {
+            reply.integer(sketch.estimate(item).into());
+        }
+        Ok(())
+    })
+}
+
+fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() > 3 {
+        return Err(CmdError::Arity(ctx.command_name().into()));
+    }
+    if args.try_get(2).is_some_and(|word| !is(word, "withcount")) {
+        return Err(CmdError::fixed("WITHCOUNT keyword expected"));
+    }
+    read(ctx, args, |sketch: &TopK, args, reply| {
+        let (slots, with_count) = (sketch.ranking(), args.len() == 3);
+        reply.array(slots.len() * (1 + usize::from(with_count)));
+        for slot in slots {
+            reply.bulk(slot.item());
+            if with_count {
+                reply.integer(slot.tally.count.into());
+            }
+        }
+        Ok(())
+    })
+}
+
+fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    read(ctx, args, |sketch: &TopK, _, reply| {
+        reply.map(4);
+        reply_field(reply, "k", sketch.heap.len() as u64);
+        reply_field(reply, "width", sketch.cells.width());
+        reply_field(reply, "depth", sketch.cells.depth());
+        reply.simple("decay");
+        reply.double(sketch.decay.base);
+        Ok(())
+    })
+}

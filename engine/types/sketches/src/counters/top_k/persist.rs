@@ -1,0 +1,149 @@
+//! The saved form of a top-k sketch, which is that of Redis.
+//!
+//! Items: k, width, depth, decay, the cells as one string, the heap as one string of records, and then the k items,
+//! each with a zero byte at its end. A record consists of six little-endian `u32`: the fingerprint, the length of the
+//! item, two unused ones, the count, and another unused one. Dovetail stores [`Decay::draws`] in the last `u32` of the
+//! first record, which Redis ignores.
+
+use super::{Decay, Grid, Slot, Tally, TopK, fingerprint_of};
+use dovetail_memory::heap_bytes;
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
+};
+
+const NAME: TypeName = TypeName::new("TopK-TYPE");
+
+/// The type of top-k sketches.
+pub(crate) static TYPE: ModuleType = ModuleType {
+    name: NAME,
+    versions: 0..=0,
+    load: |_, items| Ok(Box::new(TopK::load(items)?)),
+    unpack: None,
+};
+
+const RECORD_BYTES: usize = 24;
+/// The maximum number of records in one part of a save.
+const RECORDS_PER_PART: usize = 8192;
+/// An item longer than this is saved in parts of this length.
+const ITEM_PART_BYTES: usize = 256 << 10;
+
+/// The first number of a [`Position`] in the cells. The second number is the next byte.
+const CELLS: usize = 0;
+/// The first number of a [`Position`] in the records. The second number is the next record.
+const RECORDS: usize = 1;
+/// The first number of a [`Position`] in the first item; each further item adds 1. The second number is the next byte.
+const ITEMS: usize = 2;
+
+/// The `u32` with the number `index` in a record.
+fn field(record: &[u8; RECORD_BYTES], index: usize) -> u32 {
+    u32::from_le_bytes(record.as_chunks().0[index])
+}
+
+impl TopK {
+    /// Reads a sketch from its items.
+    pub(super) fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
+        let (k, width, depth): (u32, _, _) = (items.number()?, items.number()?, items.number()?);
+        let base = items.double()?;
+        if !(base > 0.0 && base <= 1.0) {
+            return Err(Damaged("the decay is out of range"));
+        }
+        let cells = Grid::load(width, depth, items.text()?)?;
+        let records = items.text()?;
+        let (records, rest) = records.as_chunks::<RECORD_BYTES>();
+        if k == 0 || records.len() != k as usize || !rest.is_empty() {
+            return Err(Damaged("the heap has the wrong size"));
+        }
+        let (mut heap, mut item_bytes) = (Vec::with_capacity(records.len()), 0);
+        for record in records {
+            let (fingerprint, count) = (field(record, 0), field(record, 4));
+            let mut item = items.text()?;
+            if item.pop() != Some(0) {
+                return Err(Damaged("an item does not end with a zero byte"));
+            }
+            item_bytes += heap_bytes(item.len());
+            // Only the fingerprint tells the empty item from an unused slot.
+            let is_used = !item.is_empty() || fingerprint == fingerprint_of(b"");
+            heap.push(Slot {
+                tally: Tally { fingerprint, count },
+                item: is_used.then(|| item.into()),
+            });
+        }
+        let draws = field(&records[0], 5);
+        Ok(Self {
+            cells,
+            decay: Decay { base, draws },
+            heap,
+            item_bytes,
+        })
+    }
+
+    /// Writes some records, beginning with the one at `from`. Returns the index of the next one, if any is left.
+    fn save_records(&self, from: usize, out: &mut dyn ItemWriter) -> Option<usize> {
+        let end = self.heap.len().min(from + RECORDS_PER_PART);
+        let mut part = Vec::with_capacity((end - from) * RECORD_BYTES);
+        for (index, slot) in (from..).zip(&self.heap[from..end]) {
+            let len = u32::try_from(slot.item().len()).unwrap_or(u32::MAX);
+            let draws = if index == 0 { self.decay.draws } else { 0 };
+            let fields = [slot.tally.fingerprint, len, 0, 0, slot.tally.count, draws];
+            part.extend_from_slice(fields.map(u32::to_le_bytes).as_flattened());
+        }
+        if self.heap.len() <= RECORDS_PER_PART {
+            out.text(&part);
+            return None;
+        }
+        if from == 0 {
+            out.begin_text(self.heap.len() * RECORD_BYTES);
+        }
+        out.text_part(&part);
+        (end < self.heap.len()).then_some(end)
+    }
+}
+
+/// Writes `item` and a zero byte, or the part that begins at byte `from`. Returns the next byte, if any is left.
+fn save_item(item: &[u8], from: usize, out: &mut dyn ItemWriter) -> Option<usize> {
+    if from == 0 {
+        out.begin_text(item.len() + 1);
+    }
+    let end = item.len().min(from + ITEM_PART_BYTES);
+    out.text_part(&item[from..end]);
+    if end < item.len() {
+        return Some(end);
+    }
+    out.text_part(&[0]);
+    None
+}
+
+impl ModuleValue for TopK {
+    fn id(&self) -> ModuleId {
+        const { ModuleId::new(NAME, 0) }
+    }
+
+    fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+        if from == Position::START {
+            out.unsigned(self.heap.len() as u64);
+            out.unsigned(self.cells.width());
+            out.unsigned(self.cells.depth());
+            out.double(self.decay.base);
+        }
+        let mut at = from;
+        loop {
+            let Position(section, offset) = at;
+            let next = match section {
+                CELLS => out.text_from(self.cells.bytes(), offset),
+                RECORDS => self.save_records(offset, out),
+                _ => save_item(self.heap[section - ITEMS].item(), offset, out),
+            };
+            at = next.map_or(Position(section + 1, 0), |next| Position(section, next));
+            if at.0 == ITEMS + self.heap.len() {
+                return None;
+            }
+            if out.is_full() {
+                return Some(at);
+            }
+        }
+    }
+
+    fn duplicate(&self) -> Box<dyn ModuleValue> {
+        Box::new(self.clone())
+    }
+}
