@@ -1,0 +1,302 @@
+//! Changing samples: TS.ADD, TS.MADD, TS.INCRBY, TS.DECRBY and TS.DEL.
+//!
+//! The log and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
+//! `ts-duplicate-policy` has mattered. They compute the destinations of rules themselves.
+
+use super::arguments::{after, error, parse_span};
+use super::create::{create_for_sample, parse_policy};
+use super::links::{Links, update_destinations};
+use super::{NO_KEY, edit_series, peek_series, wrong_arity};
+use crate::chunk::Sample;
+use crate::number::parse_value;
+use crate::series::{Ignore, Refused, Series};
+use dovetail_base::number::{Digits, parse_double, parse_i64};
+use dovetail_config::DuplicatePolicy;
+use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_resp::Args;
+
+const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
+const NOT_THE_NEWEST: CmdError = CmdError::fixed(
+    "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
+);
+
+/// The result of adding a sample.
+#[derive(Clone, Copy, Debug)]
+struct Added {
+    /// The timestamp for the reply: that of the sample, or of the newest one if IGNORE has dropped the sample.
+    time: u64,
+    has_changed: bool,
+    /// `ts-duplicate-policy`, if another value of it could have given another result.
+    default_policy: Option<DuplicatePolicy>,
+}
+
+/// Parses the timestamp of a new sample; `*` is the present time.
+fn parse_sample_time(ctx: &Ctx<'_>, word: &[u8]) -> Result<u64, CmdError> {
+    if word == b"*" {
+        return Ok(ctx.now.unix_ms());
+    }
+    let time = parse_i64(word).ok_or_else(|| error("invalid timestamp"))?;
+    u64::try_from(time).map_err(|_| error("invalid timestamp, must be a nonnegative integer"))
+}
+
+/// Parses the timestamp at word `at`, and the value after it.
+fn parse_sample(ctx: &Ctx<'_>, args: &Args<'_>, at: usize) -> Result<Sample, CmdError> {
+    let value = parse_value(args.get(at + 1)).ok_or_else(|| error("invalid value"))?;
+    let time = parse_sample_time(ctx, args.get(at))?;
+    Ok(Sample { time, value })
+}
+
+#[cold]
+fn refusal(why: Refused) -> CmdError {
+    error(match why {
+        Refused::TooOld => "Timestamp is older than retention",
+        Refused::Duplicate => {
+            "Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode"
+        }
+        Refused::MixesNan => {
+            "Error at upsert, the policies MIN, MAX and SUM cannot combine NaN with a number"
+        }
+    })
+}
+
+/// Adds a sample to the series at `key`, updates the destinations of its rules, and counts the change. `policy`
+/// overrides the duplicate policy of the series. Returns `None` if the key does not exist.
+fn add_sample(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    sample: Sample,
+    policy: Option<DuplicatePolicy>,
+) -> Result<Option<Added>, CmdError> {
+    let default = ctx.config.series.duplicate_policy;
+    let mut updates = Vec::new();
+    let mut add = |series: &mut Series, may_ignore: bool| {
+        let own = policy.or(series.policy);
+        let policy = own.unwrap_or(default);
+        if may_ignore
+            && policy == DuplicatePolicy::Last
+            && let Some(time) = series.ignores(sample)
+        {
+            let (has_changed, default_policy) = (false, None);
+            return Ok((
+                Added {
+                    time,
+                    has_changed,
+                    default_policy,
+                },
+                series.source.is_some(),
+            ));
+        }
+        let matters = series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
+        let added = Added {
+            time: sample.time,
+            has_changed: series.add(sample, policy, &mut updates).map_err(refusal)?,
+            default_policy: (own.is_none() && matters).then_some(default),
+        };
+        Ok::<_, CmdError>((added, false))
+    };
+    let (mut added, may_be_destination) =
+        match edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, true)) {
+            Ok(result) => result?,
+            Err(why) if why == NO_KEY => return Ok(None),
+            Err(_) => return Err(NOT_A_SERIES),
+        };
+    // IGNORE does not apply to the destination of a rule.
+    if may_be_destination && Links::of(ctx).is_destination(key.bytes) {
+        added = edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, false))??.0;
+    }
+    if added.has_changed {
+        ctx.keyspace.db(ctx.db).changed(key.bytes);
+    }
+    if !updates.is_empty() {
+        update_destinations(ctx, key, updates);
+    }
+    Ok(Some(added))
+}
+
+/// Propagates a sample as TS.ADD.
+fn propagate_add(
+    ctx: &mut Ctx<'_>,
+    key: &[u8],
+    time: u64,
+    value: &[u8],
+    policy: Option<DuplicatePolicy>,
+) {
+    let (time, word) = (
+        Digits::of_u64(time),
+        policy.map_or("", DuplicatePolicy::word),
+    );
+    let words = [
+        b"TS.ADD",
+        key,
+        time.as_bytes(),
+        value,
+        b"ON_DUPLICATE",
+        word.as_bytes(),
+    ];
+    ctx.propagate_as(&words[..if policy.is_some() { 6 } else { 4 }]);
+}
+
+/// Replies: the timestamp of the sample.
+pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (key, sample) = (ctx.key(args.get(1)), parse_sample(ctx, args, 2)?);
+    let options: Vec<&[u8]> = args.iter_from(4).collect();
+    let policy = after(&options, "ON_DUPLICATE")
+        .map(parse_policy)
+        .transpose()?;
+    let added = match add_sample(ctx, &key, sample, policy)? {
+        Some(added) => added,
+        None => {
+            create_for_sample(ctx, &key, &options)?;
+            add_sample(ctx, &key, sample, policy)?.ok_or(NO_KEY)?
+        }
+    };
+    if ctx.propagation.is_recording() {
+        propagate_add(
+            ctx,
+            key.bytes,
+            sample.time,
+            args.get(3),
+            policy.or(added.default_policy),
+        );
+    }
+    ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
+    ctx.reply.unsigned(added.time);
+    Ok(())
+}
+
+/// Replies: for each sample its timestamp, or an error.
+pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() % 3 != 1 {
+        return Err(wrong_arity(ctx));
+    }
+    // The samples that the log and the replicas get, each with the index of its key.
+    let mut recorded = Vec::new();
+    ctx.reply.array(args.len() / 3);
+    for at in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(at));
+        let sample = parse_sample(ctx, args, at + 1);
+        match sample.and_then(|sample| add_sample(ctx, &key, sample, None)?.ok_or(NOT_A_SERIES)) {
+            Ok(added) => {
+                if added.has_changed && ctx.propagation.is_recording() {
+                    recorded.push((at, added));
+                }
+                ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
+                ctx.reply.unsigned(added.time);
+            }
+            Err(why) => ctx.reply.error(&why.line()),
+        }
+    }
+    propagate_samples(ctx, args, &recorded);
+    Ok(())
+}
+
+/// Propagates the samples of TS.MADD that have changed a series.
+fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Added)]) {
+    if samples
+        .iter()
+        .any(|(_, added)| added.default_policy.is_some())
+    {
+        // TS.MADD has no option for the policy.
+        for &(at, added) in samples {
+            propagate_add(
+                ctx,
+                args.get(at),
+                added.time,
+                args.get(at + 2),
+                added.default_policy,
+            );
+        }
+    } else if !samples.is_empty() {
+        let times: Vec<Digits> = samples
+            .iter()
+            .map(|(_, added)| Digits::of_u64(added.time))
+            .collect();
+        let mut words: Vec<&[u8]> = vec![b"TS.MADD"];
+        for (&(at, _), time) in samples.iter().zip(&times) {
+            words.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
+        }
+        ctx.propagate_as(&words);
+    }
+}
+
+/// Replies: the timestamp of the sample.
+pub(super) fn incrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    increase(ctx, args, 1.0, "ts.incrby")
+}
+
+/// Replies: the timestamp of the sample.
+pub(super) fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    increase(ctx, args, -1.0, "ts.decrby")
+}
+
+/// Runs TS.INCRBY or TS.DECRBY. `name` is the name of the command, and of its keyspace notification.
+fn increase(ctx: &mut Ctx<'_>, args: &Args<'_>, sign: f64, name: &'static str) -> Outcome {
+    let (key, options) = (ctx.key(args.get(1)), args.iter_from(3).collect::<Vec<_>>());
+    let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
+        Ok(series) => Some(series.samples.newest().unwrap_or_default()),
+        Err(why) if why == NO_KEY => None,
+        Err(why) => return Err(why),
+    };
+    let step = parse_double(args.get(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
+    let time = match after(&options, "TIMESTAMP") {
+        Some(rest) => parse_sample_time(ctx, rest.first().copied().unwrap_or_default())?,
+        None => ctx.now.unix_ms(),
+    };
+    let before = newest.unwrap_or_default();
+    if time < before.time {
+        return Err(NOT_THE_NEWEST);
+    }
+    if before.value.is_nan() {
+        return Err(error("cannot increment/decrement NaN value"));
+    }
+    if newest.is_none() {
+        create_for_sample(ctx, &key, &options)?;
+    }
+    let value = before.value + sign * step;
+    let added = add_sample(
+        ctx,
+        &key,
+        Sample { time, value },
+        Some(DuplicatePolicy::Last),
+    )?;
+    let time = Digits::of_u64(time);
+    ctx.propagate_as(&[
+        name.as_bytes(),
+        key.bytes,
+        args.get(2),
+        b"TIMESTAMP",
+        time.as_bytes(),
+    ]);
+    ctx.notify(EventClasses::MODULE, name, key.bytes);
+    ctx.reply.unsigned(added.ok_or(NO_KEY)?.time);
+    Ok(())
+}
+
+/// Replies: the number of removed samples.
+pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (key, (from, to)) = (ctx.key(args.get(1)), parse_span(args.get(2), args.get(3))?);
+    let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
+    // A bucket that begins before the retention cannot be computed anew.
+    let (oldest, mut rules) = (
+        series.visible().oldest_time(),
+        Links::of(ctx).rules_of(key.bytes, series),
+    );
+    if rules.any(|rule| rule.aggregation.bucket_of(from).start < oldest) {
+        return Err(error(
+            "When a series has compactions, deleting samples or compaction buckets beyond the series retention \
+             period is not possible",
+        ));
+    }
+    drop(rules);
+    let mut updates = Vec::new();
+    let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
+        it.remove(from, to, &mut updates)
+    })?;
+    update_destinations(ctx, &key, updates);
+    if removed > 0 {
+        module::changed(ctx, &key, "ts.del");
+    }
+    ctx.reply.count(removed);
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! Filters on labels, such as `room=(hall,cellar)`, and the search for the series that match them.
+
+use super::arguments::{Words, error};
+use super::peek_series;
+use crate::series::Series;
+use dovetail_acl::KeyAccess;
+use dovetail_base::DbIndex;
+use dovetail_context::command::{CmdError, Ctx};
+use dovetail_dataset::keyspace::{Db, Keyspace};
+
+const FORBIDDEN: CmdError = CmdError::fixed(
+    "NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter",
+);
+
+/// One filter: `name=value`, `name=(a,b)` or `name=`, or one of them with `!=`.
+#[derive(Debug)]
+struct Condition<'w> {
+    name: &'w [u8],
+    /// The values that the label may have, in ascending order; `None` for any value.
+    values: Option<Vec<&'w [u8]>>,
+    /// Whether a series must have such a label, or must not.
+    is_wanted: bool,
+}
+
+impl<'w> Condition<'w> {
+    fn parse(word: &'w [u8]) -> Option<Self> {
+        let at = word.iter().position(|byte| *byte == b'=')?;
+        let (name, is_equal) = match &word[..at] {
+            [name @ .., b'!'] => (name, false),
+            name => (name, true),
+        };
+        let value = &word[at + 1..];
+        let values = match value.strip_prefix(b"=").unwrap_or(value) {
+            [] => None,
+            b"()" => Some(Vec::new()),
+            [b'(', list @ ..] => {
+                let mut values: Vec<_> = list
+                    .strip_suffix(b")")?
+                    .split(|byte| *byte == b',')
+                    .collect();
+                values.sort_unstable();
+                values.dedup();
+                Some(Some(values).filter(|values| !values[0].is_empty())?)
+            }
+            value => Some(vec![value]),
+        };
+        // `name=` asks for series without the label, and `name!=` for those with it.
+        let is_wanted = is_equal == values.is_some();
+        (!name.is_empty()).then_some(Self {
+            name,
+            values,
+            is_wanted,
+        })
+    }
+
+    fn holds_for(&self, series: &Series) -> bool {
+        let is_listed = |value| {
+            self.values
+                .as_ref()
+                .is_none_or(|it| it.binary_search(&value).is_ok())
+        };
+        let mut labels = series.labels.iter();
+        labels.any(|(name, value)| name == self.name && is_listed(value)) == self.is_wanted
+    }
+
+    /// The values of which a matching series has one, so that the index can find it.
+    fn required_values(&self) -> Option<&[&'w [u8]]> {
+        self.values.as_deref().filter(|_| self.is_wanted)
+    }
+}
+
+/// The filters of a request. At least one of them requires certain values.
+#[derive(Debug)]
+pub(super) struct Filter<'w>(Vec<Condition<'w>>);
+
+/// A series that matches a filter, and its key.
+pub(super) type Match<'k> = (&'k [u8], &'k Series);
+
+impl<'w> Filter<'w> {
+    pub(super) fn parse(words: Words<'w>) -> Result<Self, CmdError> {
+        let conditions: Option<Vec<_>> = words.iter().map(|word| Condition::parse(word)).collect();
+        let conditions = conditions.ok_or_else(|| error("failed parsing labels"))?;
+        match conditions.iter().any(|it| it.required_values().is_some()) {
+            true => Ok(Self(conditions)),
+            false => Err(error("please provide at least one matcher")),
+        }
+    }
+
+    /// The matching series of a database, in the order of their keys. Keys in hidden hash slots are left out.
+    pub(super) fn find<'k>(&self, keyspace: &'k Keyspace, index: DbIndex) -> Vec<Match<'k>> {
+        let db = keyspace.peek_db(index);
+        let mut names = self.candidates(db);
+        names.sort_unstable();
+        names.dedup();
+        let matching = |name: &'k [u8]| {
+            let series = peek_series(db, &keyspace.key(name)).ok()?;
+            let is_match =
+                self.0.iter().all(|it| it.holds_for(series)) && !keyspace.is_hidden(name);
+            is_match.then_some((name, series))
+        };
+        names.into_iter().filter_map(matching).collect()
+    }
+
+    /// The keys that the index has for the condition with the fewest keys. The index does not count keys, so this
+    /// reads the keys of all conditions in turn until those of one condition end.
+    fn candidates<'k>(&self, db: &'k Db) -> Vec<&'k [u8]> {
+        let keys_of = |condition: &'_ Condition<'w>| {
+            let (name, values) = (condition.name, condition.required_values()?.to_vec());
+            Some(
+                values
+                    .into_iter()
+                    .flat_map(move |value| db.label_candidates(name, value)),
+            )
+        };
+        let mut all: Vec<_> = self.0.iter().filter_map(keys_of).collect();
+        let mut rarest = 0;
+        while all.len() > 1 && all[rarest].next().is_some() {
+            rarest = (rarest + 1) % all.len();
+        }
+        let keys = self.0.iter().filter_map(keys_of).nth(rarest);
+        keys.into_iter().flatten().collect()
+    }
+}
+
+/// Refuses the running command unless the client's user may read all `matches` with it. The request names no keys, so
+/// the executor could not check this.
+pub(super) fn check_rights(ctx: &Ctx<'_>, matches: &[Match<'_>]) -> Result<(), CmdError> {
+    const READS: KeyAccess = KeyAccess {
+        reads: true,
+        writes: false,
+    };
+    let Some(user) = ctx.user() else {
+        return Ok(());
+    };
+    let selectors = user.selectors().iter();
+    let selectors =
+        selectors.filter(|it| it.allows_command(ctx.command, None) && it.allows_database(ctx.db));
+    let selectors: Vec<_> = selectors.collect();
+    let may_read = |(name, _): &Match<'_>| selectors.iter().any(|it| it.allows_key(name, READS));
+    matches.iter().all(may_read).then_some(()).ok_or(FORBIDDEN)
+}

@@ -1,0 +1,131 @@
+//! A compaction rule: it aggregates the samples of its series into another series, the destination.
+//!
+//! A rule accumulates the samples of its newest bucket, the open one. The bucket is closed, and its value is due to
+//! the destination, when a sample of a later bucket arrives. A change of older samples computes their bucket anew.
+//! Not here: finding and changing the destination, which `commands::links` does.
+
+use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket};
+use crate::chunk::Sample;
+use crate::range::Visible;
+use crate::samples::Order;
+use std::ops::ControlFlow;
+
+/// A change that a rule makes to its destination.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Update {
+    /// A bucket was closed, and has this value.
+    Closed(Sample),
+    /// A closed bucket has a new value.
+    Corrected(Sample),
+    /// The closed buckets that start from the first to the second time have no samples any more.
+    Emptied(u64, u64),
+}
+
+/// A compaction rule, stored in its source.
+#[derive(Clone, Debug)]
+pub(crate) struct Rule {
+    /// The key of the destination.
+    pub(crate) destination: Box<[u8]>,
+    pub(crate) aggregation: Aggregation,
+    /// The open bucket; `None` until the rule has seen a sample.
+    pub(crate) open: Option<Bucket>,
+    /// The state of the open bucket.
+    pub(crate) accumulator: Accumulator,
+}
+
+impl Rule {
+    pub(crate) fn new(destination: &[u8], aggregation: Aggregation) -> Self {
+        Self {
+            destination: destination.into(),
+            aggregation,
+            open: None,
+            accumulator: Accumulator::new(aggregation.aggregator, 0, None),
+        }
+    }
+
+    /// The start and the value so far of the open bucket, if it has samples.
+    pub(crate) fn latest(&self) -> Option<Sample> {
+        let (time, value) = (self.open?.start, self.accumulator.result(None)?);
+        Some(Sample { time, value })
+    }
+
+    /// Takes note of `sample`, which is now the newest one of `source`.
+    pub(crate) fn appended(&mut self, sample: Sample, source: Visible<'_>) -> Option<Update> {
+        let mut closed = None;
+        match self.open {
+            Some(open) if open.contains(sample.time) => {}
+            // TS.DEL has removed the samples of the open bucket.
+            Some(open) if sample.time < open.start => return self.changed(sample.time, source),
+            open => {
+                let later = open.filter(|_| !sample.value.is_nan());
+                let value = self.accumulator.result(later.map(|it| (sample, it.end())));
+                closed = open
+                    .zip(value)
+                    .map(|(Bucket { start: time, .. }, value)| Sample { time, value });
+                let bucket = self.aggregation.bucket_of(sample.time);
+                let earlier = self.accumulator.end_of_line();
+                self.accumulator =
+                    Accumulator::new(self.aggregation.aggregator, bucket.start, earlier);
+                self.open = Some(bucket);
+            }
+        }
+        self.accumulator.add(&[sample]);
+        closed.map(Update::Closed)
+    }
+
+    /// Computes the bucket of `time` anew, after a sample in it was inserted, replaced or removed.
+    pub(crate) fn changed(&mut self, time: u64, source: Visible<'_>) -> Option<Update> {
+        let (aggregator, bucket) = (
+            self.aggregation.aggregator,
+            self.aggregation.bucket_of(time),
+        );
+        let is_line = aggregator == Aggregator::Twa;
+        let earlier = is_line.then(|| source.before(bucket.start)).flatten();
+        let mut accumulator = Accumulator::new(aggregator, bucket.start, earlier);
+        source.scan(
+            bucket.start,
+            bucket.last,
+            Order::OldestFirst,
+            &mut |batch| {
+                accumulator.add(batch);
+                ControlFlow::Continue(())
+            },
+        );
+        if bucket.last >= self.open.map_or(source.newest_time(), |open| open.start) {
+            (self.open, self.accumulator) = (Some(bucket), accumulator);
+            return None;
+        }
+        let later = is_line.then(|| source.after(bucket.last)).flatten();
+        let time = bucket.start;
+        Some(
+            match accumulator.result(later.map(|it| (it, bucket.end()))) {
+                Some(value) => Update::Corrected(Sample { time, value }),
+                None => Update::Emptied(time, time),
+            },
+        )
+    }
+
+    /// Takes note that the samples of `source` from `from` to `to` were removed. `newest` is the time of the newest
+    /// sample before that.
+    pub(crate) fn removed(
+        &mut self,
+        (from, to): (u64, u64),
+        newest: u64,
+        source: Visible<'_>,
+    ) -> Vec<Update> {
+        let to = to.min(newest);
+        let (first, last) = (
+            self.aggregation.bucket_of(from),
+            self.aggregation.bucket_of(to),
+        );
+        let mut updates = Vec::new();
+        if first.end() < last.start {
+            updates.push(Update::Emptied(first.end(), last.start - 1));
+        }
+        if last != first {
+            updates.extend(self.changed(to, source));
+        }
+        updates.extend(self.changed(from, source));
+        updates
+    }
+}

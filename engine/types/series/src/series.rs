@@ -1,0 +1,277 @@
+//! A time series: its samples, settings, labels and compaction rules.
+//!
+//! A rule links two keys: the source has the rule, and the destination names its source. Nothing tells a series that
+//! the other key is gone, so a link counts only while both ends name each other; see `commands::links`.
+
+use crate::chunk::Sample;
+use crate::labels::{Label, Labels};
+use crate::range::Visible;
+use crate::rule::{Rule, Update};
+use crate::samples::{Order, Samples};
+use crate::saved;
+use dovetail_config::DuplicatePolicy;
+use dovetail_memory::heap_bytes;
+use dovetail_seam::value_type::{
+    ItemWriter, LONG_BYTES, ModuleId, ModuleValue, Position, ValueType,
+};
+use std::ops::ControlFlow;
+
+/// The option IGNORE: a sample is dropped if it is at most this far from the newest one, in time and in value.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Ignore {
+    pub(crate) time: u64,
+    pub(crate) value: f64,
+}
+
+/// Why a sample was not added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refused {
+    /// It is older than the retention allows.
+    TooOld,
+    /// Its timestamp exists, and the duplicate policy is `block`.
+    Duplicate,
+    /// The duplicate policy would have to combine NaN with a number.
+    MixesNan,
+}
+
+/// The changes that the rules of a series make to their destinations, each with the key of the destination.
+pub(crate) type Updates = Vec<(Box<[u8]>, Update)>;
+
+/// A time series.
+#[derive(Debug)]
+pub(crate) struct Series {
+    pub(crate) samples: Samples,
+    /// Samples that are more than this many milliseconds older than the newest one are hidden; 0 hides none.
+    pub(crate) retention: u64,
+    /// `None` if `ts-duplicate-policy` applies.
+    pub(crate) policy: Option<DuplicatePolicy>,
+    pub(crate) ignore: Ignore,
+    pub(crate) labels: Labels,
+    /// The key of the series whose rule writes to this one.
+    pub(crate) source: Option<Box<[u8]>>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+impl Series {
+    /// A series with `samples`, and no other settings.
+    pub(crate) fn new(samples: Samples) -> Self {
+        Self {
+            samples,
+            retention: 0,
+            policy: None,
+            ignore: Ignore::default(),
+            labels: Labels::default(),
+            source: None,
+            rules: Vec::new(),
+        }
+    }
+
+    /// The samples within the retention.
+    pub(crate) fn visible(&self) -> Visible<'_> {
+        Visible::new(&self.samples, self.retention)
+    }
+
+    /// The time of the newest sample, if `sample` is so close to it that IGNORE drops it.
+    pub(crate) fn ignores(&self, sample: Sample) -> Option<u64> {
+        let newest = self.samples.newest()?;
+        let is_close = sample.time.checked_sub(newest.time)? <= self.ignore.time
+            && (sample.value - newest.value).abs() <= self.ignore.value;
+        is_close.then_some(newest.time)
+    }
+
+    /// Whether a sample at `time` is later than all others.
+    pub(crate) fn is_after_newest(&self, time: u64) -> bool {
+        self.samples.newest().is_none_or(|it| it.time < time)
+    }
+
+    /// Adds a sample from a client, and passes it to the rules. Returns false if the series is as before.
+    pub(crate) fn add(
+        &mut self,
+        mut sample: Sample,
+        policy: DuplicatePolicy,
+        updates: &mut Updates,
+    ) -> Result<bool, Refused> {
+        let is_appended = self.is_after_newest(sample.time);
+        if !is_appended {
+            if sample.time < self.visible().oldest_time() {
+                return Err(Refused::TooOld);
+            }
+            if let Some(old) = self.samples.get(sample.time) {
+                sample.value = combine(old, sample.value, policy)?;
+                // Even the same value makes a rule compute its bucket from samples that are older than the rule.
+                if sample.value.to_bits() == old.to_bits() && self.rules.is_empty() {
+                    return Ok(false);
+                }
+            }
+        }
+        self.put(sample);
+        for rule in &mut self.rules {
+            let source = Visible::new(&self.samples, self.retention);
+            let update = match is_appended {
+                true => rule.appended(sample, source),
+                false => rule.changed(sample.time, source),
+            };
+            updates.extend(update.map(|update| (rule.destination.clone(), update)));
+        }
+        Ok(true)
+    }
+
+    /// Stores a sample, regardless of policies and rules.
+    pub(crate) fn put(&mut self, sample: Sample) {
+        if !self.is_after_newest(sample.time) {
+            self.samples.upsert(sample);
+        } else if self.samples.push(sample) {
+            let expired = self.samples.chunk_from(self.visible().oldest_time());
+            self.samples.remove_chunks(0..expired);
+        }
+    }
+
+    /// Removes the samples from `from` to `to`, tells the rules, and returns the number of removed samples.
+    pub(crate) fn remove(&mut self, from: u64, to: u64, updates: &mut Updates) -> usize {
+        let newest = self.visible().newest_time();
+        let removed = self.samples.remove(from, to);
+        for rule in self.rules.iter_mut().filter(|_| removed > 0) {
+            let source = Visible::new(&self.samples, self.retention);
+            for update in rule.removed((from, to), newest, source) {
+                updates.push((rule.destination.clone(), update));
+            }
+        }
+        removed
+    }
+
+    /// The rule that writes to the key `destination`.
+    pub(crate) fn rule_for(&self, destination: &[u8]) -> Option<&Rule> {
+        let mut rules = self.rules.iter();
+        rules.find(|rule| *rule.destination == *destination)
+    }
+
+    /// Removes the links with `key`. Returns whether there were any.
+    pub(crate) fn unlink(&mut self, key: &[u8]) -> bool {
+        let rules = self.rules.len();
+        self.rules.retain(|rule| *rule.destination != *key);
+        self.source.take_if(|source| **source == *key).is_some() || self.rules.len() < rules
+    }
+}
+
+/// The value that stays when a sample with the value `new` arrives at a timestamp that has the value `old`.
+fn combine(old: f64, new: f64, policy: DuplicatePolicy) -> Result<f64, Refused> {
+    Ok(match policy {
+        DuplicatePolicy::Block => return Err(Refused::Duplicate),
+        DuplicatePolicy::First => old,
+        DuplicatePolicy::Last => new,
+        _ if old.is_nan() != new.is_nan() => return Err(Refused::MixesNan),
+        DuplicatePolicy::Min if old < new => old,
+        DuplicatePolicy::Max if old > new => old,
+        DuplicatePolicy::Min | DuplicatePolicy::Max => new,
+        DuplicatePolicy::Sum => old + new,
+    })
+}
+
+impl ValueType for Series {
+    fn memory(&self) -> usize {
+        let names = self
+            .rules
+            .iter()
+            .map(|rule| &rule.destination)
+            .chain(&self.source);
+        heap_bytes(size_of::<Self>())
+            + self.samples.memory()
+            + self.labels.memory()
+            + heap_bytes(self.rules.capacity() * size_of::<Rule>())
+            + names.map(|name| heap_bytes(name.len())).sum::<usize>()
+    }
+
+    fn free_effort(&self) -> usize {
+        self.samples.chunks().len() + self.rules.len()
+    }
+
+    fn drain(&mut self, budget: &mut u32) {
+        while *budget > 0 && self.free_effort() > 0 {
+            if self.rules.pop().is_none() {
+                self.samples.remove_chunks(0..1);
+            }
+            *budget -= 1;
+        }
+    }
+
+    fn is_long(&self) -> bool {
+        // A chunk is saved at its full size, however little memory it takes.
+        let saved = self.samples.chunks().len() * self.samples.chunk_size as usize;
+        self.memory().max(saved) > LONG_BYTES
+    }
+
+    fn check(&self) {
+        self.samples.check();
+    }
+}
+
+impl ModuleValue for Series {
+    fn id(&self) -> ModuleId {
+        saved::id_of(self)
+    }
+
+    fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+        saved::save(self, from, out)
+    }
+
+    /// The copy has no rules and no source.
+    fn duplicate(&self) -> Box<dyn ModuleValue> {
+        Box::new(Self {
+            samples: self.samples.duplicate(),
+            labels: self.labels.clone(),
+            source: None,
+            rules: Vec::new(),
+            ..*self
+        })
+    }
+
+    /// Covers settings, labels and visible samples, but neither the division into chunks nor the links to other keys.
+    fn digest(&self, feed: &mut dyn FnMut(&[u8])) {
+        let settings = [
+            self.retention,
+            self.samples.chunk_size.into(),
+            self.samples.encoding() as u64,
+            self.policy.map_or(0, |policy| policy as u64 + 1),
+            self.ignore.time,
+            self.ignore.value.to_bits(),
+            self.labels.len() as u64,
+        ];
+        feed(settings.map(u64::to_le_bytes).as_flattened());
+        for text in self.labels.iter().flat_map(<[_; 2]>::from) {
+            feed(&(text.len() as u64).to_le_bytes());
+            feed(text);
+        }
+        self.visible()
+            .scan(0, u64::MAX, Order::OldestFirst, &mut |batch| {
+                for sample in batch {
+                    feed(
+                        [sample.time, sample.value.to_bits()]
+                            .map(u64::to_le_bytes)
+                            .as_flattened(),
+                    );
+                }
+                ControlFlow::Continue(())
+            });
+    }
+
+    fn label(&self, position: usize) -> Option<Label<'_>> {
+        self.labels.get(position)
+    }
+
+    fn linked_keys(&self) -> Vec<Box<[u8]>> {
+        let destinations = self.rules.iter().map(|rule| &rule.destination);
+        destinations.chain(&self.source).cloned().collect()
+    }
+
+    fn linked_key_renamed(&mut self, from: &[u8], to: &[u8]) -> bool {
+        let mut has_changed = self.unlink(to);
+        let destinations = self.rules.iter_mut().map(|rule| &mut rule.destination);
+        for name in destinations.chain(&mut self.source) {
+            if **name == *from {
+                *name = to.into();
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+}
