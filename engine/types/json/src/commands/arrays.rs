@@ -1,0 +1,177 @@
+//! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
+
+use super::access::{
+    DEFAULT_PATH, arity_error, check_growth, parse_index, parse_json, position_of,
+};
+use super::change::{Match, Targets, commit};
+use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
+use super::replies::{WriteValue, expanded_format, reply_json};
+use crate::document::ValueRef;
+use crate::document::edit::{self, Action, Edit};
+use crate::path::{Node, View};
+use dovetail_base::number::parse_i64;
+use dovetail_context::command::options::is;
+use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_resp::Args;
+use std::ops::Range;
+
+/// Returns the number of elements of a match, or `None` if it is no array.
+fn array_len(found: &Match<'_>) -> Option<usize> {
+    (found.value.view() == View::Array).then(|| found.value.child_count())
+}
+
+/// Replies: the new lengths.
+pub(super) fn arrappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() < 4 {
+        return Err(arity_error(ctx));
+    }
+    insert(ctx, args, None)
+}
+
+/// Replies: the new lengths.
+pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    insert(ctx, args, Some(parse_index(args.get(3))?))
+}
+
+/// Inserts the values of the request before `index`, or appends them if there is none.
+fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
+    let (first, event) = index.map_or((3, "json.arrappend"), |_| (4, "json.arrinsert"));
+    let (mut elements, mut depth) = (Vec::new(), 0);
+    for word in args.iter_from(first) {
+        let value = parse_json(ctx, word, "")?;
+        elements.extend_from_slice(&value.bytes);
+        depth = depth.max(value.depth);
+    }
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, &key, args.get(2))?;
+    check_growth(ctx, targets.matches.len(), elements.len())?;
+    let plan = targets.plan(|mut found, previous, edits| {
+        let Some(len) = array_len(&found) else {
+            return Ok(None);
+        };
+        found.check_depth(ctx, 1 + depth)?;
+        let position = index.map_or(Some(len), |index| position_of(index, len));
+        let position = position.filter(|position| *position <= len);
+        found
+            .location
+            .push(position.ok_or(error("ERR index out of bounds"))?);
+        edits.push(found.edit(Action::Insert(elements.as_slice().into())));
+        Ok(Some(*previous.unwrap_or(&len) + args.len() - first))
+    })?;
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, len| reply.count(*len))?;
+    commit(ctx, &key, plan.edits, event);
+    Ok(())
+}
+
+/// Replies: the new lengths.
+pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (start, stop) = (parse_index(args.get(3))?, parse_index(args.get(4))?);
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, &key, args.get(2))?;
+    let plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
+        let Some(len) = array_len(&found) else {
+            return Ok(None);
+        };
+        let old = previous.cloned().unwrap_or(0..len);
+        // Unlike in LTRIM, a `stop` before the first element keeps that element.
+        let [first, last] = [start, stop].map(|it| position_of(it, old.len()).unwrap_or(0));
+        let end = old.len().min(last.saturating_add(1));
+        let kept = old.start + first.min(end)..old.start + end;
+        edits.push(Edit::below(&found.location, 0, Action::Remove(kept.start)));
+        edits.push(Edit::below(
+            &found.location,
+            kept.end,
+            Action::Remove(len - kept.end),
+        ));
+        Ok(Some(kept))
+    })?;
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
+        reply.count(kept.len())
+    })?;
+    commit(ctx, &key, plan.edits, "json.arrtrim");
+    Ok(())
+}
+
+/// The result of `JSON.ARRPOP` for one array.
+struct Popped {
+    /// The positions that are removed from the array so far. Popping one index again always widens this range.
+    gap: Range<usize>,
+    /// The location of the element and its packed value; `None` if the array was empty.
+    element: Option<(Vec<usize>, Vec<u8>)>,
+}
+
+/// Replies: the removed elements, and null for an empty array.
+pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let mut options = Options::from(args, 2);
+    let expand = pop_format(ctx, &mut options)?;
+    let path = options.next().unwrap_or(DEFAULT_PATH);
+    let index = options.next().and_then(parse_i64).unwrap_or(-1);
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, &key, path)?;
+    if targets.is_legacy && expand.is_some() {
+        return Err(error("Legacy paths are supported only with FORMAT STRINGS"));
+    }
+    let mut plan = targets.plan(|found, previous: Option<&Popped>, edits| {
+        let gap = previous.map_or(0..0, |it| it.gap.clone());
+        Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))
+    })?;
+    // The reply shows an element without what the command removes from arrays inside it.
+    edit::sort(&mut plan.edits);
+    for (location, value) in plan
+        .results
+        .iter_mut()
+        .flatten()
+        .flat_map(|it| &mut it.element)
+    {
+        let later = &plan.edits[plan.edits.partition_point(|it| it.location <= *location)..];
+        let inner = &later[..later.partition_point(|it| it.location.starts_with(location))];
+        if !inner.is_empty() {
+            edit::rewrite(&std::mem::take(value), inner, location.len(), value);
+        }
+    }
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, popped| {
+        match &popped.element {
+            Some((_, value)) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
+            None => reply.null(),
+        }
+    })?;
+    commit(ctx, &key, plan.edits, "json.arrpop");
+    Ok(())
+}
+
+/// Plans to remove the element at `index` of an array of `len` elements, not counting those in `gap`.
+fn pop(
+    mut array: Match<'_>,
+    len: usize,
+    gap: Range<usize>,
+    index: i64,
+    edits: &mut Vec<Edit<'_>>,
+) -> Popped {
+    let left = len - gap.len();
+    let Some(last) = left.checked_sub(1) else {
+        return Popped { gap, element: None };
+    };
+    let (position, gap) = match position_of(index, left).unwrap_or(0).min(last) {
+        position if gap.is_empty() => (position, position..position + 1),
+        position if position < gap.start => (position, position..gap.end),
+        _ => (gap.end, gap.start..gap.end + 1),
+    };
+    array.location.push(position);
+    let element = array.value.element(position);
+    let element = element.map(|value| (array.location.clone(), value.to_packed()));
+    edits.push(array.edit(Action::Remove(1)));
+    Popped { gap, element }
+}
+
+/// Reads the option FORMAT of `JSON.ARRPOP`. Returns the function that writes an element, unless elements are text.
+fn pop_format(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<WriteValue>, CmdError> {
+    // Without a word after it, FORMAT is the name of a member.
+    if options.left() < 2 || !options.take("format") {
+        return Ok(None);
+    }
+    match options.value()? {
+        _ if !ctx.reply.is_resp3() => Err(FORMAT_NEEDS_RESP3),
+        name if is(name, "strings") => Ok(None),
+        name => expanded_format(name).map(Some),
+    }
+}

@@ -1,0 +1,235 @@
+//! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
+
+use super::access::{arity_error, check_growth, parse_json, parse_path, peek};
+use super::change::{Match, commit, locate, store};
+use super::errors::{NOT_AT_ROOT, error};
+use super::patch::{self, Patch};
+use crate::document::edit::{Action, Edit};
+use crate::document::{ValueRef, packed};
+use crate::path::{Node, Path, Step, View};
+use crate::text::{self, Narrow, Parsed};
+use dovetail_context::command::options::is;
+use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_dataset::keyspace::Key;
+use dovetail_resp::Args;
+
+/// The options NX and XX.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Always,
+    IfMissing,
+    IfExists,
+}
+
+/// The change that a command of this file makes at one key.
+enum Write<'v> {
+    Nothing,
+    /// The packed value becomes the whole document.
+    Whole(&'v [u8]),
+    /// The document gets these edits, at least one.
+    Edits(Vec<Edit<'v>>),
+}
+
+impl Write<'_> {
+    /// Makes the change, and returns true unless there was nothing to do.
+    fn perform(self, ctx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str) -> bool {
+        match self {
+            Self::Nothing => return false,
+            Self::Whole(value) => store(ctx, key, value, event),
+            Self::Edits(edits) => commit(ctx, key, edits, event),
+        }
+        true
+    }
+}
+
+/// Replies: OK, or null if the condition does not hold or the parent of the path is missing.
+pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (condition, narrow) = set_options(ctx, args)?;
+    let key = ctx.key(args.get(1));
+    let root = peek(ctx, &key)?;
+    let mut value = parse_json(ctx, args.get(3), "")?;
+    if let Some(narrow) = narrow {
+        let mut rounded = Vec::new();
+        let fits = narrow.round_arrays(&value.bytes, &mut rounded);
+        fits.ok_or(error("ERR value out of range for the FPHA type"))?;
+        value.bytes = rounded;
+    }
+    let write = plan_set(ctx, root, args.get(2), &value, condition)?;
+    let is_done = write.perform(ctx, &key, "json.set");
+    if is_done && args.iter_from(4).any(|word| is(word, "fpha")) {
+        // Servers before Redis 8.8 do not know the option.
+        let mut json = Vec::new();
+        text::print(ValueRef::packed(&value.bytes), &mut json);
+        ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
+    }
+    reply_done(ctx, is_done)
+}
+
+fn reply_done(ctx: &mut Ctx<'_>, is_done: bool) -> Outcome {
+    match is_done {
+        true => ctx.reply.ok(),
+        false => ctx.reply.null(),
+    }
+    Ok(())
+}
+
+/// Returns the condition of `JSON.SET`, and the format to which the option FPHA rounds arrays of floats.
+fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narrow>), CmdError> {
+    let (mut condition, mut narrow) = (Condition::Always, None);
+    let mut options = Options::from(args, 4);
+    while let Some(word) = options.next() {
+        if is(word, "nx") && condition == Condition::Always {
+            condition = Condition::IfMissing;
+        } else if is(word, "xx") && condition == Condition::Always {
+            condition = Condition::IfExists;
+        } else if is(word, "fpha") {
+            narrow = match options.next().ok_or_else(|| arity_error(ctx))? {
+                name if is(name, "bf16") => Some(Narrow::BF16),
+                name if is(name, "fp16") => Some(Narrow::F16),
+                name if is(name, "fp32") => Some(Narrow::F32),
+                name if is(name, "fp64") => None,
+                _ => return Err(error("ERR invalid FPHA type")),
+            };
+        } else {
+            format_option(ctx, word, &mut options)?;
+        }
+    }
+    Ok((condition, narrow))
+}
+
+/// Checks that `word` is the option FORMAT, and that the next word says that the value is JSON text.
+fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outcome {
+    if !is(word, "format") {
+        return Err(CmdError::Syntax);
+    }
+    match options.next().ok_or_else(|| arity_error(ctx))? {
+        format if is(format, "json") || is(format, "string") => Ok(()),
+        _ => Err(error("ERR wrong format")),
+    }
+}
+
+/// Plans to store `value` at the path `word` of the document `root`, which is `None` if the key does not exist.
+fn plan_set<'v>(
+    ctx: &Ctx<'_>,
+    root: Option<ValueRef<'_>>,
+    word: &[u8],
+    value: &'v Parsed,
+    condition: Condition,
+) -> Result<Write<'v>, CmdError> {
+    let Some(root) = root else {
+        return match condition {
+            Condition::IfExists => Ok(Write::Nothing),
+            _ => create(word, value),
+        };
+    };
+    let path = parse_path(word)?;
+    if path.is_root() && condition != Condition::IfMissing {
+        return Ok(Write::Whole(&value.bytes));
+    }
+    let matches = locate(&path, root)?;
+    match (matches.is_empty(), condition) {
+        (true, Condition::IfExists) => return Ok(Write::Nothing),
+        (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
+        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
+        (false, _) => check_growth(ctx, matches.len(), value.bytes.len())?,
+    }
+    let mut edits = Vec::with_capacity(matches.len());
+    for found in matches {
+        found.check_depth(ctx, value.depth)?;
+        edits.push(found.edit(Action::Set(value.bytes.as_slice().into())));
+    }
+    Ok(Write::Edits(edits))
+}
+
+/// Plans to create a key, which needs the path of the root.
+fn create<'v>(word: &[u8], value: &'v Parsed) -> Result<Write<'v>, CmdError> {
+    match word {
+        b"$" | b"." => Ok(Write::Whole(&value.bytes)),
+        _ => Err(NOT_AT_ROOT),
+    }
+}
+
+/// Plans to add `value` at a path that has no match, as the last member of the object that the path leads through.
+fn add_member<'v>(
+    ctx: &Ctx<'_>,
+    root: ValueRef<'_>,
+    path: &Path<'_>,
+    value: &Parsed,
+) -> Result<Write<'v>, CmdError> {
+    let steps = path.steps().ok_or(error("Err wrong static path"))?;
+    let Some((parents, Step::Name(name))) = steps.clone().enumerate().last() else {
+        return Err(error("ERR array index out of range"));
+    };
+    let mut parent = Match::root(root);
+    for step in steps.take(parents) {
+        let Some(child) = step.follow(parent.value) else {
+            return Ok(Write::Nothing);
+        };
+        parent.descend(child);
+    }
+    if parent.value.view() != View::Object {
+        return Ok(Write::Nothing);
+    }
+    parent.check_depth(ctx, 1 + value.depth)?;
+    let mut member = Vec::with_capacity(name.len() + value.bytes.len() + 2);
+    packed::push_string(&mut member, name);
+    member.extend_from_slice(&value.bytes);
+    parent.location.push(Edit::END);
+    Ok(Write::Edits(vec![
+        parent.edit(Action::Insert(member.into())),
+    ]))
+}
+
+/// Checks all writes against the documents as they are, then performs them in order. A write whose path has no place
+/// is skipped: either at the check, or because an earlier write has removed that place.
+pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() % 3 != 1 {
+        return Err(arity_error(ctx));
+    }
+    let mut writes = Vec::with_capacity(args.len() / 3);
+    for at in (1..args.len()).step_by(3) {
+        let (key, word) = (ctx.key(args.get(at)), args.get(at + 1));
+        let root = peek(ctx, &key)?;
+        let value = parse_json(ctx, args.get(at + 2), "")?;
+        if !matches!(
+            plan_set(ctx, root, word, &value, Condition::Always)?,
+            Write::Nothing
+        ) {
+            writes.push((key, word, value));
+        }
+    }
+    for (key, word, value) in &writes {
+        let plan = |root| plan_set(ctx, root, word, value, Condition::Always);
+        if let Ok(write) = peek(ctx, key).and_then(plan) {
+            write.perform(ctx, key, "json.mset");
+        }
+    }
+    reply_done(ctx, true)
+}
+
+/// Replies: OK, or null if the parent of the path is missing.
+pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let mut options = Options::from(args, 4);
+    while let Some(word) = options.next() {
+        format_option(ctx, word, &mut options)?;
+    }
+    let (key, word) = (ctx.key(args.get(1)), args.get(2));
+    let root = peek(ctx, &key)?;
+    let value = parse_json(ctx, args.get(3), "")?;
+    let patch = Patch::new(&value.bytes);
+    let write = match root {
+        None => create(word, &value)?,
+        Some(root) => {
+            let path = parse_path(word)?;
+            let matches = locate(&path, root)?;
+            check_growth(ctx, matches.len(), patch::cost(&value.bytes))?;
+            (matches.iter()).try_for_each(|found| found.check_depth(ctx, value.depth))?;
+            match matches.is_empty() {
+                true => add_member(ctx, root, &path, &value)?,
+                false => Write::Edits(patch.edits(matches)),
+            }
+        }
+    };
+    let is_done = write.perform(ctx, &key, "json.merge");
+    reply_done(ctx, is_done)
+}

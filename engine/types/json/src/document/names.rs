@@ -1,0 +1,106 @@
+//! The names of members: the removal of duplicates from new objects, and the index of a large object.
+
+use super::packed::{self, Entry, Run, Shape};
+use std::collections::BTreeSet;
+
+/// Returns a hash of a name. It has no secret seed: equal hashes cost a scan of the object at worst.
+#[inline]
+pub(super) fn hash(name: &[u8]) -> u64 {
+    let mix =
+        |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let (words, tail) = name.as_chunks::<8>();
+    let last = (tail.iter()).fold(1, |word, byte| word << 8 | u64::from(*byte));
+    (words.iter()).fold(mix(0, last), |hash, word| {
+        mix(hash, u64::from_le_bytes(*word))
+    })
+}
+
+/// Ends new objects, which may have a name twice. It keeps its buffer from one object to the next.
+#[derive(Debug, Default)]
+pub(crate) struct UniqueNames {
+    hashes: Vec<u64>,
+}
+
+impl UniqueNames {
+    /// Ends the object that [`packed::open`] has begun at `start`. Of members with equal names one stays: it has the
+    /// place of the first and the value of the last.
+    pub(crate) fn close_object(&mut self, out: &mut Vec<u8>, start: usize) {
+        let run = Run::members(packed::open_body(out, start));
+        self.hashes.clear();
+        self.hashes.reserve(16);
+        self.hashes.extend(run.map(|entry| hash(entry.name)));
+        self.hashes.sort_unstable();
+        if self.hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+            let (unique, old_len) = (without_duplicates(run), run.bytes.len());
+            out.truncate(out.len() - old_len);
+            out.extend_from_slice(&unique);
+        }
+        packed::close(out, start, Shape::Object);
+    }
+}
+
+#[cold]
+fn without_duplicates(run: Run<'_>) -> Vec<u8> {
+    let mut places = std::collections::BTreeMap::new();
+    let mut entries: Vec<Entry<'_>> = Vec::new();
+    for entry in run {
+        let place = *places.entry(entry.name).or_insert(entries.len());
+        match entries.get_mut(place) {
+            Some(earlier) => *earlier = entry,
+            None => entries.push(entry),
+        }
+    }
+    let mut unique = Vec::with_capacity(run.bytes.len());
+    for entry in entries {
+        unique.extend_from_slice(entry.name);
+        unique.extend_from_slice(entry.value);
+    }
+    unique
+}
+
+/// The hash of a name, and the label of the piece that has the member.
+pub(super) type Posting = (u64, u64);
+
+/// Finds the piece of a large object that has a name. It is a B-tree because a hash table would pause to grow.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NameIndex(BTreeSet<Posting>);
+
+impl NameIndex {
+    /// The estimated bytes of memory for one name, with nodes that are two thirds full.
+    const BYTES_PER_NAME: usize = 26;
+
+    /// Makes the index of all names of an object.
+    pub(super) fn new(postings: Vec<Posting>) -> Self {
+        Self(postings.into_iter().collect())
+    }
+
+    /// Returns the labels of the pieces that may have `name`.
+    pub(super) fn labels(&self, name: &[u8]) -> impl Iterator<Item = u64> {
+        let hash = hash(name);
+        let postings = self.0.range((hash, 0)..=(hash, u64::MAX));
+        postings.map(|(_, label)| *label)
+    }
+
+    /// Replaces the postings `old` of one piece by `new`, those of the pieces that it has become.
+    pub(super) fn update(&mut self, old: &[Posting], new: &[Posting]) {
+        if old == new {
+            return;
+        }
+        for gone in old.iter().filter(|posting| !new.contains(posting)) {
+            self.0.remove(gone);
+        }
+        for added in new.iter().filter(|posting| !old.contains(posting)) {
+            self.0.insert(*added);
+        }
+    }
+
+    /// Returns the estimated bytes of memory of the index.
+    pub(super) fn memory(&self) -> usize {
+        self.0.len() * Self::BYTES_PER_NAME
+    }
+
+    /// Removes about as many names as one node has. Returns false if there were none.
+    pub(super) fn free_some(&mut self) -> bool {
+        (0..8).filter_map(|_| self.0.pop_last()).count() > 0
+    }
+}

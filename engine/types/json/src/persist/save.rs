@@ -1,0 +1,66 @@
+//! Saves a document as its text. While clients wait, a long document is saved in parts.
+//!
+//! A snapshot has the length of a string before its bytes. So the parts go over the document twice: first they only
+//! count the bytes of the text, then they write them.
+
+use super::walk::{Token, Walk};
+use crate::document::tree::Large;
+use crate::document::{Document, Form};
+use crate::text;
+use dovetail_seam::value_type::{ItemWriter, Position, ValueType};
+
+/// A part ends when it has printed this many bytes.
+const PART_BYTES: usize = 32 << 10;
+/// The second number of a position during the pass that writes. Before that, it is the count of bytes so far.
+const WRITING: usize = usize::MAX;
+
+/// Saves the part of `document` that begins at `from`, and returns the position of the next part.
+pub(super) fn save(
+    document: &Document,
+    from: Position,
+    out: &mut dyn ItemWriter,
+) -> Option<Position> {
+    let mut text = Vec::new();
+    let is_in_parts = from != Position::START || (out.is_sliced() && document.is_long());
+    let (true, Form::Large(root)) = (is_in_parts, document.root().0) else {
+        text::print(document.root(), &mut text);
+        out.text(&text);
+        return None;
+    };
+    let Position(place, counted) = from;
+    let next = print_part(root, place, &mut text);
+    match (counted, next) {
+        (WRITING, _) => {
+            out.text_part(&text);
+            next.map(|place| Position(place, WRITING))
+        }
+        (_, Some(place)) => Some(Position(place, counted + text.len())),
+        (_, None) => {
+            out.begin_text(counted + text.len());
+            Some(Position(0, WRITING))
+        }
+    }
+}
+
+/// Prints the part of the text that begins at `place`, and returns the place of the next part.
+fn print_part(root: &Large, place: usize, out: &mut Vec<u8>) -> Option<usize> {
+    let delimiters =
+        |large: &Large| (large.container()).map_or([b'"'; 2], |it| text::brackets(it.has_names));
+    let mut walk = Walk::from(root, place);
+    while out.len() < PART_BYTES {
+        let token = walk.next()?;
+        if let Token::Open { position: 1.., .. } | Token::Entries { position: 1.., .. } = token {
+            out.push(b',');
+        }
+        match token {
+            Token::Open { large, .. } => {
+                text::print_name(&large.name, out);
+                out.push(delimiters(large)[0]);
+            }
+            Token::Entries { run, .. } => text::print_run(run, out),
+            Token::Characters(characters) => text::print_string_part(characters, out),
+            Token::Close(large) => out.push(delimiters(large)[1]),
+        }
+    }
+    (!walk.is_finished()).then_some(walk.place)
+}

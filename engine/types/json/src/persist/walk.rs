@@ -1,0 +1,127 @@
+//! A walk over a large document in steps of bounded size, which can be interrupted and resumed.
+//!
+//! A *place* is a number that says how far the walk has come: the memory of all that lies behind it. Each node knows
+//! the memory of its descendants, so a walk finds a place again without entering the nodes before it.
+
+use crate::document::packed::Run;
+use crate::document::tree::{Body, Content, Large};
+
+/// The most bytes of a large string in one step.
+const STRING_STEP_BYTES: usize = 16 << 10;
+
+/// One step of a [`Walk`]. `position` is that of the first entry in its container.
+#[derive(Debug)]
+pub(super) enum Token<'a> {
+    /// A large string or container begins.
+    Open { large: &'a Large, position: usize },
+    /// Some small entries of the open container.
+    Entries { run: Run<'a>, position: usize },
+    /// Some whole characters of the open string.
+    Characters(&'a [u8]),
+    /// The open string or container ends.
+    Close(&'a Large),
+}
+
+/// A node that the walk has entered and not left.
+#[derive(Debug)]
+pub(super) struct OpenNode<'a> {
+    /// The node.
+    pub(super) large: &'a Large,
+    /// The position of the node in its parent.
+    pub(super) position: usize,
+    /// The index of the next piece of a container, or of the next byte of a string.
+    next: usize,
+    /// The place after the node.
+    end: usize,
+}
+
+/// An iterator over the [`Token`]s of a tree.
+#[derive(Debug)]
+pub(super) struct Walk<'a> {
+    /// The root, until it is opened.
+    root: Option<&'a Large>,
+    /// The open nodes, from the root down.
+    pub(super) open: Vec<OpenNode<'a>>,
+    /// The current place: 0 at the beginning, and higher after each step.
+    pub(super) place: usize,
+}
+
+impl<'a> Walk<'a> {
+    /// Begins a walk at `place`, which is 0 or a place of an earlier walk over the unchanged tree.
+    pub(super) fn from(root: &'a Large, place: usize) -> Self {
+        let mut walk = Self {
+            root: Some(root),
+            open: Vec::new(),
+            place: 0,
+        };
+        while walk.place < place && walk.next().is_some() {
+            if walk.open.last().is_some_and(|node| node.end <= place) {
+                walk.leave();
+            }
+        }
+        walk
+    }
+
+    /// Skips the rest of the innermost open node, and its [`Token::Close`].
+    pub(super) fn leave(&mut self) {
+        if let Some(node) = self.open.pop() {
+            self.place = node.end;
+        }
+    }
+
+    /// Returns true if the walk has no further step.
+    pub(super) fn is_finished(&self) -> bool {
+        self.root.is_none() && self.open.is_empty()
+    }
+
+    fn enter(&mut self, large: &'a Large, position: usize) -> Token<'a> {
+        self.open.push(OpenNode {
+            large,
+            position,
+            next: 0,
+            end: self.place + large.memory(),
+        });
+        self.place += 1;
+        Token::Open { large, position }
+    }
+}
+
+impl<'a> Iterator for Walk<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        if let Some(root) = self.root.take() {
+            return Some(self.enter(root, 0));
+        }
+        let node = self.open.last_mut()?;
+        let large = node.large;
+        match &large.content {
+            Content::String(text) if node.next < text.len() => {
+                let rest = &text[node.next..];
+                let begins_character = |at: &usize| rest[*at] & 0xc0 != 0x80;
+                let len = (STRING_STEP_BYTES..rest.len()).find(begins_character);
+                let characters = &rest[..len.unwrap_or(rest.len())];
+                node.next += characters.len();
+                self.place += characters.len();
+                Some(Token::Characters(characters))
+            }
+            Content::Container(container) if node.next < container.pieces.len() => {
+                let (piece, has_names) = (&container.pieces[node.next], container.has_names);
+                node.next += 1;
+                let position = piece.first;
+                Some(match &piece.body {
+                    Body::Large(child) => self.enter(child, position),
+                    Body::Packed(bytes) => {
+                        self.place += piece.body.memory();
+                        let run = Run { bytes, has_names };
+                        Token::Entries { run, position }
+                    }
+                })
+            }
+            _ => {
+                self.leave();
+                Some(Token::Close(large))
+            }
+        }
+    }
+}
