@@ -3,7 +3,8 @@
 //! Shape: the slots are sent one after the other, and the keys of each in scan order. A key is sent with its current
 //! value, and its later changes follow. Changes of a key that is not sent yet are skipped, because its value will
 //! include them. A large key is sent in parts, and its writers wait meanwhile. If it changes nevertheless, it is
-//! sent again.
+//! sent again. A command on a key can also change the keys that are linked with it, such as the destination of a
+//! time series. So writers also wait from the first linked key of a slot until the whole slot is sent.
 //! Invariant: a key that the target lacks, or has in an older state, is in `missing`, is `begun`, or was not read
 //! yet.
 
@@ -79,6 +80,8 @@ pub struct Transfer {
     missing: BTreeMap<KeyName, bool>,
     /// The key that is partly sent, and where its next part begins.
     begun: Option<(KeyName, PartStart)>,
+    /// The slot of the last sent key that is linked with other keys.
+    linked_slot: Option<u16>,
 }
 
 impl Transfer {
@@ -93,6 +96,7 @@ impl Transfer {
             next: (DbIndex(0), 0),
             missing: BTreeMap::new(),
             begun: None,
+            linked_slot: None,
         }
     }
 
@@ -112,6 +116,19 @@ impl Transfer {
     #[must_use]
     pub fn begun_slot(&self) -> Option<u16> {
         self.begun.as_ref().map(|((_, key), _)| slot_of(key))
+    }
+
+    /// Notes that a key was sent whose value is linked with other keys of its slot.
+    pub fn note_linked(&mut self, key: &[u8]) {
+        self.linked_slot = Some(slot_of(key));
+    }
+
+    /// The slot in which the target may have only some of several linked keys. Clients must not write to that slot.
+    #[must_use]
+    pub fn half_linked_slot(&self) -> Option<u16> {
+        let has_missing = |slot: u16| self.missing.keys().any(|(_, key)| slot_of(key) == slot);
+        self.linked_slot
+            .filter(|slot| self.unread.last() == Some(slot) || has_missing(*slot))
     }
 
     /// The next step of the source. The caller must send the key of a [`Step::Send`]: it is not returned again.
@@ -230,6 +247,20 @@ mod tests {
     fn read(slot: u16, cursor: u64) -> Step {
         let db = DB;
         Step::Read(Place { slot, db, cursor })
+    }
+
+    #[test]
+    fn a_slot_with_linked_keys_is_held_until_all_its_keys_are_sent() {
+        let slot = slot_of(b"a");
+        let mut transfer = Transfer::new([slot, slot + 1].into_iter().collect());
+        assert_eq!(transfer.half_linked_slot(), None);
+        transfer.note_linked(b"{a}source");
+        assert_eq!(transfer.half_linked_slot(), Some(slot));
+        transfer.send_later((DB, b"{a}destination".to_vec()));
+        transfer.advance(0, 1);
+        assert_eq!(transfer.half_linked_slot(), Some(slot));
+        assert_eq!(transfer.next_step(), send(b"{a}destination", 0, false));
+        assert_eq!(transfer.half_linked_slot(), None);
     }
 
     #[test]

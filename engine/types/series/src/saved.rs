@@ -176,6 +176,8 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
             for number in [start, end, since, last.time, (!has_earlier).into(), count] {
                 out.unsigned(number);
             }
+            // Samples arrive in ascending order, not in reverse.
+            out.unsigned(0);
         }
     }
 }
@@ -365,6 +367,7 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
             let _newest_time = items.unsigned()?;
             *has_earlier = items.unsigned()? == 0;
             into.count = items.unsigned()?;
+            let _is_reversed = items.unsigned()?;
             *last = (*has_earlier || into.count > 0).then_some(Sample { time, value });
         }
     }

@@ -116,13 +116,15 @@ impl Series {
         Ok(true)
     }
 
-    /// Stores a sample, regardless of policies and rules.
+    /// Stores a sample, regardless of policies and rules. Frees the chunks beyond the retention whenever a new chunk
+    /// begins.
     pub(crate) fn put(&mut self, sample: Sample) {
+        let oldest = self.visible().oldest_time();
         if !self.is_after_newest(sample.time) {
             self.samples.upsert(sample);
         } else if self.samples.push(sample) {
-            let expired = self.samples.chunk_from(self.visible().oldest_time());
-            self.samples.remove_chunks(0..expired);
+            self.samples
+                .remove_chunks(0..self.samples.chunk_from(oldest));
         }
     }
 

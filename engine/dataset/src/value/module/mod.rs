@@ -207,6 +207,15 @@ pub fn name_of(entry: EntryRef<'_, Value>) -> Option<TypeName> {
     }
 }
 
+/// The keys that the value of `entry` is linked with; see [`ModuleValue::linked_keys`].
+#[must_use]
+pub fn linked_keys(entry: EntryRef<'_, Value>) -> Vec<Box<[u8]>> {
+    match entry.body() {
+        Body::Object(Value::Module(value)) => value.linked_keys(),
+        _ => Vec::new(),
+    }
+}
+
 /// Calls `with` with the module value of `entry`, of whatever type. A packed value is unpacked for the call.
 ///
 /// # Panics

@@ -5,11 +5,13 @@ use super::jobs::fail_move;
 use crate::world::World;
 use dovetail_aof::{LogItem, Reader};
 use dovetail_base::DbIndex;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
 use dovetail_context::command::Flags;
 use dovetail_context::command::keys::keys_of;
 use dovetail_context::command::spec::{KeyFlags, Traits};
 use dovetail_context::slot_migration::{ChangedKey, Place};
+use dovetail_dataset::value::module::linked_keys;
 use dovetail_resp::Args;
 
 /// Parses this node's recorded changes, so that they can be forwarded to the targets of moves.
@@ -104,8 +106,14 @@ impl Exports {
         let words = words
             .iter()
             .filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
-        let keys = words.map(|word| {
-            let key = world.keyspace.key(args.get(word.index));
+        let named = words.map(|word| args.get(word.index));
+        // The command may also have changed the keys that are linked with those that it names.
+        let linked = match self.all.iter().all(|it| it.transfer.is_complete()) {
+            true => Vec::new(),
+            false => keys_linked_with(world, *db, named.clone()),
+        };
+        let keys = named.chain(linked.iter().map(|name| &**name)).map(|name| {
+            let key = world.keyspace.key(name);
             let place = Place {
                 slot: key.slot(),
                 db: *db,
@@ -127,6 +135,27 @@ impl Exports {
         }
         Ok(())
     }
+}
+
+/// The keys that the values of the keys `names` are linked with, as far as they are in the same hash slots.
+fn keys_linked_with<'n>(
+    world: &World,
+    db: DbIndex,
+    names: impl Iterator<Item = &'n [u8]>,
+) -> Vec<Box<[u8]>> {
+    let (store, mut all) = (world.keyspace.peek_db(db).store(), Vec::new());
+    for key in names.map(|name| world.keyspace.key(name)) {
+        let linked = store
+            .find(key.hash, key.bytes)
+            .map(linked_keys)
+            .unwrap_or_default();
+        all.extend(
+            linked
+                .into_iter()
+                .filter(|name| slot_of(name) == key.slot()),
+        );
+    }
+    all
 }
 
 /// Stops collecting changes when no slots leave this node any more.

@@ -21,6 +21,7 @@ use dovetail_context::observe::jobs::Job;
 use dovetail_context::persist::{StringBatch, write_key_part};
 use dovetail_context::slot_migration::{ChangedKey, GRANT_VALID_FOR, Place, Stage, Step, Transfer};
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::module::linked_keys;
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
@@ -147,6 +148,9 @@ impl Export {
     /// later.
     fn add_key(&mut self, db: DbIndex, entry: Entry<'_>, mut from: PartStart, most: usize) {
         self.select(db);
+        if !linked_keys(entry).is_empty() {
+            self.transfer.note_linked(entry.key());
+        }
         while let Some(next) = write_key_part(&mut self.queue, entry, from) {
             if self.queue.len() >= most {
                 return self

@@ -202,6 +202,7 @@ impl Moves {
                 held.with_unnamed_keys |= export.is_final();
             } else {
                 held.slots.extend(export.transfer.begun_slot());
+                held.slots.extend(export.transfer.half_linked_slot());
             }
         }
         let flushed = world.migrations.flushes.front().copied();

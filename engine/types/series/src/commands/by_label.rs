@@ -185,7 +185,7 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
     let at = position(&words[2..], "FILTER").map(|at| at + 2);
     let options = &words[..at.unwrap_or(words.len())];
-    let query = parse_query(options, order, ctx.command_name())?;
+    let mut query = parse_query(options, order, ctx.command_name())?;
     let rest = &words[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
     let (shown, has_latest) = (
         Shown::parse(options)?,
@@ -199,7 +199,11 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
         return Err(error("missing labels for filter argument"));
     }
     let filter = Filter::parse(filters)?;
-    let grouping = Grouping::parse(ctx, grouping)?;
+    let grouping = Grouping::parse(ctx, grouping, &query)?;
+    if grouping.is_some() && query.bucketing.is_some() && order == Order::NewestFirst {
+        // As in Redis, the members of a group are aggregated from their oldest sample on.
+        (query.order, query.count) = (Order::OldestFirst, usize::MAX);
+    }
     read_matches(ctx, &filter, &|matches, links, reply| {
         let mut budget = budget_for(reply);
         let mut rows_of = |(name, series): &Match<'_>| {
@@ -218,7 +222,7 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
             begin_pairs(reply, groups.len());
             groups
                 .into_iter()
-                .for_each(|(value, group)| grouping.reply(reply, value, group, &query, shown));
+                .for_each(|(value, group)| grouping.reply(reply, value, group, shown));
             return Ok(());
         }
         // Aggregate first, because that can fail. Plain samples are written while they are decoded.
@@ -249,6 +253,9 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
 struct Grouping<'w> {
     label: &'w [u8],
     reducer: Aggregator,
+    /// The order of the rows of a group, and their maximum number.
+    order: Order,
+    count: usize,
 }
 
 /// The series that have the same value of the label of GROUPBY.
@@ -262,7 +269,7 @@ struct Group<'k> {
 
 impl<'w> Grouping<'w> {
     /// Parses the words from GROUPBY on; there are none without that option.
-    fn parse(ctx: &Ctx<'_>, words: Words<'w>) -> Result<Option<Self>, CmdError> {
+    fn parse(ctx: &Ctx<'_>, words: Words<'w>, query: &Query) -> Result<Option<Self>, CmdError> {
         let (label, reducer) = match words {
             [] => return Ok(None),
             [_, label, keyword, reducer] if is(keyword, "REDUCE") => {
@@ -274,19 +281,17 @@ impl<'w> Grouping<'w> {
             None | Some(Aggregator::First | Aggregator::Last | Aggregator::Twa) => {
                 Err(error("Invalid reducer type"))
             }
-            Some(reducer) => Ok(Some(Self { label, reducer })),
+            Some(reducer) => Ok(Some(Self {
+                label,
+                reducer,
+                order: query.order,
+                count: query.count,
+            })),
         }
     }
 
     /// Writes the entry of the `group` whose label has `value`. Its rows with equal timestamps are reduced to one.
-    fn reply(
-        self,
-        reply: &mut Reply<'_>,
-        value: &[u8],
-        mut group: Group<'_>,
-        query: &Query,
-        shown: Shown<'_>,
-    ) {
+    fn reply(self, reply: &mut Reply<'_>, value: &[u8], mut group: Group<'_>, shown: Shown<'_>) {
         let (reducer, sources) = (self.reducer.name().as_bytes(), group.sources.join(&b','));
         let labels: [Label<'_>; 3] = [
             (self.label, value),
@@ -298,7 +303,7 @@ impl<'w> Grouping<'w> {
         shown.reply(reply, &Labels::new(&labels[..if is_noted { 1 } else { 3 }]));
         reply_note(reply, "reducers", &[reducer]);
         reply_note(reply, "sources", &group.sources);
-        group.rows.sort_by_key(|row| match query.order {
+        group.rows.sort_by_key(|row| match self.order {
             Order::OldestFirst => row.time,
             Order::NewestFirst => !row.time,
         });
@@ -314,7 +319,7 @@ impl<'w> Grouping<'w> {
         reply_rows(
             reply,
             &simultaneous
-                .take(query.count)
+                .take(self.count)
                 .map(reduce)
                 .collect::<Vec<_>>(),
         );
