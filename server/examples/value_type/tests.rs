@@ -29,7 +29,7 @@ impl Folder {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
         config.network.port = free.unwrap().port();
         config.logging.logfile = path("log");
-        config.persistence.dbfilename = path("dump.rdb");
+        config.process.dir = path(".");
         config.persistence.save = SavePoints(Vec::new());
         // A process with several threads, such as this test, should not fork.
         config.persistence.snapshot_by = SnapshotBy::Slices;

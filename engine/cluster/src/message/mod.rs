@@ -138,7 +138,7 @@ pub enum Body<'a> {
     },
     /// A replica asks its primary to hold back writes for a manual failover.
     StartManualFailover,
-    /// A message between Redis modules. Dovetail has no modules, and ignores it.
+    /// A message between Redis modules. Dovetail's modules send none, and it ignores them.
     Module(&'a [u8]),
 }
 

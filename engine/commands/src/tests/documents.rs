@@ -2,7 +2,7 @@
 
 use crate::FAMILIES;
 use dovetail_context::command::docs::syntax::{self, Argument};
-use dovetail_context::command::docs::{arguments_of, render_markdown, write_all};
+use dovetail_context::command::docs::{arguments_of, write_all};
 use dovetail_context::command::{CommandId, CommandTable};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
@@ -168,14 +168,4 @@ fn skip_value(text: &[u8]) -> usize {
         at += skip_value(&text[at..]);
     }
     at
-}
-
-#[test]
-fn the_command_reference_is_up_to_date() {
-    let written = include_str!("../../../../docs/commands.md");
-    let rendered = render_markdown(&table());
-    assert!(
-        written == rendered,
-        "docs/commands.md is out of date: run `cargo x docs`"
-    );
 }

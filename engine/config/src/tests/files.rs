@@ -82,6 +82,23 @@ fn lines_may_have_quotes_comments_and_upper_case_names() {
 }
 
 #[test]
+fn arguments_of_the_usual_modules_set_directives() {
+    let text = "loadmodule /lib/redisbloom.so INITIAL_SIZE 7 cf_max_expansions 3\n\
+        loadmodule redistimeseries.so OSS_GLOBAL_PASSWORD x DUPLICATE_POLICY LAST RETENTION_POLICY 5\n\
+        loadmodule redisearch.so ENCODING other\nts-retention-policy 6\n";
+    for (name, value) in [
+        ("bf-initial-size", "7"),
+        ("cf-initial-size", "1024"),
+        ("cf-max-expansions", "3"),
+        ("ts-duplicate-policy", "last"),
+        ("ts-retention-policy", "6"),
+    ] {
+        assert_eq!(loaded(text, name), value, "{name}");
+    }
+    assert!(load("loadmodule redisbloom.so ERROR_RATE 2").is_err());
+}
+
+#[test]
 fn an_invalid_line_is_reported_in_the_format_of_redis() {
     let error = load("timeout 1\n\n  port abc \n").unwrap_err();
     assert_eq!(
