@@ -7,7 +7,7 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
-use dovetail_tests::generate::{Family, MODULE_TAG, Plan};
+use dovetail_tests::generate::{Family, MODULE_TAG, Plan, words};
 use dovetail_tests::process::free_port;
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::value::Value;
@@ -149,6 +149,39 @@ fn values_of_modules_move_with_their_slot() -> Result<()> {
     client.expect("TS.GET {a}to", "*2\r\n:0\r\n+5\r\n")?;
     client.expect("TS.QUERYINDEX moved=yes", "*1\r\n$5\r\n{a}to\r\n")?;
     source.expect("TS.QUERYINDEX moved=yes", "*0\r\n")
+}
+
+#[test]
+fn rules_of_time_series_miss_no_sample_while_their_slot_moves() -> Result<()> {
+    const PAIRS: usize = 300;
+    let cluster = cluster()?;
+    let for_each_pair = |line: &str| -> Vec<_> {
+        let line_of = |pair: usize| words(&line.replace('#', &pair.to_string()));
+        (0..PAIRS).map(line_of).collect()
+    };
+    let mut source = cluster.members[SOURCE].client()?;
+    // Large chunks make the copy take many turns.
+    source.pipeline(&for_each_pair("TS.CREATE {a}from# CHUNK_SIZE 16384"))?;
+    source.pipeline(&for_each_pair("TS.CREATE {a}to# CHUNK_SIZE 16384"))?;
+    source.pipeline(&for_each_pair(
+        "TS.CREATERULE {a}from# {a}to# AGGREGATION sum 1",
+    ))?;
+    begin(&cluster)?;
+    for time in 0.. {
+        let replies = source.pipeline(&for_each_pair(&format!("TS.ADD {{a}}from# {time} 1")))?;
+        if replies.iter().any(Value::is_error) {
+            break;
+        }
+    }
+    cluster.await_owner(SLOT, TARGET)?;
+    let mut target = cluster.members[TARGET].client()?;
+    let samples = target.pipeline(&for_each_pair("TS.RANGE {a}from# - +"))?;
+    let buckets = target.pipeline(&for_each_pair("TS.RANGE {a}to# - + LATEST"))?;
+    ensure!(
+        !samples[0].is_error() && samples == buckets,
+        "a destination lacks samples"
+    );
+    Ok(())
 }
 
 #[test]

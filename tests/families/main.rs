@@ -24,6 +24,7 @@ mod observe;
 mod pubsub;
 mod replies;
 mod scripting;
+mod series;
 mod server;
 mod set_deadlines;
 mod sets;
@@ -123,6 +124,11 @@ fn newer_commands_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, newer::events::CASES)
 }
 
+fn time_series_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, series::CASES)?;
+    run_cases(setup, series::OWN_CASES)
+}
+
 fn sorting_replies_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, sorting::CASES)
 }
@@ -193,6 +199,7 @@ each_poller!(
     sorted_sets_reply_as_written,
     streams_reply_as_written,
     newer_commands_reply_as_written,
+    time_series_reply_as_written,
     sorting_replies_as_written,
     transactions_reply_as_written,
     scripts_reply_as_written,

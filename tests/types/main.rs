@@ -7,4 +7,5 @@ mod changes;
 mod copies;
 mod real_modules;
 mod rights;
+mod series;
 mod workload;

@@ -114,3 +114,87 @@ impl LabelIndex {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::keyspace::{Deadline, Keyspace};
+    use dovetail_base::DbIndex;
+    use dovetail_memory::HeapPages;
+    use dovetail_seam::value_type::{ItemWriter, ModuleId, ModuleValue, Position, ValueType};
+    use std::rc::Rc;
+
+    const DB: DbIndex = DbIndex(0);
+
+    /// A value whose only label is `color` with the value `red`.
+    #[derive(Debug)]
+    struct Red;
+
+    impl ValueType for Red {
+        fn memory(&self) -> usize {
+            0
+        }
+    }
+
+    impl ModuleValue for Red {
+        fn id(&self) -> ModuleId {
+            ModuleId(0)
+        }
+
+        fn save(&self, _from: Position, _out: &mut dyn ItemWriter) -> Option<Position> {
+            None
+        }
+
+        fn duplicate(&self) -> Box<dyn ModuleValue> {
+            Box::new(Self)
+        }
+
+        fn label(&self, position: usize) -> Option<(&[u8], &[u8])> {
+            (position == 0).then_some((b"color", b"red"))
+        }
+    }
+
+    /// Stores a value at the key `number`, and removes the key that is `kept` numbers before it.
+    fn put(keyspace: &mut Keyspace, number: u32, kept: u32) {
+        let (new, old) = (
+            number.to_be_bytes(),
+            number.wrapping_sub(kept).to_be_bytes(),
+        );
+        let (new, old) = (keyspace.key(&new), keyspace.key(&old));
+        keyspace
+            .db(DB)
+            .put_module(&new, Box::new(Red), Deadline::Clear);
+        keyspace.db(DB).remove(&old);
+    }
+
+    fn entries(keyspace: &Keyspace) -> usize {
+        keyspace
+            .peek_db(DB)
+            .label_candidates(b"color", b"red")
+            .count()
+    }
+
+    #[test]
+    fn entries_of_removed_keys_do_not_pile_up_and_are_swept() {
+        let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
+        for number in 0..5000 {
+            put(&mut keyspace, number, 100);
+            assert!(entries(&keyspace) <= 300, "after {number} keys");
+        }
+        assert!(entries(&keyspace) > 100);
+        (0..100).for_each(|_| keyspace.sweep_labels(64));
+        assert_eq!(entries(&keyspace), 100);
+    }
+
+    #[test]
+    fn the_index_of_a_flushed_database_is_freed_in_slices() {
+        let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
+        (0..1000).for_each(|number| put(&mut keyspace, number, 1000));
+        keyspace.flush(DB);
+        assert_eq!(entries(&keyspace), 0);
+        assert!(
+            keyspace.free_some(1500),
+            "the keys and half of the index are freed"
+        );
+        assert!(!keyspace.free_some(1500));
+    }
+}

@@ -1,0 +1,377 @@
+//! Cases for time series.
+
+/// The cases in which Redis with its time series module gives the same replies, in the language of `case_language`.
+pub(crate) const CASES: &str = r##"
+# ts.create and ts.alter set what ts.info shows
+> TS.CREATE k RETENTION 100 ENCODING UNCOMPRESSED CHUNK_SIZE 48 DUPLICATE_POLICY MAX IGNORE 5 0.5 LABELS a 1 b 2
++OK
+> TYPE k
++TSDB-TYPE
+> TS.CREATE k
+-ERR TSDB: key already exists
+> TS.MADD k 1 1 k 2 1 k 50 1 k 102 1
+[:1, :2, :50, :102]
+> TS.INFO k DEBUG
+2| [+totalSamples, :3, +memoryUsage, :{n}, +firstTimestamp, :2, +lastTimestamp, :102, +retentionTime, :100,
+  +chunkCount, :2, +chunkSize, :48, +chunkType, +uncompressed, +duplicatePolicy, +max, +labels, [["a", "1"],
+  ["b", "2"]], +sourceKey, nil, +rules, [], +ignoreMaxTimeDiff, :5, +ignoreMaxValDiff, "0.5", +keySelfName, "k",
+  +Chunks, [[+startTimestamp, :1, +endTimestamp, :50, +samples, :3, +size, :48, +bytesPerSample, "16"],
+  [+startTimestamp, :102, +endTimestamp, :102, +samples, :1, +size, :48, +bytesPerSample, "48"]]]
+3| {+totalSamples => :3, +memoryUsage => :{n}, +firstTimestamp => :2, +lastTimestamp => :102,
+  +retentionTime => :100, +chunkCount => :2, +chunkSize => :48, +chunkType => +uncompressed,
+  +duplicatePolicy => +max, +labels => {"a" => "1", "b" => "2"}, +sourceKey => nil, +rules => {},
+  +ignoreMaxTimeDiff => :5, +ignoreMaxValDiff => double"0.5", +keySelfName => "k",
+  +Chunks => [{+startTimestamp => :1, +endTimestamp => :50, +samples => :3, +size => :48,
+  +bytesPerSample => double"16"}, {+startTimestamp => :102, +endTimestamp => :102, +samples => :1, +size => :48,
+  +bytesPerSample => double"48"}]}
+> TS.ALTER k RETENTION 0 DUPLICATE_POLICY sum IGNORE 0 0 LABELS
++OK
+> TS.INFO k
+{+totalSamples => :4, +memoryUsage => :{n}, +firstTimestamp => :1, +lastTimestamp => :102, +retentionTime => :0,
+  +chunkCount => :2, +chunkSize => :48, +chunkType => +uncompressed, +duplicatePolicy => +sum, +labels => {},
+  +sourceKey => nil, +rules => {}, +ignoreMaxTimeDiff => :0, +ignoreMaxValDiff => double"0"}
+> TS.ALTER missing
+-ERR TSDB: the key does not exist
+
+# wrong options create nothing
+> TS.CREATE k RETENTION x
+-ERR TSDB: Couldn't parse RETENTION
+> TS.CREATE k RETENTION -1
+-TSDB: Couldn't parse RETENTION
+> TS.CREATE k CHUNK_SIZE 50
+-ERR TSDB: CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]
+> TS.CREATE k ENCODING zip
+-ERR TSDB: unknown ENCODING parameter
+> TS.CREATE k DUPLICATE_POLICY none
+-ERR TSDB: Unknown DUPLICATE_POLICY
+> TS.CREATE k IGNORE 1 -1
+-ERR TSDB: IGNORE arguments cannot be negative
+> TS.ADD k 1 1 LABELS a (b)
+-ERR TSDB: Couldn't parse LABELS
+> TS.ADD k -1 1
+-ERR TSDB: invalid timestamp, must be a nonnegative integer
+> TS.ADD k 1 .5
+-ERR TSDB: invalid value
+> EXISTS k
+:0
+> SET k v
++OK
+> TS.ADD k 1 1
+-ERR TSDB: the key is not a TSDB key
+> TS.GET k
+-ERR WRONGTYPE Operation against a key holding the wrong kind of value
+
+# ts.add follows the duplicate policy, the retention and ignore
+> TS.ADD k 100 0.1 RETENTION 50 IGNORE 10 1
+:100
+> TS.ADD k 100 2
+-ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode
+> TS.ADD k 100 0.2 ON_DUPLICATE SUM
+:100
+> TS.ADD k 100 9 ON_DUPLICATE FIRST
+:100
+> TS.ADD k 105 1 ON_DUPLICATE LAST
+:100
+> TS.MADD k 49 1 k 50 1e20 missing 1 1 k x 1 k 105 -12.5
+[-"ERR TSDB: Timestamp is older than retention", :50, -"ERR TSDB: the key is not a TSDB key",
+  -"ERR TSDB: invalid timestamp", :105]
+> TS.RANGE k - +
+2| [[:100, +3.0000000000000004E-1], [:105, +-12.5]]
+3| [[:100, double"0.30000000000000004"], [:105, double"-12.5"]]
+> TS.DEL k 50 100
+:2
+> TS.GET k
+2| [:105, +-12.5]
+3| [:105, double"-12.5"]
+
+# ts.incrby and ts.decrby change the newest value
+> TS.INCRBY k 5 TIMESTAMP 10
+:10
+> TS.INCRBY k 5 TIMESTAMP 10
+:10
+> TS.DECRBY k 2.5 TIMESTAMP 20
+:20
+> TS.INCRBY k 1 TIMESTAMP 19
+-TSDB: timestamp must be equal to or higher than the maximum existing timestamp
+> TS.REVRANGE k - +
+2| [[:20, +7.5], [:10, +10]]
+3| [[:20, double"7.5"], [:10, double"10"]]
+
+# ts.range filters and aggregates
+> TS.CREATE k
++OK
+> TS.GET k
+[]
+> TS.MADD k 10 1 k 20 2 k 55 7 k 100 3
+[:10, :20, :55, :100]
+> TS.RANGE k 20 + FILTER_BY_TS 10 20 55 100 FILTER_BY_VALUE 0 5
+2| [[:20, +2], [:100, +3]]
+3| [[:20, double"2"], [:100, double"3"]]
+> TS.REVRANGE k - 99 COUNT 2
+2| [[:55, +7], [:20, +2]]
+3| [[:55, double"7"], [:20, double"2"]]
+> TS.RANGE k - + AGGREGATION count 30 COUNT 2
+2| [[:0, +2], [:30, +1]]
+3| [[:0, double"2"], [:30, double"1"]]
+> TS.RANGE k - + AGGREGATION last 30 BUCKETTIMESTAMP mid EMPTY
+2| [[:15, +2], [:45, +7], [:75, +7], [:105, +3]]
+3| [[:15, double"2"], [:45, double"7"], [:75, double"7"], [:105, double"3"]]
+> TS.RANGE k 15 + ALIGN start AGGREGATION avg 30 EMPTY
+2| [[:15, +2], [:45, +7], [:75, +3]]
+3| [[:15, double"2"], [:45, double"7"], [:75, double"3"]]
+> TS.REVRANGE k - + AGGREGATION first 50
+2| [[:100, +3], [:50, +7], [:0, +2]]
+3| [[:100, double"3"], [:50, double"7"], [:0, double"2"]]
+> TS.RANGE k 25 90 AGGREGATION twa 20 EMPTY
+2| [[:20, +3.785714285714286], [:40, +6.140873015873016], [:60, +5.666666666666666], [:80, +4.333333333333333]]
+3| [[:20, double"3.785714285714286"], [:40, double"6.140873015873016"], [:60, double"5.666666666666666"], [:80,
+  double"4.333333333333333"]]
+> TS.RANGE k - + ALIGN start AGGREGATION avg 30
+-ERR TSDB: start alignment can only be used with explicit start timestamp
+> TS.RANGE k - + AGGREGATION avg 0
+-ERR TSDB: bucketDuration must be greater than zero
+> TS.RANGE k + +
+-ERR TSDB: wrong fromTimestamp
+> TS.RANGE missing - +
+-ERR TSDB: the key does not exist
+
+# queries by label
+> TS.ADD a 1 1 LABELS kind heat room hall
+:1
+> TS.ADD b 1 2 LABELS kind heat room cellar
+:1
+> TS.ADD c 2 4 LABELS kind heat
+:2
+> TS.QUERYINDEX room=(hall,cellar,roof) kind=heat
+~["a", "b"]
+> TS.QUERYINDEX kind=heat room!=hall
+~["b", "c"]
+> TS.QUERYINDEX kind=heat room=
+~["c"]
+> TS.QUERYINDEX room!=
+-ERR TSDB: please provide at least one matcher
+> TS.QUERYINDEX room
+-ERR TSDB: failed parsing labels
+> TS.MGET SELECTED_LABELS room FILTER kind=heat room!=hall
+2| [["b", [["room", "cellar"]], [:1, +2]], ["c", [["room", nil]], [:2, +4]]]
+3| {"b" => [{"room" => "cellar"}, [:1, double"2"]], "c" => [{"room" => nil}, [:2, double"4"]]}
+> TS.MRANGE - + WITHLABELS AGGREGATION max 10 FILTER room=hall
+2| [["a", [["kind", "heat"], ["room", "hall"]], [[:0, +1]]]]
+3| {"a" => [{"kind" => "heat", "room" => "hall"}, {"aggregators" => ["max"]}, [[:0, double"1"]]]}
+> TS.MREVRANGE - + WITHLABELS FILTER kind=heat GROUPBY kind REDUCE sum
+2| [["kind=heat", [["kind", "heat"], ["__reducer__", "sum"], ["__source__", "a,b,c"]], [[:2, +4], [:1, +3]]]]
+3| {"kind=heat" => [{"kind" => "heat"}, {"reducers" => ["sum"]}, {"sources" => ["a", "b", "c"]}, [[:2, double"4"],
+  [:1, double"3"]]]}
+> TS.MRANGE - + FILTER kind=heat GROUPBY kind REDUCE last
+-ERR TSDB: Invalid reducer type
+
+# the index of labels follows the keys
+> TS.CREATE a LABELS x 1
++OK
+> TS.CREATE gone LABELS x 1
++OK
+> TS.CREATE overwritten LABELS x 1
++OK
+> TS.CREATE altered LABELS x 1
++OK
+> COPY a copy
+:1
+> RENAME a b
++OK
+> DEL gone
+:1
+> SET overwritten v
++OK
+> TS.ALTER altered LABELS x 2
++OK
+> TS.QUERYINDEX x=1
+~["b", "copy"]
+> TS.QUERYINDEX x=2
+~["altered"]
+
+# a rule writes closed buckets, and corrects them
+> TS.CREATE s
++OK
+> TS.CREATE d
++OK
+> TS.CREATERULE s d AGGREGATION sum 10
++OK
+> TS.CREATERULE s d AGGREGATION max 10
+-ERR TSDB: the destination key already has a src rule
+> TS.CREATERULE d s AGGREGATION max 10
+-ERR TSDB: the source key already has a source rule
+> TS.MADD s 1 1 s 2 2 s 11 4 s 25 8 s 45 16
+[:1, :2, :11, :25, :45]
+> TS.RANGE d - +
+2| [[:0, +3], [:10, +4], [:20, +8]]
+3| [[:0, double"3"], [:10, double"4"], [:20, double"8"]]
+> TS.GET d LATEST
+2| [:40, +16]
+3| [:40, double"16"]
+> TS.ADD s 3 32
+:3
+> TS.DEL s 11 11
+:1
+> RENAME s t
++OK
+> RENAME d e
++OK
+> TS.ADD t 50 64
+:50
+> TS.RANGE e - + LATEST
+2| [[:0, +35], [:20, +8], [:40, +16], [:50, +64]]
+3| [[:0, double"35"], [:20, double"8"], [:40, double"16"], [:50, double"64"]]
+> TS.DELETERULE t e
++OK
+> TS.DELETERULE t e
+-ERR TSDB: compaction rule does not exist
+
+# a rule ends with its destination, and a copy has none
+> TS.CREATE s
++OK
+> TS.CREATE d
++OK
+> TS.CREATERULE s d AGGREGATION sum 10
++OK
+> COPY s copy
+:1
+> TS.MADD copy 1 1 copy 11 1
+[:1, :11]
+> TS.GET d LATEST
+[]
+> DEL d
+:1
+> TS.CREATE d
++OK
+> TS.MADD s 1 1 s 11 1
+[:1, :11]
+> TS.GET d LATEST
+[]
+> TS.CREATERULE s d AGGREGATION sum 10
++OK
+"##;
+
+/// The cases for the features of newer modules, and for intended differences.
+pub(crate) const OWN_CASES: &str = r##"
+# each database has its own index of labels
+> TS.CREATE a LABELS x 1
++OK
+> TS.CREATE b LABELS x 1
++OK
+> MOVE b 1
+:1
+> TS.QUERYINDEX x=1
+~["a"]
+> SWAPDB 0 1
++OK
+> TS.QUERYINDEX x=1
+~["b"]
+> FLUSHDB
++OK
+> TS.QUERYINDEX x=1
+~[]
+> SELECT 1
++OK
+> TS.QUERYINDEX x=1
+~["a"]
+
+# values may be nan
+> TS.ADD k 1 nan
+:1
+> TS.INCRBY k 1
+-ERR TSDB: cannot increment/decrement NaN value
+> TS.ADD k 1 5 ON_DUPLICATE MAX
+-ERR TSDB: Error at upsert, the policies MIN, MAX and SUM cannot combine NaN with a number
+> TS.MADD k 2 4 k 11 NaN
+[:2, :11]
+> TS.RANGE k - 2
+2| [[:1, +NaN], [:2, +4]]
+3| [[:1, double"nan"], [:2, double"4"]]
+> TS.RANGE k - + AGGREGATION avg 10
+2| [[:0, +4]]
+3| [[:0, double"4"]]
+> TS.RANGE k - + AGGREGATION countNaN 10
+2| [[:0, +1], [:10, +1]]
+3| [[:0, double"1"], [:10, double"1"]]
+> TS.RANGE k - + AGGREGATION countAll 10
+2| [[:0, +2], [:10, +1]]
+3| [[:0, double"2"], [:10, double"1"]]
+
+# the number of empty buckets in a reply is limited
+> TS.ADD k 0 1
+:0
+> TS.ADD k 1000002 3
+:1000002
+> TS.RANGE k - + AGGREGATION sum 1 EMPTY
+-ERR TSDB: the reply would have more than 1000000 empty buckets; use COUNT or longer buckets
+> TS.RANGE k - + COUNT 2 AGGREGATION sum 1 EMPTY
+2| [[:0, +1], [:1, +0]]
+3| [[:0, double"1"], [:1, double"0"]]
+
+# directives give new series their settings and rules
+> CONFIG SET ts-compaction-policy max:10m:1h;avg:1s:0m:5m ts-duplicate-policy sum
++OK
+> SET k_AVG_1000_5 taken
++OK
+> TS.ADD k 1 1 LABELS a b
+:1
+> TS.MADD k 1 2 k 10 1
+[:1, :10]
+> CONFIG SET ts-compaction-policy "" ts-duplicate-policy block
++OK
+> TS.MGET WITHLABELS FILTER aggregation=(MAX,AVG)
+2| [["k_MAX_10", [["a", "b"], ["aggregation", "MAX"], ["time_bucket", "10"]], [:0, +3]]]
+3| {"k_MAX_10" => [{"a" => "b", "aggregation" => "MAX", "time_bucket" => "10"}, [:0, double"3"]]}
+> GET k_AVG_1000_5
+"taken"
+
+# a rule changes its destination for watching and caching clients, and notifies
+> TS.ADD s 1 1
+:1
+> TS.CREATE d LABELS a b
++OK
+> TS.CREATERULE s d AGGREGATION sum 10
++OK
+> CONFIG SET notify-keyspace-events Ed
++OK
+3> PSUBSCRIBE __keyevent*
+>["psubscribe", "__keyevent*", :1]
+> CLIENT TRACKING on
++OK
+> TS.MGET FILTER a=b
+2| [["d", [], []]]
+3| {"d" => [{}, []]}
+> WATCH d
++OK
+2> TS.MADD s 2 1 s 11 1
+[:2, :11]
+3<
+>["pmessage", "__keyevent*", "__keyevent@0__:ts.add", "s"]
+>["pmessage", "__keyevent*", "__keyevent@0__:ts.add:dest", "d"]
+>["pmessage", "__keyevent*", "__keyevent@0__:ts.add", "s"]
+> MULTI
+3| >["invalidate", ["d"]]
++OK
+> EXEC
+nil-array
+> CONFIG SET notify-keyspace-events ""
++OK
+
+# a query by label is refused if the user may not read one of the keys
+> TS.CREATE mine LABELS a b
++OK
+> TS.CREATE secret LABELS a c
++OK
+> ACL SETUSER reader on nopass +@all ~mine %W~secret
++OK
+2> AUTH reader any
++OK
+2> TS.QUERYINDEX a=b
+~["mine"]
+2> TS.MRANGE - + FILTER a=(b,c)
+-NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter
+2> TS.CREATERULE secret mine AGGREGATION last 1
+-NOPERM {*}
+> ACL DELUSER reader
+:1
+"##;
