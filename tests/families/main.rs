@@ -15,6 +15,7 @@ mod hash_deadlines;
 mod hashes;
 mod hot_keys;
 mod hyperloglog;
+mod json;
 mod keys;
 mod limits;
 mod lists;
@@ -84,6 +85,10 @@ fn hashes_reply_as_written(setup: &Setup) -> Result<()> {
 
 fn hyperloglogs_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, hyperloglog::CASES)
+}
+
+fn json_documents_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, json::CASES)
 }
 
 fn places_reply_as_written(setup: &Setup) -> Result<()> {
@@ -194,6 +199,7 @@ each_poller!(
     lists_reply_as_written,
     hashes_reply_as_written,
     hyperloglogs_reply_as_written,
+    json_documents_reply_as_written,
     places_reply_as_written,
     sets_reply_as_written,
     sorted_sets_reply_as_written,

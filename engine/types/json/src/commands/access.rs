@@ -21,6 +21,11 @@ pub(super) fn path_word<'a>(args: &Args<'a>) -> &'a [u8] {
     args.try_get(2).unwrap_or(DEFAULT_PATH)
 }
 
+/// Returns true if the path `word`, which need not be valid, is of the legacy dialect.
+pub(super) fn is_legacy(word: &[u8]) -> bool {
+    !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..])
+}
+
 pub(super) fn utf8(word: &[u8]) -> Result<&str, CmdError> {
     str::from_utf8(word).map_err(|_| NOT_UTF8)
 }

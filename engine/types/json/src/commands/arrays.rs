@@ -1,7 +1,7 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
 use super::access::{
-    DEFAULT_PATH, arity_error, check_growth, parse_index, parse_json, position_of,
+    DEFAULT_PATH, arity_error, check_growth, is_legacy, parse_index, parse_json, position_of,
 };
 use super::change::{Match, Targets, commit};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
@@ -106,11 +106,11 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let expand = pop_format(ctx, &mut options)?;
     let path = options.next().unwrap_or(DEFAULT_PATH);
     let index = options.next().and_then(parse_i64).unwrap_or(-1);
-    let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, path)?;
-    if targets.is_legacy && expand.is_some() {
+    if expand.is_some() && is_legacy(path) {
         return Err(error("Legacy paths are supported only with FORMAT STRINGS"));
     }
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, &key, path)?;
     let mut plan = targets.plan(|found, previous: Option<&Popped>, edits| {
         let gap = previous.map_or(0..0, |it| it.gap.clone());
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))

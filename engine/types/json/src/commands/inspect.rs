@@ -1,8 +1,8 @@
 //! The commands that describe values: their type, length, names and memory, and the index of an element.
 
 use super::access::{
-    DEFAULT_PATH, arity_error, parse_index, parse_json, parse_path, path_word, position_of, read,
-    with_matches,
+    DEFAULT_PATH, arity_error, is_legacy, parse_index, parse_json, parse_path, path_word,
+    position_of, read, with_matches,
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
@@ -61,11 +61,6 @@ fn describe(
             _ => fail(reply, &failures.wrong_type),
         })
     })
-}
-
-/// Returns true if the path `word`, which need not be valid, is of the legacy dialect.
-fn is_legacy(word: &[u8]) -> bool {
-    !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..])
 }
 
 /// Writes the number of children of `value` if it is a container of the type `wanted`, and returns true if it is.

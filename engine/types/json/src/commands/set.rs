@@ -195,14 +195,22 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             plan_set(ctx, root, word, &value, Condition::Always)?,
             Write::Nothing
         ) {
-            writes.push((key, word, value));
+            writes.push((at, value));
         }
     }
-    for (key, word, value) in &writes {
+    let mut performed = vec![args.get(0)];
+    for (at, value) in &writes {
+        let (key, word) = (ctx.key(args.get(*at)), args.get(at + 1));
         let plan = |root| plan_set(ctx, root, word, value, Condition::Always);
-        if let Ok(write) = peek(ctx, key).and_then(plan) {
-            write.perform(ctx, key, "json.mset");
+        if let Ok(write) = peek(ctx, &key).and_then(plan)
+            && write.perform(ctx, &key, "json.mset")
+        {
+            performed.extend(args.iter_from(*at).take(3));
         }
+    }
+    if (2..args.len()).contains(&performed.len()) {
+        // A replica has other limits, so it might not skip the same writes.
+        ctx.propagate_as(&performed);
     }
     reply_done(ctx, true)
 }

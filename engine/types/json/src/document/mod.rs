@@ -12,7 +12,7 @@ mod read;
 pub(crate) mod tree;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use names::UniqueNames;
 pub(crate) use read::Form;

@@ -31,6 +31,21 @@ const SIZED: u8 = Shape::Plain as u8;
 /// The bits of such a tag that tell the width of the length: 0 for one byte, 1 for two, 2 for eight.
 const WIDTH_BITS: u8 = 3;
 
+/// The length of the content for each tag that no length follows. With a table, skipping values needs few branches.
+const CONTENT_LENGTHS: [u8; SIZED as usize] = {
+    let (mut lengths, mut tag) = ([0; SIZED as usize], 0);
+    while tag < SIZED {
+        lengths[tag as usize] = match tag {
+            ..=SHORT_STRING_MAX => tag,
+            FLOAT | UNSIGNED => 8,
+            SIGNED.. => tag - SIGNED + 1,
+            _ => 0,
+        };
+        tag += 1;
+    }
+    lengths
+};
+
 /// The kinds of values that are stored with the length of their body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -56,16 +71,14 @@ impl Shape {
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "the length was a `usize`")]
 fn extent(bytes: &[u8]) -> (usize, usize) {
-    match bytes[0] {
-        tag @ ..=SHORT_STRING_MAX => (1, tag.into()),
-        ZERO..=TRUE => (1, 0),
-        FLOAT..SIGNED => (1, 8),
-        tag @ SIGNED..SIZED => (1, usize::from(tag - SIGNED) + 1),
-        tag => match tag & WIDTH_BITS {
-            0 => (2, bytes[1].into()),
-            1 => (3, u16::from_le_bytes([bytes[1], bytes[2]]).into()),
-            _ => (9, word(&bytes[1..]) as usize),
-        },
+    let tag = bytes[0];
+    if tag < SIZED {
+        return (1, CONTENT_LENGTHS[usize::from(tag)].into());
+    }
+    match tag & WIDTH_BITS {
+        0 => (2, bytes[1].into()),
+        1 => (3, u16::from_le_bytes([bytes[1], bytes[2]]).into()),
+        _ => (9, word(&bytes[1..]) as usize),
     }
 }
 

@@ -48,6 +48,12 @@ impl<'a> ValueRef<'a> {
 
     /// Returns true if both values are the same. The order of members does not count; `1` and `1.0` differ.
     pub(crate) fn equals(self, other: ValueRef<'_>) -> bool {
+        // Each scalar has only one packed form, so equal values have equal lengths.
+        if let (Form::Packed(ours), Form::Packed(theirs)) = (self.0, other.0)
+            && ours.len() != theirs.len()
+        {
+            return false;
+        }
         match (self.view(), other.view()) {
             (View::Array, View::Array) => {
                 let mut pairs = self.children().zip(other.children());

@@ -194,7 +194,8 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
             count += 1;
         }
         // A short rest joins the run. Otherwise each insertion into a full run would split off a single entry.
-        let is_full = (count >= count_max || len >= RUN_BYTES) && run.bytes.len() >= len / 2;
+        let is_rest_short = run.bytes.len() < len.min(RUN_BYTES) / 2;
+        let is_full = (count >= count_max || len >= RUN_BYTES) && !is_rest_short;
         if !(is_large || is_full || run.bytes.is_empty()) {
             continue;
         }
@@ -323,7 +324,7 @@ impl Container {
                 }
             };
             assert_eq!((piece.first, piece.count), (first, count));
-            assert!(count > 0 && (piece.label >= label || !has_names));
+            assert!((1..RUN_BYTES).contains(&count) && (piece.label >= label || !has_names));
             first += count;
             label = piece.label + count as u64;
             memory += piece.body.memory();

@@ -1,6 +1,6 @@
 //! The steps of static paths, and how the most common paths are read without allocating.
 
-use super::node::{Node, View};
+use super::node::Node;
 
 /// One step of a static path, from a value to one of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,11 +16,12 @@ impl Step<'_> {
     pub fn follow<'a, N: Node<'a>>(self, node: N) -> Option<(usize, N)> {
         match self {
             Self::Name(name) => node.member(name),
-            Self::Index(index) if matches!(node.view(), View::Array) => {
-                let position = index.position(node.child_count())?;
+            Self::Index(index) => {
+                // Counting the elements can take a scan of the array, so only a negative index does it.
+                let from_end = || index.position(node.child_count());
+                let position = usize::try_from(index.value).ok().or_else(from_end)?;
                 Some((position, node.element(position)?))
             }
-            Self::Index(_) => None,
         }
     }
 }

@@ -115,6 +115,7 @@ pub(crate) fn print_string_part(mut text: &[u8], out: &mut Vec<u8>) {
 /// Appends a number. A float gets the fewest digits that read back as the same float, and a point or an exponent.
 pub(crate) fn print_number(number: Number, out: &mut Vec<u8>) {
     match number {
+        Number::Signed(value @ 0..100_000_000) => print_short_integer(value.cast_unsigned(), out),
         Number::Signed(value) => write_i64(out, value),
         Number::Unsigned(value) => out.extend_from_slice(Digits::of_u64(value).as_bytes()),
         Number::Float(value) => {
@@ -127,6 +128,20 @@ pub(crate) fn print_number(number: Number, out: &mut Vec<u8>) {
             }
         }
     }
+}
+
+/// Appends an integer of at most eight digits. It computes all digits in one word, and copies a fixed size.
+fn print_short_integer(value: u64, out: &mut Vec<u8>) {
+    // Each step splits every group of digits in two. A multiplication and a shift divide all groups at once.
+    let fours = (value / 10_000) | ((value % 10_000) << 32);
+    let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+    let twos = hundreds | ((fours - hundreds * 100) << 16);
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    let digits = tens | ((twos - tens * 10) << 8);
+    let leading_zeros = (digits.trailing_zeros() as usize / 8).min(7);
+    let text = (digits | u64::from_le_bytes([b'0'; 8])) >> (8 * leading_zeros);
+    out.extend_from_slice(&text.to_le_bytes());
+    out.truncate(out.len() - leading_zeros);
 }
 
 /// The white space that the options of `JSON.GET` ask for.
