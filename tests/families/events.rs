@@ -191,6 +191,31 @@ nil
 > CONFIG SET notify-keyspace-events ""
 +OK
 
+# the type changes between the values of two modules, and not between two of the same type
+> JSON.SET doc $ 1
++OK
+> JSON.SET k $ 2
++OK
+> BF.ADD filter a
+2| :1
+3| #t
+> CONFIG SET notify-keyspace-events Eoc
++OK
+2> PSUBSCRIBE __keyevent*
+>["psubscribe", "__keyevent*", :1]
+> COPY doc k REPLACE
+:1
+2<
+>["pmessage", "__keyevent*", "__keyevent@0__:overwritten", "k"]
+> RENAME filter k
++OK
+2<
+>["pmessage", "__keyevent*", "__keyevent@0__:overwritten", "k"]
+2<
+>["pmessage", "__keyevent*", "__keyevent@0__:type_changed", "k"]
+> CONFIG SET notify-keyspace-events ""
++OK
+
 # notify-keyspace-events: all flags
 > CONFIG SET notify-keyspace-events KExg$
 +OK

@@ -496,6 +496,29 @@ fn command_docs_describes_every_command(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn info_and_command_name_the_modules(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let info = client.say("INFO modules")?.text();
+    let line = "module:name=ReJSON,ver=80200,api=1,filters=0,usedby=[],using=[],options=[]\r\n";
+    ensure!(info.contains(line), "{info}");
+    for (request, part, is_there) in [
+        ("COMMAND INFO json.get", "+module\r\n", true),
+        ("COMMAND INFO get", "+module\r\n", false),
+        ("COMMAND DOCS bf.add", "module\r\n$2\r\nbf\r\n", true),
+        ("COMMAND LIST FILTERBY MODULE bf", "bf.add", true),
+        ("COMMAND LIST FILTERBY MODULE bf", "json.get", false),
+    ] {
+        let reply = client.say(request)?.encode();
+        let reply = String::from_utf8_lossy(&reply);
+        ensure!(reply.contains(part) == is_there, "{request}: {reply}");
+    }
+    Ok(())
+}
+
 fn command_count_and_list_agree(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -640,6 +663,7 @@ each_poller!(
     help_is_a_list_of_lines,
     command_docs_describes_every_command,
     command_count_and_list_agree,
+    info_and_command_name_the_modules,
     equal_datasets_have_equal_digests,
     memory_commands_report_plausible_values,
     debug_object_shows_the_encoding,

@@ -75,7 +75,6 @@ const SAME: &[&str] = &[
     "ACL FOO",
     "ACL WHOAMI",
     "ACL USERS",
-    "ACL CAT",
     "ACL CAT foo",
     "ACL GETUSER x",
     "ACL GENPASS 0",
@@ -131,6 +130,11 @@ fn replies_equal_those_of_redis_sentinel() -> Result<()> {
         }
     }
     ensure!(different.is_empty(), "{}", different.join("\n"));
+    // The categories of modules follow, so that a sentinel accepts the same ACL file as its servers.
+    let (got, wanted) = (ours.say("ACL CAT")?.items(), theirs.say("ACL CAT")?.items());
+    let begins_alike = got.as_ref().zip(wanted);
+    let begins_alike = begins_alike.is_some_and(|(got, wanted)| got.starts_with(&wanted));
+    ensure!(begins_alike, "{got:?}");
     Ok(())
 }
 
