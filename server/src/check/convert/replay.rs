@@ -23,7 +23,7 @@ use dovetail_dataset::rdb::{Event, ReadError, Reader};
 use dovetail_executor::Parts;
 use dovetail_executor::embed::{Embedded, NullHost};
 use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
-use dovetail_seam::log_event::{LogEvent, LogLevel};
+use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
     FileRole, Format, LogStart, PersistError, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, StoredFile, StoredFiles,
@@ -80,7 +80,7 @@ fn libraries_in(base: &Path) -> Result<Vec<Vec<u8>>, Unreadable> {
     loop {
         match reader.next() {
             Ok(Event::Function(source)) => libraries.push(source.to_vec()),
-            Ok(Event::Aux { .. }) => {}
+            Ok(Event::Aux { .. } | Event::ModuleBlock(_)) => {}
             Err(ReadError::Source(error)) => return Err(Unreadable::Io("read", error)),
             // Libraries come before the keys, so stop here. The engine reports any damage when it loads the file.
             Ok(_) | Err(ReadError::Rdb(_)) => return Ok(libraries),
@@ -134,14 +134,15 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
     }
 }
 
-/// Shows warnings to the user, and notes whether the engine has skipped function libraries.
+/// Shows warnings to the user, and notes whether the engine has skipped function libraries. Warnings about the data of
+/// modules are left out: the report of the conversion lists these data.
 struct ReplayHost(Rc<Cell<bool>>);
 
 impl Host for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         if line.starts_with(LIBRARY_SKIPPED) {
             self.0.set(true);
-        } else if event.level == LogLevel::Warning {
+        } else if event.level == LogLevel::Warning && event != LOAD_CARRIED {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");
         }
