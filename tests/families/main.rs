@@ -9,6 +9,7 @@ mod clients;
 mod connection;
 mod debug;
 mod events;
+mod filters;
 mod functions;
 mod geo;
 mod hash_deadlines;
@@ -89,6 +90,12 @@ fn hyperloglogs_reply_as_written(setup: &Setup) -> Result<()> {
 
 fn json_documents_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, json::CASES)
+}
+
+fn filters_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, filters::BLOOM)?;
+    run_cases(setup, filters::CUCKOO)?;
+    run_cases(setup, filters::BEYOND_REDIS)
 }
 
 fn places_reply_as_written(setup: &Setup) -> Result<()> {
@@ -200,6 +207,7 @@ each_poller!(
     hashes_reply_as_written,
     hyperloglogs_reply_as_written,
     json_documents_reply_as_written,
+    filters_reply_as_written,
     places_reply_as_written,
     sets_reply_as_written,
     sorted_sets_reply_as_written,

@@ -10,6 +10,7 @@ mod empty_primaries;
 mod encrypted;
 mod every_poller;
 mod every_write;
+mod filters;
 mod idempotent_ids;
 mod mixed_servers;
 mod replies;

@@ -10,6 +10,8 @@ pub(crate) mod cuckoo;
 mod fields;
 mod stored;
 mod tables;
+#[cfg(test)]
+mod testing;
 
 use dovetail_context::command::collections::{notify_key_miss, read};
 use dovetail_context::command::{CmdError, Ctx, Outcome};

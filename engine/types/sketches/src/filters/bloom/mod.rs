@@ -8,6 +8,8 @@ mod info;
 mod link;
 mod redis;
 mod request;
+#[cfg(test)]
+mod tests;
 mod valkey;
 
 pub(crate) use commands::SPECS;

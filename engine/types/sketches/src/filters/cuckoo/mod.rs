@@ -3,6 +3,8 @@
 mod buckets;
 mod commands;
 mod filter;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use commands::SPECS;
 pub(crate) use filter::TYPE;
