@@ -82,10 +82,6 @@ impl Link {
 
     /// The index of the byte and the mask of the bit that `hash` selects.
     #[inline]
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "the byte is in a table in memory"
-    )]
     fn place(&self, hash: u64) -> (usize, u8) {
         let bit = self.modulus.reduce(hash);
         ((bit / 8) as usize, 1 << (bit % 8))

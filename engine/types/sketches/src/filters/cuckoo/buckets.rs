@@ -25,7 +25,7 @@ impl Item {
 
     /// The same item, with the hash that selects its other bucket.
     fn other(self) -> Self {
-        let hash = self.hash ^ u64::from(self.fingerprint) * u64::from(MULTIPLIER_32);
+        let hash = self.hash ^ (u64::from(self.fingerprint) * u64::from(MULTIPLIER_32));
         Self { hash, ..self }
     }
 }

@@ -116,12 +116,11 @@ enum Copies {
     One,
 }
 
-/// Computes the shape of a filter for `capacity` items. `option` returns the value of an option of CF.RESERVE.
-fn shape_of(
-    ctx: &Ctx<'_>,
-    capacity: i64,
-    option: &dyn Fn(&str, RangeInclusive<u16>) -> Result<Option<u16>, CmdError>,
-) -> Result<Shape, CmdError> {
+/// Returns the value of the option of CF.RESERVE with this name, if the request has it. It must be in the range.
+type ReadOption<'f> = &'f dyn Fn(&str, RangeInclusive<u16>) -> Result<Option<u16>, CmdError>;
+
+/// Computes the shape of a filter for `capacity` items. The configuration has the defaults of missing options.
+fn shape_of(ctx: &Ctx<'_>, capacity: i64, option: ReadOption<'_>) -> Result<Shape, CmdError> {
     let defaults = &ctx.config.sketches;
     let moves_max = option("MAXITERATIONS", 1..=65_535)?.unwrap_or(defaults.cf_max_iterations);
     let bucket_size = option("BUCKETSIZE", 1..=255)?.unwrap_or(defaults.cf_bucket_size);

@@ -41,11 +41,8 @@ fn a_filter_is_saved_as_redis_saves_it() {
         filter.add(Item::of(item), SMALL).unwrap();
     }
     let table = Text(vec![0, 0, 0xc4, 0, 0, 0, 0x10, 0x10]);
-    let expected = [
-        &[1, 4, 3, 0, 2, 20, 1, 4].map(Unsigned)[..],
-        &[table.clone()],
-    ]
-    .concat();
+    let mut expected = [1, 4, 3, 0, 2, 20, 1, 4].map(Unsigned).to_vec();
+    expected.push(table.clone());
     assert_eq!(save(&filter, false).0, expected);
     let old = vec![Unsigned(1), Unsigned(4), Unsigned(3), table];
     assert_eq!(load(&TYPE, 3, old), Ok(filter));
