@@ -39,8 +39,8 @@ fn redis_py_works(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-/// Runs a script that compares the copies of a client with the values of the server.
-fn compare_copies(setup: &Setup, mut command: Command, name: &str) -> Result<()> {
+/// Runs a script whose only argument is the port of a new server.
+fn run_script(setup: &Setup, mut command: Command, name: &str) -> Result<()> {
     let server = setup.start()?;
     command.arg(script(name)).arg(server.port().to_string());
     let text = run(&mut command, b"")?;
@@ -49,11 +49,19 @@ fn compare_copies(setup: &Setup, mut command: Command, name: &str) -> Result<()>
 }
 
 fn redis_py_keeps_no_old_copies(setup: &Setup) -> Result<()> {
-    compare_copies(setup, python()?, "caching.py")
+    run_script(setup, python()?, "caching.py")
 }
 
 fn node_redis_keeps_no_old_copies(setup: &Setup) -> Result<()> {
-    compare_copies(setup, node()?, "caching.js")
+    run_script(setup, node()?, "caching.js")
+}
+
+fn redis_py_uses_json_sketches_and_series(setup: &Setup) -> Result<()> {
+    run_script(setup, python()?, "value_types.py")
+}
+
+fn node_redis_uses_json_sketches_and_series(setup: &Setup) -> Result<()> {
+    run_script(setup, node()?, "value_types.js")
 }
 
 fn ioredis_works(setup: &Setup) -> Result<()> {
@@ -72,5 +80,7 @@ each_poller!(
     redis_py_works,
     redis_py_keeps_no_old_copies,
     ioredis_works,
-    node_redis_keeps_no_old_copies
+    node_redis_keeps_no_old_copies,
+    redis_py_uses_json_sketches_and_series,
+    node_redis_uses_json_sketches_and_series
 );
