@@ -113,6 +113,19 @@ fn rdbtools_reads_snapshots(setup: &Setup) -> Result<()> {
     )
 }
 
+fn redis_om_stores_models_as_json(setup: &Setup) -> Result<()> {
+    check(
+        python("redis_om")?,
+        "object_mapper.py",
+        &[setup.start()?],
+        &[],
+    )
+}
+
+fn langgraph_resumes_an_agent(setup: &Setup) -> Result<()> {
+    check(python("langgraph")?, "agent.py", &[setup.start()?], &[])
+}
+
 fn bull_runs_jobs(setup: &Setup) -> Result<()> {
     check(
         node_program("bull")?,
@@ -144,6 +157,8 @@ each_poller!(
     limits_allows_exactly_the_limit,
     pottery_locks_on_three_servers,
     rdbtools_reads_snapshots,
+    redis_om_stores_models_as_json,
+    langgraph_resumes_an_agent,
     bull_runs_jobs,
     bullmq_runs_jobs_and_their_children,
     express_servers_share_sessions,
