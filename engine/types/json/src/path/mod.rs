@@ -13,6 +13,8 @@ mod number;
 mod parse;
 mod step;
 mod syntax;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::ops::ControlFlow;

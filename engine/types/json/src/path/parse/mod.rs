@@ -176,6 +176,7 @@ impl<'p> Parser<'p> {
     fn member_name(&mut self) -> Result<&'p [u8], PathError> {
         let mut name = self.scanner.name();
         if let [before @ .., b'~'] = name
+            && !before.is_empty()
             && !self.is_legacy
             && !matches!(self.scanner.rest(), [b'.' | b'[', ..])
         {
