@@ -31,8 +31,8 @@ pub enum View<'a> {
 /// A reference to one value of a document.
 ///
 /// Paths recurse once for each level of a document, so the depth of documents must have a limit.
-/// The limits of a path count each call as one step. `member` and `element` may therefore take
-/// linear time only in containers of a limited size.
+/// `child_count`, `member` and `element` may take linear time in a container with at most 2,048
+/// children, as they do in a packed one. The limits of a path rely on this bound.
 pub trait Node<'a>: Copy {
     /// Returns the type of the value, with its content if it is a scalar.
     fn view(self) -> View<'a>;

@@ -1,5 +1,7 @@
 //! The syntax tree of a path.
 
+use std::ops::Range;
+
 use super::node::Value;
 use super::step::{Index, Step};
 
@@ -52,9 +54,9 @@ pub(super) struct Slice {
 }
 
 impl Slice {
-    /// Returns the first selected position in an array of `length` elements, and the number of
-    /// selected positions.
-    pub(super) fn first_and_count(self, length: usize) -> (usize, usize) {
+    /// Returns the range from the lowest to the highest selected position in an array of `length`
+    /// elements, and the distance between selected positions. Returns `None` if there are none.
+    pub(super) fn positions(self, length: usize) -> Option<(Range<usize>, usize)> {
         let (length, step) = (length as i128, i128::from(self.step));
         let (lowest, highest) = if step > 0 {
             (0, length)
@@ -73,8 +75,10 @@ impl Slice {
         let (first, end) = (self.start.map_or(first, bound), self.end.map_or(end, bound));
         let count = (end - first + step - step.signum())
             .checked_div(step)
-            .unwrap_or(0);
-        (first.try_into().unwrap_or(0), count.try_into().unwrap_or(0))
+            .filter(|&count| count > 0)?;
+        let last = first + (count - 1) * step;
+        let range = first.min(last).try_into().ok()?..(first.max(last) + 1).try_into().ok()?;
+        Some((range, step.abs().min(length).try_into().ok()?))
     }
 }
 

@@ -18,6 +18,9 @@ const BASE_BYTES: usize = 32 << 20;
 /// The further memory that a path may use, as a multiple of what a copy of the document needs.
 const COPIES: usize = 4;
 
+/// The most children of a container in which a lookup may take linear time: see [`Node`].
+const MAX_SCANNED: usize = 2048;
+
 /// The bytes that are counted for one match or one value, without its location and its text.
 pub(super) const VALUE_BYTES: usize = 64;
 
@@ -56,7 +59,7 @@ pub(super) struct Budget<N> {
     unmeasured: Option<N>,
     steps: usize,
     max_steps: usize,
-    /// The bytes in use. A caller that frees its values restores the earlier figure.
+    /// The bytes in use. A caller that frees its values lowers the figure again.
     pub(super) bytes: usize,
     max_bytes: usize,
 }
@@ -85,6 +88,15 @@ impl<'a, N: Node<'a>> Budget<N> {
     /// Counts the steps for reading, comparing or hashing `text`.
     pub(super) fn read(&mut self, text: &[u8]) -> Result<(), Stop> {
         self.spend(1 + text.len() / 32)
+    }
+
+    /// Counts the steps for a lookup or a count that passes `children` children of a container.
+    pub(super) fn scan(&mut self, children: usize) -> Result<(), Stop> {
+        self.spend(if children <= MAX_SCANNED {
+            2 + children / 4
+        } else {
+            8
+        })
     }
 
     /// Counts `bytes` more bytes of memory, and the steps for writing them.

@@ -1,8 +1,8 @@
 //! Evaluates expressions with their functions and arithmetic. A wrong operand yields no value.
 
+use super::Evaluator;
 use super::budget::{Stop, VALUE_BYTES};
 use super::item::{Item, Items};
-use super::{Evaluator, LOOKUP_STEPS};
 use crate::path::node::{Node, Number, View};
 use crate::path::step::Index;
 use crate::path::syntax::{Call, Expression, Function, Source};
@@ -88,7 +88,6 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         input: Items<'p, N>,
         index: i64,
     ) -> Result<Option<Item<'p, N>>, Stop> {
-        self.budget.spend(LOOKUP_STEPS)?;
         let index = Index {
             value: index,
             clamps: false,
@@ -96,7 +95,7 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         Ok(match input {
             Items::Nothing => None,
             Items::One(item) => index
-                .position(item.child_count())
+                .position(item.child_count(&mut self.budget)?)
                 .and_then(|position| item.element(position)),
             Items::List(mut items) => index
                 .position(items.len())
@@ -113,7 +112,7 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             .filter(|item| matches!(item.view(), View::Object))
         {
             for (name, _) in object.children() {
-                self.budget.spend(LOOKUP_STEPS)?;
+                self.budget.spend(4)?;
                 self.budget.hold(VALUE_BYTES + name.len())?;
                 names.push(Item::String(name.to_vec()));
             }

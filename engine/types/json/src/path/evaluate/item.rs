@@ -1,6 +1,5 @@
 //! The values that expressions yield, and how they are compared and copied.
 
-use super::LOOKUP_STEPS;
 use super::budget::{Budget, Stop, VALUE_BYTES};
 use crate::path::node::{Node, Number, Value, View};
 
@@ -44,12 +43,14 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         }
     }
 
-    pub(super) fn child_count(&self) -> usize {
-        match self {
+    /// Returns the number of children, and counts the steps for that and for one lookup.
+    pub(super) fn child_count(&self, budget: &mut Budget<N>) -> Result<usize, Stop> {
+        let count = match self {
             Self::Document(node) => node.child_count(),
             Self::Literal(value) => value.child_count(),
             Self::Number(_) | Self::String(_) => 0,
-        }
+        };
+        budget.scan(count).map(|()| count)
     }
 
     /// Returns the children with their names, as [`Node::children`] does.
@@ -86,8 +87,9 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         budget.read(name)?;
         Ok(match self {
             Self::Document(node) => {
-                budget.spend(LOOKUP_STEPS)?;
-                node.member(name).map(|found| Self::Document(found.1))
+                let found = node.member(name);
+                budget.scan(found.map_or_else(|| node.child_count(), |found| found.0))?;
+                found.map(|found| Self::Document(found.1))
             }
             Self::Literal(value) => {
                 budget.spend(value.child_count() * (1 + name.len() / 32))?;
@@ -107,7 +109,9 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
             (View::String(left), View::String(right)) if left.len() == right.len() => {
                 budget.read(left).map(|()| left == right)
             }
-            (View::Array, View::Array) if self.child_count() == other.child_count() => {
+            (View::Array, View::Array)
+                if self.child_count(budget)? == other.child_count(budget)? =>
+            {
                 for ((_, left), (_, right)) in self.children().zip(other.children()) {
                     if !left.equals(&right, budget)? {
                         return Ok(false);
@@ -115,7 +119,9 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
                 }
                 Ok(true)
             }
-            (View::Object, View::Object) if self.child_count() == other.child_count() => {
+            (View::Object, View::Object)
+                if self.child_count(budget)? == other.child_count(budget)? =>
+            {
                 for (name, right) in other.children() {
                     match self.member(name, budget)? {
                         Some(left) if left.equals(&right, budget)? => {}
@@ -201,7 +207,8 @@ impl<'a, 'p, N: Node<'a>> Items<'p, N> {
         match self {
             Self::List(items) => Ok(Some(items)),
             Self::One(item) if matches!(item.view(), View::Array) => {
-                budget.hold(item.child_count().saturating_mul(VALUE_BYTES))?;
+                let count = item.child_count(budget)?;
+                budget.hold(count.saturating_mul(VALUE_BYTES))?;
                 Ok(Some(item.children().map(|child| child.1).collect()))
             }
             _ => Ok(None),
@@ -214,7 +221,7 @@ impl<'a, 'p, N: Node<'a>> Items<'p, N> {
             Self::Nothing => None,
             Self::List(items) => Some(items.len()),
             Self::One(item) => match item.view() {
-                View::Array | View::Object => Some(item.child_count()),
+                View::Array | View::Object => Some(item.child_count(budget)?),
                 View::String(text) => {
                     budget.spend(text.len() / 8)?;
                     let is_continuation = |byte: u8| byte & 0xC0 == 0x80;

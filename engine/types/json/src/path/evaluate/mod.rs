@@ -19,9 +19,6 @@ use super::{PathError, Visit};
 /// limits the stack. A filter that starts again at `$` can exceed the depth of the document.
 const MAX_DEPTH: usize = 300;
 
-/// The steps that are counted for finding a child by its name or its position.
-const LOOKUP_STEPS: usize = 4;
-
 /// Calls `visit` for each match of `query`.
 pub(super) fn select<'a, N: Node<'a>>(
     query: &Query,
@@ -164,12 +161,25 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         }
     }
 
+    /// Does what [`Step::follow`] does, and counts the steps.
     fn follow(&mut self, step: Step<'_>, node: N) -> Result<Option<(usize, N)>, Stop> {
-        if let Step::Name(name) = step {
-            self.budget.read(name)?;
+        match (step, node.view()) {
+            (Step::Name(name), View::Object) => {
+                let found = node.member(name);
+                self.budget.read(name)?;
+                self.budget
+                    .scan(found.map_or_else(|| node.child_count(), |found| found.0))?;
+                Ok(found)
+            }
+            (Step::Index(index), View::Array) => {
+                let length = node.child_count();
+                self.budget.scan(length)?;
+                Ok(index
+                    .position(length)
+                    .and_then(|position| Some((position, node.element(position)?))))
+            }
+            _ => Ok(None),
         }
-        self.budget.spend(LOOKUP_STEPS)?;
-        Ok(step.follow(node))
     }
 
     /// Applies `rest` to each child of `node` that `selector` selects.
@@ -221,28 +231,36 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         if !matches!(node.view(), View::Array) {
             return Ok(());
         }
-        let (first, count) = slice.first_and_count(node.child_count());
-        // A lookup in a packed array starts at its first element, so one pass is faster unless it
-        // skips most of what it reads.
-        if slice.step == 1 && first / 16 < count {
-            self.budget.spend(first)?;
-            for (position, (_, child)) in node.children().enumerate().skip(first).take(count) {
-                self.enter(rest, (position, child), sink)?;
-            }
+        let length = node.child_count();
+        self.budget.scan(length)?;
+        let Some((positions, stride)) = slice.positions(length) else {
             return Ok(());
-        }
-        let stride = usize::try_from(slice.step.unsigned_abs()).unwrap_or(usize::MAX);
-        for distance in (0..count).map(|taken| taken * stride) {
-            let position = if slice.step > 0 {
-                first + distance
-            } else {
-                first - distance
-            };
-            self.budget.spend(LOOKUP_STEPS)?;
-            if let Some(child) = node.element(position) {
-                self.enter(rest, (position, child), sink)?;
+        };
+        // A lookup in a packed array starts at its first element, so one pass is faster unless it
+        // skips nearly all that it reads.
+        let count = positions.len().div_ceil(stride);
+        self.budget.hold(count * VALUE_BYTES)?;
+        let mut selected = Vec::with_capacity(count);
+        if positions.end / 32 < count {
+            self.budget.spend(positions.end)?;
+            let elements = node.children().map(|child| child.1).enumerate();
+            selected.extend(
+                elements
+                    .take(positions.end)
+                    .skip(positions.start)
+                    .step_by(stride),
+            );
+        } else {
+            for position in positions.step_by(stride) {
+                self.budget.scan(length)?;
+                selected.extend(node.element(position).map(|child| (position, child)));
             }
         }
-        Ok(())
+        if slice.step < 0 {
+            selected.reverse();
+        }
+        let walked = (selected.into_iter()).try_for_each(|child| self.enter(rest, child, sink));
+        self.budget.bytes -= count * VALUE_BYTES;
+        walked
     }
 }

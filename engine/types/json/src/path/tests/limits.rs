@@ -94,6 +94,19 @@ fn matches_and_steps_cannot_multiply_without_limit() {
 }
 
 #[test]
+fn a_lookup_counts_with_the_children_that_it_may_pass() {
+    let path = format!("$[{}0]", "0,".repeat(30_000));
+    assert_eq!(
+        count(&Value::Array(vec![Value::Null; 100]), &path),
+        Ok(30_001)
+    );
+    assert_eq!(
+        count(&Value::Array(vec![Value::Null; 2000]), &path),
+        Err(STEPS)
+    );
+}
+
+#[test]
 fn computed_values_count_with_their_size() {
     let document = Value::String(vec![b'a'; 1 << 20]);
     assert_eq!(

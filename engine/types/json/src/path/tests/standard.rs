@@ -37,6 +37,8 @@ fn slices_and_unions_keep_their_order_and_their_duplicates() {
         $[1:3:-1] => []
         $[3, 'a', 0:2, 3, ?@ > 3] => [3, 0, 1, 3, 4]",
     );
+    let hundred = format!("{:?}", Vec::from_iter(0..100));
+    check(&hundred, "$[98:, ::-60, 1::98] => [98, 99, 99, 39, 1, 99]");
     check("[[], {'a': 1}, 2]", "$[*][::-1] => []");
 }
 
