@@ -150,7 +150,7 @@ impl Embedded {
 
     /// The databases, for reading values without a command.
     #[must_use]
-    pub fn stored_data(&self) -> &Keyspace {
+    pub fn keyspace(&self) -> &Keyspace {
         &self.engine.world.keyspace
     }
 

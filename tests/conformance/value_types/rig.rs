@@ -69,7 +69,7 @@ impl Rig {
     }
 
     pub(super) fn entry(&self, key: &str) -> Option<Entry<'_>> {
-        let keyspace = self.0.stored_data();
+        let keyspace = self.0.keyspace();
         keyspace
             .peek_db(DbIndex(0))
             .peek(&keyspace.key(key.as_bytes()))
