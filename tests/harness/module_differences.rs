@@ -51,6 +51,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         },
     },
     ModuleDifference {
+        commands: "TS.REVRANGE",
+        reason: "the module sums from the newest sample on, so the last digits of a bucket differ from those in TS.RANGE",
+        remove: rounded,
+    },
+    ModuleDifference {
         commands: "TS.INFO",
         reason: "samples are stored differently in memory",
         remove: |reply| masked(reply, &["memoryUsage", "chunkCount"]),
@@ -153,6 +158,20 @@ fn with_sorted_items(reply: Value) -> Value {
     let mut pairs: Vec<_> = items.chunks(width).collect();
     pairs.sort();
     Value::Array([counts, pairs.concat()].concat())
+}
+
+/// Rounds the values of samples to nine significant digits.
+fn rounded(reply: Value) -> Value {
+    let round = |text: Vec<u8>| match String::from_utf8_lossy(&text).parse::<f64>() {
+        Ok(number) => format!("{number:.8e}").into_bytes(),
+        Err(_) => text,
+    };
+    match reply {
+        Value::Array(items) => Value::Array(items.into_iter().map(rounded).collect()),
+        Value::Simple(text) => Value::Simple(round(text)),
+        Value::Double(text) => Value::Double(round(text)),
+        other => other,
+    }
 }
 
 /// A map of either protocol, without the values of these names.

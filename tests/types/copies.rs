@@ -106,7 +106,8 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_by: &str, preamble: &str)
         ensure_has(&replica, &expected).with_context(|| format!("the replica, seed {seed}"))?;
         ensure!(
             field(&mut client, "sync_full")? == "1",
-            "the replica has lost its link"
+            "the replica has lost its link: {}",
+            replica.log()
         );
         // `into_dir` kills the process with SIGKILL.
         primary = start_in_dir(&logging, primary.into_dir())?;

@@ -60,6 +60,7 @@ pub(super) fn word(name: &str, rng: &mut SmallRng, bound: &Bound) -> Option<Vec<
         ("item", _) => format!("a longer item {}", rng.random_range(0..500)),
         ("measure", _) if rng.random_bool(0.5) => rng.random_range(-5..60).to_string(),
         ("measure", _) => (f64::from(rng.random_range(-100..10_000)) / 100.0).to_string(),
+        ("distinct", _) => rng.random_range(2..1_000_000_000).to_string(),
         ("relay", _) => RELAY.to_owned(),
         ("restore", _) => {
             "return redis.pcall('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]) or '', 'REPLACE')".to_owned()

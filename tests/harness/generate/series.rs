@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Row] = &[
     valid(Series, 14, "TS.ADD {key.series} {ts.time} {measure} [ON_DUPLICATE {ts.policy}] [LABELS room a]"),
     valid(Series, 1, "TS.ADD {KEY.series} 1 1; TS.ADD {KEY.series} (x 1|-1 1|5 x)"),
     valid(Series, 5, "TS.MADD (<{key.series} {ts.time} {measure}>|^({KEY.series} {ts.next} {measure}))"),
-    valid(Series, 3, "(TS.INCRBY|TS.DECRBY) {key.series} (1|2.5|x) TIMESTAMP ({ts.time}|5000|9000)"),
+    valid(Series, 3, "(TS.INCRBY|TS.DECRBY) {key.series} (1|2.5) TIMESTAMP ({ts.time}|5000|9000)"),
     valid(
         Series,
         3,

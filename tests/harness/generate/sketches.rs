@@ -5,6 +5,7 @@ use super::rows::{Row, valid};
 
 /// A top-k sketch of [`Counters`] has the decay 1, with which chance plays no part. Redis compresses a t-digest when
 /// it is read, so the digests that are read between writes have a compression at which no values are merged.
+/// The other digests get distinct values, because servers sort equal values in different ways.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     valid(Filters, 4, "BF.RESERVE {key.bloom} (0.01|0.1|0.0001) (4|10|100|5000) [EXPANSION (1|2|4)|NONSCALING]"),
@@ -47,9 +48,9 @@ pub(super) const ROWS: &[Row] = &[
     valid(
         Counters,
         2,
-        "TDIGEST.CREATE {own.one} [COMPRESSION (10|30)]; TDIGEST.ADD {own.one} 1 ^({measure}); \
-         TDIGEST.MERGE {own.two} (1 {own.one}|2 {own.one} {own.one}) [COMPRESSION 20] [OVERRIDE]; \
-         TDIGEST.QUANTILE ({own.one}|{own.two}) 0.01 0.3 0.5 0.95; TDIGEST.CDF ({own.one}|{own.two}) <{measure}>; \
+        "TDIGEST.CREATE {own.one} [COMPRESSION (10|30)]; TDIGEST.ADD {own.one} 1 ^({distinct}); \
+         TDIGEST.MERGE {own.two} 1 {own.one} [COMPRESSION 20] [OVERRIDE]; \
+         TDIGEST.QUANTILE ({own.one}|{own.two}) 0.01 0.3 0.5 0.95; TDIGEST.CDF ({own.one}|{own.two}) <{distinct}>; \
          DEL {own.one} {own.two}",
     ),
     valid(Counters, 2, "DEL ({key.cms}|{key.topk}|{key.tdigest})"),
