@@ -50,8 +50,8 @@ pub struct Malformed {
     pub what: &'static str,
 }
 
-/// The deepest nesting that is accepted.
-const DEPTH_MAX: usize = 64;
+/// The deepest nesting that is accepted. JSON.RESP nests its reply as deeply as a document can be nested.
+const DEPTH_MAX: usize = 140;
 
 impl Value {
     /// Decodes the first reply in `bytes`. Returns it with its length, or `None` if it is incomplete.

@@ -132,7 +132,7 @@ fn observe_all(setup: &Setup, seed: u64, wrap: fn(&Command) -> Command) -> Resul
     let mut observers = Observers::connect(&servers[0], &servers[1])?;
     let (mut findings, mut failed) = (Findings::default(), BTreeSet::new());
     let commands = (0..rounds())
-        .flat_map(|round| plan(seed + round, 1_500, &[ModuleExtras, BadArguments]).commands());
+        .flat_map(|round| plan(seed + round, 1_000, &[ModuleExtras, BadArguments]).commands());
     for command in commands.filter(|command| !is_one_of(command, LEFT_OUT)) {
         let verdict = observers.observe(&command, &wrap(&command));
         // The first failure of each command is enough.

@@ -94,6 +94,7 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_by: &str, preamble: &str)
         replicate_from(&replica, primary.port())?;
         work(&primary, &mut seed)?;
         await_replication(&replica)?;
+        let syncs = field(&mut client, "sync_full")?;
         await_no_child(&mut client)?;
         ensure!(!client.say("BGREWRITEAOF")?.is_error());
         work(&primary, &mut seed)?;
@@ -105,7 +106,7 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_by: &str, preamble: &str)
         await_same_offset(&[&primary, &replica])?;
         ensure_has(&replica, &expected).with_context(|| format!("the replica, seed {seed}"))?;
         ensure!(
-            field(&mut client, "sync_full")? == "1",
+            field(&mut client, "sync_full")? == syncs,
             "the replica has lost its link: {}",
             replica.log()
         );

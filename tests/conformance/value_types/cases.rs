@@ -16,7 +16,7 @@ use dovetail_tests::generate::{Command, words};
 use dovetail_tests::value::shown;
 
 /// No part of a value may have more bytes than this. The long values of several members have more.
-const PART_BYTES_MAX: usize = 1 << 20;
+const PART_BYTES_MAX: usize = 512 << 10;
 
 /// Asserts that two engines have equal values, which also stay equal when both get the same changes. Otherwise a replica
 /// that has loaded the value would drift away from its primary.

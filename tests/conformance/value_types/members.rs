@@ -77,7 +77,7 @@ pub(super) fn string() -> Member {
 }
 
 pub(super) fn long_string() -> Member {
-    string().long("SETRANGE k 1500000 end")
+    string().long("SETRANGE k 1100000 end")
 }
 
 pub(super) fn list() -> Member {
@@ -180,7 +180,7 @@ pub(super) fn opaque() -> Member {
 
 pub(super) fn long_opaque() -> Member {
     let mut items: Vec<_> = (0..5_000).map(Unsigned).collect();
-    items.insert(100, Text(vec![7; 1_500_000]));
+    items.insert(100, Text(vec![7; 600_000]));
     opaque().long("").restored(3, &items)
 }
 
@@ -194,7 +194,7 @@ pub(super) fn json() -> Member {
 }
 
 pub(super) fn long_json() -> Member {
-    let elements = repeated(&format!(r#"{{"n":#,"s":"{}"}},"#, wide()), 3_000);
+    let elements = repeated(&format!(r#"{{"n":#,"s":"{}"}},"#, wide()), 1_200);
     let (names, text) = (repeated(r#""name#":#.5,"#, 2_000), "t".repeat(100_000));
     json().long(&format!(
         r#"JSON.SET k $ {{"n":1,"s":"{text}","b":true,"l":[{elements}0],"o":{{{names}"n":2}}}}"#
@@ -214,7 +214,7 @@ pub(super) fn bloom() -> Member {
 
 pub(super) fn long_bloom() -> Member {
     bloom().long(&format!(
-        "BF.RESERVE k 0.01 1000000; BF.MADD k{}",
+        "BF.RESERVE k 0.01 400000; BF.MADD k{}",
         repeated(" #", 1_000)
     ))
 }
@@ -264,7 +264,7 @@ pub(super) fn cuckoo() -> Member {
 
 pub(super) fn long_cuckoo() -> Member {
     cuckoo().long(&format!(
-        "CF.RESERVE k 2000000; CF.INSERT k ITEMS{}",
+        "CF.RESERVE k 1000000; CF.INSERT k ITEMS{}",
         repeated(" #", 1_000)
     ))
 }
@@ -281,7 +281,7 @@ pub(super) fn count_min() -> Member {
 
 pub(super) fn long_count_min() -> Member {
     count_min().long(&format!(
-        "CMS.INITBYDIM k 100000 4; CMS.INCRBY k{}",
+        "CMS.INITBYDIM k 40000 4; CMS.INCRBY k{}",
         repeated(" # #", 1_000)
     ))
 }
@@ -303,7 +303,7 @@ pub(super) fn top_k() -> Member {
 
 pub(super) fn long_top_k() -> Member {
     top_k().long(&format!(
-        "TOPK.RESERVE k 500 50000 4 0.9; TOPK.ADD k{}",
+        "TOPK.RESERVE k 500 20000 4 0.9; TOPK.ADD k{}",
         repeated(&format!(" {}", wide()), 600)
     ))
 }

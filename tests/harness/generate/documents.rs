@@ -17,7 +17,7 @@ pub(super) const ROWS: &[Row] = &[
     valid(Json, 10, "JSON.SET {key.json} {json.path} {json.value} [NX|XX]"),
     valid(Json, 1, "JSON.SET {key.json} ($|$.a) ({json.invalid}|1 NX XX|1 FOO)"),
     valid(Json, 2, "JSON.MSET <{key.json} $ {json.object}>"),
-    valid(Json, 2, "DEL {KEY.json}; JSON.SET {KEY.json} $ {json.object}; JSON.MSET <{KEY.json} ($.a|$.s|$.new) {json.value}>"),
+    valid(Json, 2, "DEL {KEY.json}; JSON.SET {KEY.json} $ {json.object}; JSON.MSET {KEY.json} ($.a|$.new) {json.value} [{KEY.json} $.s 1]"),
     valid(Json, 12, "JSON.GET {key.json} [{json.path}|{json.deep}]"),
     valid(Json, 2, "JSON.GET {key.json} <{json.path}>"),
     valid(Json, 2, "JSON.GET {key.json} [INDENT __] [NEWLINE /] [SPACE _] [NOESCAPE] {json.path}"),
@@ -47,6 +47,12 @@ pub(super) const ROWS: &[Row] = &[
         "JSON.SET {KEY.json} $ {json.object}; JSON.MERGE {KEY.json} ($|$.o|.o|$.new|$.l|$.zz.a) ({json.object}|{json.value}); \
          JSON.GET {KEY.json}; DEL {KEY.json}",
     ),
+    valid(
+        Json,
+        5,
+        "JSON.SET {KEY.json} $ {json.object}; JSON.SET {KEY.json} $.l {json.array}; ((JSON.GET|JSON.TYPE|JSON.DEL|JSON.CLEAR) {KEY.json} \
+         {json.filter}|(JSON.SET|JSON.NUMINCRBY) {KEY.json} {json.filter} 4); JSON.GET {KEY.json}; DEL {KEY.json}",
+    ),
     valid(Json, 1, "EVAL {relay} 1 {KEY.json} (JSON.GET|JSON.TYPE|JSON.RESP|JSON.ARRPOP|JSON.TOGGLE) {KEY.json} {json.path}"),
     valid(ModuleExtras, 6, "JSON.DEL {key.json} ({json.path}|{json.deep}|{json.standard})"),
     valid(ModuleExtras, 5, "JSON.MERGE {key.json} ({json.path}|{json.deep}) ({json.object}|{json.value})"),
@@ -69,8 +75,13 @@ pub(super) const ROWS: &[Row] = &[
 const PATHS: &[&str] = &[
     "$", ".", "$.a", ".a", "a", "$.f", ".f", "$.s", ".s", "$.b", "b", "$.n", "$.o", ".o", "$.l", ".l", "$.o.a", ".o.a", "o.l",
     "$.o.l", "$.o.o.s", "$.l[0]", ".l[1]", "$.l[-1]", "$.l[2].a", "$['a']", "[\"s\"]", "$.new", ".new", "$.o.new", "$.zz.a",
-    ".zz.a", "$.*", "$.o.*", "$.l[*]", "$.l[0:2]", "$.l[1:]", "$.l[::2]", "$.l[0,2]", "$['a','l']", "$.l[*].a",
-    "$.l[?(@.a>1)]", "$.l[?(@>1&&@<100)]", "$.l[?(@.b==true||@.s=='foo')].a", "$.l[?(@.s=~'^f')]", "$[0]",
+    ".zz.a", "$.*", "$.o.*", "$.l[*]", "$.l[0:2]", "$.l[1:]", "$.l[::2]", "$.l[0,2]", "$['a','l']", "$.l[*].a", "$[0]",
+];
+
+/// Paths with filters. Redis's module differs from RFC 9535 if `$.l` is no array.
+#[rustfmt::skip]
+const FILTERS: &[&str] = &[
+    "$.l[?(@.a>1)]", "$.l[?(@>1&&@<100)]", "$.l[?(@.b==true||@.s=='foo')].a", "$.l[?(@.s=~'^f')]", "$.l[?(@.f)].id", "$.l[?(@.a<$.id)]",
 ];
 
 /// Paths whose matches may contain each other.
@@ -81,7 +92,7 @@ const DEEP_PATHS: &[&str] = &[
 /// Paths that match neither the root nor all of its names.
 #[rustfmt::skip]
 const PARTS: &[&str] = &[
-    "$.a", ".s", "$.o.a", "$.l[0]", "$.l[-1]", "$.l[*]", "$.l[0,2]", "$.l[1:]", "$.o.*", "$..a", "..l", "$.zz", "$.l[?(@.a>1)]",
+    "$.a", ".s", "$.o.a", "$.l[0]", "$.l[-1]", "$.l[*]", "$.l[0,2]", "$.l[1:]", "$.o.*", "$..a", "..l", "$.zz",
 ];
 
 /// Paths that RFC 9535 allows and older modules refuse or answer differently, and paths that match a value twice.
@@ -110,6 +121,8 @@ pub(super) fn word(name: &str, rng: &mut SmallRng) -> Option<String> {
     Some(match name {
         "path" => one(rng, PATHS),
         "deep" => one(rng, DEEP_PATHS),
+        "filter" => one(rng, FILTERS),
+        "array" => value_of_kind(b'l', rng, 2),
         "part" => one(rng, PARTS),
         "standard" => one(rng, STANDARD_PATHS),
         "string" => one(rng, STRINGS),

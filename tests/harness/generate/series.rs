@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Row] = &[
         "TS.CREATE {key.series} [CHUNK_SIZE (48|128)] DUPLICATE_POLICY {ts.policy} [IGNORE 20 5] [LABELS room (a|b|c) [kind (x|y)]]",
     ),
     valid(Series, 1, "TS.CREATE {key.series} (RETENTION x|RETENTION -1|CHUNK_SIZE 50|ENCODING x|DUPLICATE_POLICY x|IGNORE -1 0)"),
-    valid(Series, 2, "TS.ALTER {key.series} [CHUNK_SIZE 64] [DUPLICATE_POLICY {ts.policy}] [LABELS [room (a|b)] [kind x]]"),
+    valid(Series, 2, "TS.ALTER {key.series} [DUPLICATE_POLICY {ts.policy}] [LABELS [room (a|b)] [kind x]]"),
     valid(Series, 14, "TS.ADD {key.series} {ts.time} {measure} [ON_DUPLICATE {ts.policy}] [LABELS room a]"),
     valid(Series, 1, "TS.ADD {KEY.series} 1 1; TS.ADD {KEY.series} (x 1|-1 1|5 x)"),
     valid(Series, 5, "TS.MADD (<{key.series} {ts.time} {measure}>|^({KEY.series} {ts.next} {measure}))"),
@@ -76,7 +76,7 @@ pub(super) const ROWS: &[Row] = &[
     valid(ModuleExtras, 8, "TS.CREATERULE {key.series} {key.series} AGGREGATION {ts.aggregation} (10|100|{int}) [3|{int}]"),
     valid(ModuleExtras, 1, "TS.DELETERULE {key.series} {key.series}"),
     valid(ModuleExtras, 3, "TS.CREATE {key.series} [RETENTION (100|1000|{int})] [ENCODING UNCOMPRESSED] [CHUNK_SIZE 48] [LABELS room b]"),
-    valid(ModuleExtras, 2, "TS.ALTER {key.series} [RETENTION (0|100|1000)] [IGNORE 100 100]"),
+    valid(ModuleExtras, 2, "TS.ALTER {key.series} [RETENTION (0|100|1000)] [CHUNK_SIZE 64] [IGNORE 100 100]"),
     valid(ModuleExtras, 3, "TS.ADD {key.series} ({ts.time}|{ts.time}|{int}|*) ({float}|1e308) [ON_DUPLICATE SUM]"),
     valid(ModuleExtras, 1, "((TS.INCRBY|TS.DECRBY) {key.series} {measure} [TIMESTAMP *]|TS.MADD <{key.series} * 1>)"),
     valid(
