@@ -62,6 +62,22 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
     },
 ];
 
+/// The keyspace events that the modules also send if a command has changed nothing: for an empty array, for a refused
+/// sample, and for a range without samples. Dovetail sends them only for changes.
+const EVENTS_WITHOUT_CHANGE: [&str; 3] = ["json.arrpop", "ts.add", "ts.del"];
+
+/// Whether `push` is a keyspace notification that the two servers send in different cases, so that it is not compared.
+#[must_use]
+pub fn is_uncompared_event(push: &Value) -> bool {
+    let parts = push.items().unwrap_or_default();
+    let [.., channel, message] = parts.as_slice() else {
+        return false;
+    };
+    let (channel, message) = (channel.text(), message.text());
+    let is_named = |event: &&str| message == *event || channel.ends_with(&format!("__:{event}"));
+    EVENTS_WITHOUT_CHANGE.iter().any(is_named)
+}
+
 /// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows.
 #[must_use]
 pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {

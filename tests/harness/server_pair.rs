@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::compare::{exec_mismatch, mismatch};
 use crate::differences::wanted;
 use crate::generate::{Command, Plan, Step, words};
+use crate::module_differences::is_uncompared_event;
 use crate::oracle;
 use crate::process::{Launch, Server, tail};
 use crate::scores;
@@ -397,7 +398,10 @@ impl ClientPair {
         let token = format!("drain-{at}");
         let ours = self.subject.drain(&token)?;
         let theirs = self.oracle.drain(&token).context("the oracle")?;
-        let (ours, theirs) = (in_order(ours), in_order(theirs));
+        let [ours, theirs] = [ours, theirs].map(|mut pushes| {
+            pushes.retain(|push| !is_uncompared_event(push));
+            in_order(pushes)
+        });
         let differ = (ours != theirs).then(|| Mismatch {
             step: at,
             command: format!("{conn}> pushed before PING {token}"),

@@ -103,6 +103,7 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_by: &str, preamble: &str)
         evict(&primary)?;
         work(&primary, &mut seed)?;
         let expected = settled(&primary)?;
+        ensure_has(&primary, &expected)?;
         await_same_offset(&[&primary, &replica])?;
         ensure_has(&replica, &expected).with_context(|| format!("the replica, seed {seed}"))?;
         ensure!(

@@ -8,7 +8,7 @@ use dovetail_tests::process::tail;
 use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::is_long;
 use dovetail_tests::value::shown;
-use dovetail_tests::{Client, Launch, Server, Setup};
+use dovetail_tests::{Client, Launch, Server, Setup, Value};
 
 /// The databases that generated commands use.
 pub(crate) const DATABASES: u32 = 3;
@@ -91,6 +91,33 @@ pub(crate) fn different<'d>(one: &'d Digests, other: &'d Digests) -> BTreeSet<&'
         .collect()
 }
 
+/// Fails unless a query by label finds exactly the series that have the label. No digest shows the index of labels.
+fn ensure_labels_are_indexed(client: &mut Client, keys: &Digests) -> Result<()> {
+    let label = Value::bulks(&["room", "a"]).encode();
+    for db in 0..DATABASES {
+        client.say(&format!("SELECT {db}"))?;
+        let keys: Vec<_> = keys
+            .keys()
+            .filter(|(it, _)| *it == db)
+            .map(|(_, key)| key)
+            .collect();
+        let asks: Vec<_> = keys
+            .iter()
+            .map(|key| vec![b"TS.INFO".as_slice(), key])
+            .collect();
+        let infos = keys.iter().zip(client.pipeline(&asks)?);
+        let labelled =
+            infos.filter(|(_, info)| info.encode().windows(label.len()).any(|it| it == label));
+        let expected = Value::bulks(&labelled.map(|(key, _)| key).collect::<Vec<_>>());
+        let found = client.say("TS.QUERYINDEX room=a")?;
+        ensure!(
+            found == expected,
+            "the index of database {db} has {found}, not {expected}"
+        );
+    }
+    Ok(())
+}
+
 /// Fails unless `server` has exactly the keys and values of `expected`.
 pub(crate) fn ensure_has(server: &Server, expected: &Digests) -> Result<()> {
     let found = digests(&mut server.client()?)?;
@@ -103,5 +130,5 @@ pub(crate) fn ensure_has(server: &Server, expected: &Digests) -> Result<()> {
         "these keys differ: {wrong:?}; the log ends with:\n{}",
         tail(&server.log())
     );
-    Ok(())
+    ensure_labels_are_indexed(&mut server.client()?, &found)
 }
