@@ -65,9 +65,7 @@ impl Row {
             _ if value == f64::INFINITY => self.push(b"Infinity"),
             _ if value == f64::NEG_INFINITY => self.push(b"-Infinity"),
             _ => {
-                if value < 0.0 {
-                    self.push(b"-");
-                }
+                self.push_sign(value);
                 self.push_scientific(buffer.format_finite(value.abs()));
             }
         }
@@ -75,46 +73,66 @@ impl Row {
 
     /// Appends the positive number `text` as `1.5E-5`; without an exponent if that needs no additional zeros.
     fn push_scientific(&mut self, text: &str) {
+        if let Some(decimals) = text.as_bytes().strip_prefix(b"0.") {
+            let zeros = decimals.iter().take_while(|digit| **digit == b'0').count();
+            self.push_decimal(&decimals[zeros..], 1);
+            self.push(b"E-");
+            return self.push(Digits::of_u64(zeros as u64 + 1).as_bytes());
+        }
         let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let exponent = exponent.parse().unwrap_or(0) + whole.len().cast_signed() - 1;
         let mut all = Self::new();
         all.push(whole.as_bytes());
         all.push(fraction.as_bytes());
-        let is_significant = |digit: &u8| *digit > b'0';
-        let start = all.bytes.iter().position(is_significant).unwrap_or(0);
-        let end = all.bytes[..all.len]
+        let last = all.bytes[..all.len]
             .iter()
-            .rposition(is_significant)
-            .unwrap_or(start);
-        let digits = &all.bytes[start..=end];
-        let shift = whole.len().cast_signed() - 1 - start.cast_signed();
-        let exponent = exponent.parse().unwrap_or(0) + shift;
-        let plain = usize::try_from(exponent)
-            .ok()
-            .filter(|it| *it < digits.len());
-        let (before, after) = digits.split_at(plain.unwrap_or(0) + 1);
-        self.push(before);
-        if !after.is_empty() {
-            self.push(b".");
-            self.push(after);
-        }
-        if plain.is_none() {
-            self.push(b"E");
-            self.push(Digits::of(exponent as i64).as_bytes());
+            .rposition(|digit| *digit != b'0');
+        let digits = &all.bytes[..=last.unwrap_or(0)];
+        match usize::try_from(exponent) {
+            Ok(exponent) if exponent < digits.len() => self.push_decimal(digits, exponent + 1),
+            _ => {
+                self.push_decimal(digits, 1);
+                self.push(b"E");
+                self.push(Digits::of(exponent as i64).as_bytes());
+            }
         }
     }
 
     /// Appends the same text as [`DoubleText`], which is slower for the usual fractions.
     fn push_resp3(&mut self, value: f64) {
-        if (1e-3..1e15).contains(&value.abs()) && integral(value).is_none() {
-            let mut buffer = zmij::Buffer::new();
-            let text = buffer.format_finite(value).as_bytes();
-            // From 10,000 on, a number with more than six decimals gets an exponent.
-            if value.abs() < 1e4 || text[text.len().saturating_sub(7)..].contains(&b'.') {
-                return self.push(text);
-            }
+        if !(1e-3..1e15).contains(&value.abs()) || integral(value).is_some() {
+            return self.push(DoubleText::of(value).as_bytes());
         }
-        self.push(DoubleText::of(value).as_bytes());
+        let mut buffer = zmij::Buffer::new();
+        let text = buffer.format_finite(value.abs()).as_bytes();
+        self.push_sign(value);
+        match text.iter().position(|byte| *byte == b'.') {
+            // From 10,000 on, a number with more than six decimals gets an exponent.
+            Some(point @ 5..) if text.len() > point + 7 => {
+                self.push_decimal(&text[..point], 1);
+                self.push(&text[point + 1..]);
+                self.push(b"e+");
+                self.push(Digits::of_u64(point as u64 - 1).as_bytes());
+            }
+            _ => self.push(text),
+        }
+    }
+
+    fn push_sign(&mut self, value: f64) {
+        if value < 0.0 {
+            self.push(b"-");
+        }
+    }
+
+    /// Appends `digits` with a decimal point after the first `whole` of them, unless no digit would follow it.
+    #[inline]
+    fn push_decimal(&mut self, digits: &[u8], whole: usize) {
+        self.push(&digits[..whole]);
+        if whole < digits.len() {
+            self.push(b".");
+            self.push(&digits[whole..]);
+        }
     }
 
     const fn new() -> Self {

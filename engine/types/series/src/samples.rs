@@ -202,8 +202,8 @@ impl Samples {
         if chunks.len() > 1 && index + 1 < self.chunks.len() {
             // Split it in the middle. Otherwise each further late sample would split off another tiny chunk.
             let (older, newer) = samples.split_at(samples.len() / 2);
-            chunks = self.encoded(older, self.chunk_size);
-            chunks.append(&mut self.encoded(newer, self.chunk_size));
+            chunks = self.encoded(older, size);
+            chunks.append(&mut self.encoded(newer, size));
         }
         let mut chunks = chunks.into_iter();
         let Some(first) = chunks.next() else {
