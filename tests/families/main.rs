@@ -7,6 +7,7 @@ mod bitmaps;
 mod case_language;
 mod clients;
 mod connection;
+mod counters;
 mod debug;
 mod events;
 mod filters;
@@ -96,6 +97,10 @@ fn filters_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, filters::BLOOM)?;
     run_cases(setup, filters::CUCKOO)?;
     run_cases(setup, filters::BEYOND_REDIS)
+}
+
+fn counting_sketches_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, counters::CASES)
 }
 
 fn places_reply_as_written(setup: &Setup) -> Result<()> {
@@ -208,6 +213,7 @@ each_poller!(
     hyperloglogs_reply_as_written,
     json_documents_reply_as_written,
     filters_reply_as_written,
+    counting_sketches_reply_as_written,
     places_reply_as_written,
     sets_reply_as_written,
     sorted_sets_reply_as_written,
