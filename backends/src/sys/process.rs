@@ -285,7 +285,8 @@ pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     for end in kept.into_iter().chain([u32::MAX]) {
         // Close the descriptors from `from` to `end - 1`. The last `end`, `u32::MAX`, is never a descriptor.
         if from < end {
-            // SAFETY: takes no pointers; the owners of these descriptors do not run in this process.
+            // SAFETY: takes no pointers; only a forked child calls this, and it never uses or drops the values that
+            // own these descriptors.
             unsafe { libc::syscall(libc::SYS_close_range, from, end - 1, 0) };
         }
         from = end.saturating_add(1);

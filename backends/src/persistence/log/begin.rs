@@ -206,8 +206,8 @@ impl Opener<'_> {
     }
 }
 
-/// Fails if the stored files differ from the loaded ones. The last file of a log may be shorter: its
-/// torn end was cut off after loading.
+/// Fails if the stored files differ from the loaded ones. The length of a log's last file is not compared: its
+/// torn end may have been cut off after loading.
 fn expect_same(loaded: &[StoredFile], stored: &[StoredFile], folder: &Folder) -> PersistResult<()> {
     for (index, part) in loaded.iter().enumerate() {
         let is_same = stored.get(index).is_some_and(|now| {

@@ -1,8 +1,8 @@
 //! A log that is open for appending: decides when to write, sync and rewrite, and which replies may be sent.
 //!
-//! Shape: the event loop owns all state. Calls only note what is wanted, and then [`OpenLog::work`] does what is possible
-//! without waiting. Whatever may wait for the disk is a job, which gets values and returns a result. One job writes a
-//! batch, and one changes the folder. Both may run at once, except that nothing is written during a rotation.
+//! Shape: the event loop owns all state. [`OpenLog::work`] collects finished work and starts what is due. The event loop
+//! writes changes itself; if the disk is busy, a disk thread does, except under `appendfsync always`. A disk thread also
+//! creates, installs and removes the files. No changes are written while the log switches to a new file (a rotation).
 
 use super::super::files::Files;
 use super::super::folder::{Folder, InstalledBase, KeptIncrement};

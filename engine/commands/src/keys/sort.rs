@@ -140,7 +140,7 @@ impl<'a> SortOptions<'a> {
         )))
     }
 
-    /// Whether a BY or GET pattern reads a hash field, with `->`.
+    /// Whether a BY or GET pattern contains `->`, and so may read a hash field.
     fn reads_fields(&self) -> bool {
         let mut patterns = self.gets.iter().chain(&self.by);
         patterns.any(|pattern| pattern.windows(2).any(|two| two == b"->"))

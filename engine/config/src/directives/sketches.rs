@@ -10,7 +10,8 @@ group! {
     /// The defaults and limits of Bloom and cuckoo filters.
     Sketches at sketches {
         /// The format of new Bloom filters. Redis and Valkey cannot read each other's filters, so choose `valkey`
-        /// if replicas or files go to Valkey. Existing filters of both formats work with either value.
+        /// if replicas or files go to Valkey. Existing filters of both formats work with either value. With
+        /// `valkey`, the commands also reply as Valkey's do.
         bf_format: BloomFormat = BloomFormat::Redis,
         "bf-format", choice::<BloomFormat>(), Mutable, Live;
 

@@ -37,8 +37,8 @@ impl Setting for Declarations {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Includes {
     lines: Declarations,
-    /// The directives that included files set, each with its value after the start. If the value has changed
-    /// since then, CONFIG REWRITE writes it after the last `include` line.
+    /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
+    /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
     pub(crate) loaded: BTreeMap<&'static str, Secret>,
 }
 

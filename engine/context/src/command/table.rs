@@ -222,11 +222,16 @@ impl CommandTable {
         }
     }
 
+    /// Whether the command `id` is called `name`, ignoring case. Both names have the same length, which is above eight.
     fn is_called(&self, id: CommandId, name: &[u8]) -> bool {
-        self.rows[usize::from(id)]
-            .current_name
-            .as_bytes()
-            .eq_ignore_ascii_case(name)
+        let own = self.rows[usize::from(id)].current_name.as_bytes();
+        if name.len() > 16 {
+            return own.eq_ignore_ascii_case(name);
+        }
+        // The first and the last eight bytes cover the name, and are compared without a loop.
+        let lower = |word: &[u8; 8]| word.map(|byte| byte.to_ascii_lowercase());
+        name.first_chunk().map(lower).as_ref() == own.first_chunk()
+            && name.last_chunk().map(lower).as_ref() == own.last_chunk()
     }
 
     /// Finds a subcommand of `container`, ignoring case.

@@ -44,7 +44,7 @@ pub(crate) fn note_disk_time(world: &mut World, micros: u64) {
     }
 }
 
-/// Adds the requests whose replies were late in the turn that has just ended to the log of late replies.
+/// Called after a turn. Adds an entry to the log of late replies for each timed request that was answered too late.
 #[cold]
 pub(crate) fn log_late_replies(world: &mut World, now: Now) {
     let end = world.propagation.last_record_end();

@@ -198,8 +198,8 @@ fn apply_transaction(
         let command = command.map_err(|why| StreamError::Unsupported { start, why })?;
         changes.push((command, args));
         if let Some(source) = sent_script(&args.args()) {
-            // Load the script now: a later command of the transaction may call it by its digest. A compile error is
-            // reported when the script's own command runs.
+            // Load the script before the transaction runs, or `find_change` would refuse a later EVALSHA of it in this
+            // loop. A compile error is reported when the script's own command runs.
             let _ignored = runner.ctx.scripts.load(source);
         }
     }

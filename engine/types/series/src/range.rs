@@ -50,7 +50,7 @@ impl<'s> Visible<'s> {
         }
     }
 
-    /// Also shows `latest`, unless a stored sample is as late.
+    /// Adds `latest` to the visible samples, but only if it is newer than every stored sample.
     pub(crate) fn with_latest(self, latest: Option<Sample>) -> Self {
         let newest = self.samples.newest();
         let latest = latest.filter(|latest| newest.is_none_or(|it| it.time < latest.time));

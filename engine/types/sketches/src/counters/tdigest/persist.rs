@@ -46,7 +46,7 @@ impl Digest {
         }
         let mut centroids = load_centroids(len, items)?;
         if centroids.is_empty() && buffered > 0 {
-            // Redis leaves the only value of a digest in its buffer. The minimum is that value.
+            // If a digest has just one value, Redis does not save it as a centroid. It equals the minimum.
             let (mean, weight) = (min, 1.0);
             centroids.push(Centroid { mean, weight });
         }
