@@ -35,6 +35,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         remove: with_sorted_items,
     },
     ModuleDifference {
+        commands: "TDIGEST.",
+        reason: "Redis prints a few numbers with more digits than identify them",
+        remove: |reply| reprinted(reply, |number| format!("{number:?}")),
+    },
+    ModuleDifference {
         commands: "TDIGEST.INFO",
         reason: "the module compresses a digest when it is read; in Dovetail a read changes nothing",
         remove: |reply| {
@@ -53,7 +58,12 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
     ModuleDifference {
         commands: "TS.REVRANGE",
         reason: "the module sums from the newest sample on, so the last digits of a bucket differ from those in TS.RANGE",
-        remove: rounded,
+        // Without the factor, many values would lie exactly between two rounded ones.
+        remove: |reply| {
+            reprinted(reply, |number| {
+                format!("{:.8e}", number * std::f64::consts::PI)
+            })
+        },
     },
     ModuleDifference {
         commands: "TS.INFO",
@@ -176,16 +186,19 @@ fn with_sorted_items(reply: Value) -> Value {
     Value::Array([counts, pairs.concat()].concat())
 }
 
-/// Rounds the values of samples to nine significant digits.
-fn rounded(reply: Value) -> Value {
-    let round = |text: Vec<u8>| match String::from_utf8_lossy(&text).parse::<f64>() {
-        Ok(number) => format!("{number:.8e}").into_bytes(),
+/// Replaces each number by the text that `print` makes of it.
+fn reprinted(reply: Value, print: fn(f64) -> String) -> Value {
+    let reprint = |text: Vec<u8>| match String::from_utf8_lossy(&text).parse() {
+        Ok(number) => print(number).into_bytes(),
         Err(_) => text,
     };
     match reply {
-        Value::Array(items) => Value::Array(items.into_iter().map(rounded).collect()),
-        Value::Simple(text) => Value::Simple(round(text)),
-        Value::Double(text) => Value::Double(round(text)),
+        Value::Array(items) => {
+            Value::Array(items.into_iter().map(|it| reprinted(it, print)).collect())
+        }
+        Value::Simple(text) => Value::Simple(reprint(text)),
+        Value::Bulk(text) => Value::Bulk(reprint(text)),
+        Value::Double(text) => Value::Double(reprint(text)),
         other => other,
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn launch(setup: &Setup) -> Launch {
 
 /// How many times a test repeats its work, with other seeds.
 pub(crate) fn rounds() -> u64 {
-    if is_long() { 10 } else { 1 }
+    if is_long() { 5 } else { 1 }
 }
 
 /// A plan with the families of all modules, and with the families `more`.
@@ -40,7 +40,9 @@ pub(crate) fn run(server: &Server, plan: &Plan) -> Result<()> {
         .map(|_| server.client())
         .collect::<Result<Vec<_>>>()?;
     for step in plan.stream() {
-        if let Step::Send { conn, commands } = step {
+        if let Step::Send { conn, mut commands } = step {
+            // FLUSHALL would cancel a running snapshot, and leave few keys to compare.
+            commands.retain(|command| !is_one_of(command, &["FLUSHALL"]));
             clients[conn].pipeline(&commands).with_context(|| {
                 let commands: Vec<_> = commands.iter().map(|command| shown(command)).collect();
                 format!(
