@@ -152,6 +152,10 @@ pub(crate) const CASES: &str = r##"
 -ERR TSDB: please provide at least one matcher
 > TS.QUERYINDEX room
 -ERR TSDB: failed parsing labels
+> TS.MGET SELECTED_LABELS a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a FILTER kind=none
+-ERR TSDB: reached max size for SELECT_LABELS
+> TS.MGET SELECTED_LABELS a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a FILTER kind=none
+{}
 > TS.MGET SELECTED_LABELS room FILTER kind=heat room!=hall
 2| [["b", [["room", "cellar"]], [:1, +2]], ["c", [["room", nil]], [:2, +4]]]
 3| {"b" => [{"room" => "cellar"}, [:1, double"2"]], "c" => [{"room" => nil}, [:2, double"4"]]}

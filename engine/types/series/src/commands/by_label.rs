@@ -25,6 +25,9 @@ const AFTER_SELECTED_LABELS: [&str; 6] = [
     "FILTER_BY_VALUE",
 ];
 
+/// The maximum number of names after SELECTED_LABELS, as in Redis. Each is compared with all labels of each series.
+const SELECTED_LABELS_MAX: usize = 50;
+
 /// The labels that a reply shows for each series.
 #[derive(Clone, Copy, Debug)]
 enum Shown<'w> {
@@ -50,6 +53,7 @@ impl<'w> Shown<'w> {
         };
         match rest.iter().take_while(is_name).count() {
             0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
+            len if len > SELECTED_LABELS_MAX => Err(error("reached max size for SELECT_LABELS")),
             _ if shows_all => Err(error("cannot accept WITHLABELS and SELECT_LABELS together")),
             len => Ok(Self::Selected(&rest[..len])),
         }

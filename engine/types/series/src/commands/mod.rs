@@ -46,7 +46,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Changes the settings or the labels of a time series.",
         ),
     Spec::new("ts.add", -4, add::add)
-        .of(Group::TimeSeries, "1.0.0", "O(1) for the newest sample; else O(N) for the N samples of a chunk")
+        .of(Group::TimeSeries, "1.0.0", "O(R) for R rules; plus O(N) for the N samples of its chunk and buckets if it is not the latest")
         .flags(GROW)
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -64,7 +64,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Adds samples to existing time series.",
         ),
     Spec::new("ts.incrby", -3, add::incrby)
-        .of(Group::TimeSeries, "1.0.0", "O(1)")
+        .of(Group::TimeSeries, "1.0.0", "As TS.ADD")
         .flags(GROW)
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -75,7 +75,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Adds a sample whose value is that of the newest sample plus a number.",
         ),
     Spec::new("ts.decrby", -3, add::decrby)
-        .of(Group::TimeSeries, "1.0.0", "O(1)")
+        .of(Group::TimeSeries, "1.0.0", "As TS.ADD")
         .flags(GROW)
         .keys(&[Keys::first(UPDATE)])
         .doc(
