@@ -350,6 +350,12 @@ double"122.95"
 -ERR table exceeds maximum allowed size (proto-max-bulk-len)
 > TOPK.RESERVE k 1 10000000 7 0.9
 -ERR table exceeds maximum allowed size (proto-max-bulk-len)
+> CMS.INITBYDIM k 1 2049
+-CMS: invalid depth, the maximum is 2048
+> TOPK.RESERVE k 1 1 2049 0.9
+-TopK: invalid depth, the maximum is 2048
+> CMS.INITBYDIM deep 1 2048
++OK
 > TDIGEST.CREATE k COMPRESSION 6000000
 -ERR table exceeds maximum allowed size (proto-max-bulk-len)
 > EXISTS k

@@ -6,9 +6,11 @@ mod counters;
 mod filters;
 mod hash;
 mod table;
+#[cfg(test)]
+mod testing;
 
 use counters::{count_min, tdigest, top_k};
-use dovetail_context::command::Module;
+use dovetail_context::command::{CmdError, Ctx, Module};
 use filters::{bloom, cuckoo};
 
 /// The module, under the name that clients look for.
@@ -31,3 +33,8 @@ pub static MODULE: Module = Module {
         tdigest::SPECS,
     ],
 };
+
+/// The error for a wrong number of arguments of the running command.
+fn wrong_arity(ctx: &Ctx<'_>) -> CmdError {
+    CmdError::Arity(ctx.command_name().into())
+}

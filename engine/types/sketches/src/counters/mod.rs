@@ -3,7 +3,5 @@
 pub(crate) mod count_min;
 mod grid;
 mod reserved;
-#[cfg(test)]
-mod saved;
 pub(crate) mod tdigest;
 pub(crate) mod top_k;

@@ -1,4 +1,4 @@
-//! Key lookups for the sketches that a client must create before it adds to them: count-min, top-k and t-digest.
+//! Helpers for the commands of count-min, top-k and t-digest, which a client must create before it adds to them.
 
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::collections::{notify_key_miss, notify_write};
@@ -7,6 +7,10 @@ use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ModuleValue;
+
+/// The maximum number of rows that a client can ask for. Each item is hashed once for each row, so with millions of
+/// rows one short request would block the server for hours. CMS.INITBYPROB never needs more than 1,075.
+const DEPTH_MAX: u64 = 2048;
 
 /// A sketch whose commands fail if its key does not exist.
 pub(crate) trait Reserved: ModuleValue {
@@ -99,6 +103,18 @@ pub(crate) fn store(
 pub(crate) fn positive(word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
     let number = parse_i64(word).filter(|number| *number > 0);
     Ok(number.ok_or(CmdError::fixed(invalid))?.cast_unsigned())
+}
+
+/// Parses `word` as the number of rows of a table, like [`positive`]. Clients get at most [`DEPTH_MAX`] rows; the log
+/// and the primary get any number.
+pub(crate) fn depth(ctx: &Ctx<'_>, word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
+    let depth = positive(word, invalid)?;
+    if depth > DEPTH_MAX && !ctx.replays_records() {
+        return Err(CmdError::text(format!(
+            "{invalid}, the maximum is {DEPTH_MAX}"
+        )));
+    }
+    Ok(depth)
 }
 
 /// Replies with the name of a field of an INFO command, as a simple string, and with its number.

@@ -4,7 +4,7 @@
 //! plus the number of bytes in all tables up to the end of the chunk.
 
 use super::stored::{Filter, Open, put, store};
-use super::tables::Tables;
+use super::tables::{TOO_MANY_TABLES, Tables};
 use crate::table::Limit;
 use dovetail_base::number::Digits;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
@@ -120,11 +120,13 @@ pub(super) struct Loading {
     pub(super) misplaced: fn(Misplaced) -> CmdError,
 }
 
-/// Runs LOADCHUNK: creates the filter at `key` from a header, or copies a chunk into its tables.
+/// Runs LOADCHUNK: creates the filter at `key` from a header, or copies a chunk into its tables. The header from a
+/// client may ask for at most `tables_max` tables.
 pub(super) fn load<F: Filter>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     (cursor, chunk): (i64, &[u8]),
+    tables_max: usize,
     texts: &Loading,
 ) -> Outcome {
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) {
@@ -135,6 +137,9 @@ pub(super) fn load<F: Filter>(
         }
     } else if cursor == HEADER {
         let (filter, sizes) = F::from_header(chunk).map_err(|_| texts.bad_header.clone())?;
+        if sizes.len() > tables_max && !ctx.replays_records() {
+            return Err(TOO_MANY_TABLES);
+        }
         let filter = filter.with_tables(&sizes, Limit::of(ctx))?;
         put(ctx, key, filter.into_value(), texts.event);
     } else {

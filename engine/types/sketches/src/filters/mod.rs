@@ -23,11 +23,6 @@ const EXISTS: CmdError = CmdError::fixed("ERR item exists");
 const BAD_CAPACITY: CmdError = CmdError::fixed("Bad capacity");
 const UNKNOWN_ARGUMENT: CmdError = CmdError::fixed("Unknown argument received");
 
-/// The error for a wrong number of arguments of the running command.
-fn wrong_arity(ctx: &Ctx<'_>) -> CmdError {
-    CmdError::Arity(ctx.command_name().into())
-}
-
 /// Calls `found` to reply from the value of the key at word 1. A missing key is an error.
 fn read_existing(
     ctx: &mut Ctx<'_>,

@@ -6,58 +6,9 @@ use super::tables::Tables;
 use crate::table::Limit;
 use dovetail_base::number::parse_i64;
 use dovetail_seam::value_type::{
-    Damaged, ItemReader, ItemWriter, ModuleItem, ModuleType, ModuleValue, Position, Rebuilt,
+    Damaged, ItemReader, ModuleItem, ModuleType, ModuleValue, Position, Rebuilt,
 };
 use std::any::Any;
-
-/// Collects saved items. If it is sliced, it asks for parts that are as small as possible.
-struct Collected {
-    items: Vec<ModuleItem>,
-    is_sliced: bool,
-}
-
-impl ItemWriter for Collected {
-    fn key(&self) -> &[u8] {
-        b"k"
-    }
-
-    fn item(&mut self, item: &ModuleItem) {
-        self.items.push(item.clone());
-    }
-
-    fn text(&mut self, text: &[u8]) {
-        self.items.push(ModuleItem::Text(text.to_vec()));
-    }
-
-    fn begin_text(&mut self, _len: usize) {
-        self.text(b"");
-    }
-
-    fn text_part(&mut self, part: &[u8]) {
-        let Some(ModuleItem::Text(text)) = self.items.last_mut() else {
-            panic!("no string was begun");
-        };
-        text.extend_from_slice(part);
-    }
-
-    fn is_sliced(&self) -> bool {
-        self.is_sliced
-    }
-
-    fn is_full(&self) -> bool {
-        self.is_sliced
-    }
-}
-
-/// Saves `value`. Returns its items and the number of parts.
-pub(super) fn save(value: &dyn ModuleValue, is_sliced: bool) -> (Vec<ModuleItem>, usize) {
-    let items = Vec::new();
-    let (mut out, mut from, mut parts) = (Collected { items, is_sliced }, Position::START, 1);
-    while let Some(next) = value.save(from, &mut out) {
-        (from, parts) = (next, parts + 1);
-    }
-    (out.items, parts)
-}
 
 /// Loads a value of the type `of`. A packed value is unpacked again, as the keyspace does it.
 pub(super) fn load<T: ModuleValue>(

@@ -2,9 +2,10 @@
 
 use super::{CountMin, Sum};
 use crate::counters::reserved::{
-    Reserved, edit, free_key, peek, positive, read, reply_field, source, store,
+    Reserved, depth, edit, free_key, peek, positive, read, reply_field, source, store,
 };
 use crate::table::Limit;
+use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
@@ -79,7 +80,7 @@ pub(crate) const SPECS: &[Spec] = &[
 fn init_by_dimensions(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = free_key(ctx, args, EXISTS)?;
     let width = positive(args.get(2), "CMS: invalid width")?;
-    let depth = positive(args.get(3), "CMS: invalid depth")?;
+    let depth = depth(ctx, args.get(3), "CMS: invalid depth")?;
     let sketch = CountMin::new(width, depth, Limit::of(ctx))?;
     store(ctx, &key, Box::new(sketch), "cms.init");
     Ok(())
@@ -108,7 +109,7 @@ fn init_by_probability(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: for each item its new estimate, or an error if the estimate has reached its maximum.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(wrong_arity(ctx));
     }
     edit(ctx, args, "cms.incrby", |sketch: &mut CountMin, reply| {
         let pairs = (2..args.len()).step_by(2);

@@ -4,6 +4,7 @@ use super::estimate::whole;
 use super::{Centroid, Digest, Overflow};
 use crate::counters::reserved::{Reserved, edit, peek, read, reply_field, source, store};
 use crate::table::{Limit, TooLarge};
+use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
@@ -161,7 +162,7 @@ fn compression(word: &[u8], limit: Limit) -> Result<u32, CmdError> {
 
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 2 | 4) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(wrong_arity(ctx));
     }
     let key = ctx.key(args.get(1));
     if peek::<Digest>(ctx, &key)?.is_some() {
@@ -218,7 +219,7 @@ struct Merge {
 impl Merge {
     /// Reads the arguments. Like Redis, it ignores unknown words if a known option is present.
     fn read(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
-        let arity = || CmdError::Arity(ctx.command_name().into());
+        let arity = || wrong_arity(ctx);
         let sources = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
         if sources <= 0 {
             return Err(error("numkeys needs to be a positive integer"));

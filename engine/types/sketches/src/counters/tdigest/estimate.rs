@@ -139,16 +139,25 @@ impl Digest {
 
     /// Estimates the mean of the values between the quantiles `low` and `high`. NaN for an empty digest.
     pub(super) fn trimmed_mean(&self, low: f64, high: f64) -> f64 {
-        let (from, to) = ((self.weight * low).floor(), (self.weight * high).ceil());
-        let (mut below, mut sum, mut count) = (0.0, 0.0, 0.0);
-        for centroid in &self.centroids {
-            let above_from = centroid.weight - (from - below).max(0.0);
-            let inside = above_from.min(to - below).max(0.0);
-            sum += centroid.mean * inside;
-            count += inside;
-            below += centroid.weight;
+        // Both products can round to the same whole number, but the range must have at least one value.
+        let to = (self.weight * high).ceil().max(1.0);
+        let from = (self.weight * low).floor().min(to - 1.0);
+        let mean_with = |scale: f64| {
+            let (mut below, mut sum, mut count) = (0.0, 0.0, 0.0);
+            for centroid in &self.centroids {
+                let above_from = centroid.weight - (from - below).max(0.0);
+                let inside = above_from.min(to - below).max(0.0);
+                sum += centroid.mean * scale * inside;
+                count += inside;
+                below += centroid.weight;
+            }
+            sum / count / scale
+        };
+        match mean_with(1.0) {
+            mean if mean.is_finite() || self.centroids.is_empty() => mean,
+            // The sum has overflowed. After this scaling it cannot, because the total weight is below 2^53.
+            _ => mean_with(0.5_f64.powi(54)).clamp(self.min, self.max),
         }
-        sum / count
     }
 }
 

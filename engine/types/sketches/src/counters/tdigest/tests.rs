@@ -1,7 +1,7 @@
 //! Tests of t-digests.
 
 use super::*;
-use crate::counters::saved::items_of;
+use crate::testing::save;
 use dovetail_base::rng::Rng;
 use dovetail_seam::value_type::ModuleItem::{Double, Unsigned};
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
@@ -30,13 +30,13 @@ fn the_saved_form_is_that_of_redis() {
     let mut digest = Digest::new(100);
     add(&mut digest, &[2.5, -1.0]);
     let expected = saved(-1.0, 2.5, 0, &[-1.0, 2.5], &[1.0, 1.0]);
-    assert_eq!(items_of(&digest), (expected, 4));
+    assert_eq!(save(&digest, true), (expected, 4));
 }
 
 #[test]
 fn the_single_value_that_redis_leaves_in_its_buffer_is_recovered() {
     let digest = load(saved(7.0, 7.0, 1, &[], &[])).unwrap();
-    assert_eq!(items_of(&digest).0, saved(7.0, 7.0, 0, &[7.0], &[1.0]));
+    assert_eq!(save(&digest, true).0, saved(7.0, 7.0, 0, &[7.0], &[1.0]));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn empty_centroids_and_overflowed_means_are_repaired() {
     let means = [0.0, 1.0, f64::INFINITY, f64::NAN];
     let digest = load(saved(1.0, 9.0, 0, &means, &[0.0, 1.0, 2.0, 3.0])).unwrap();
     let expected = saved(1.0, 9.0, 0, &[1.0, 1.0, 9.0], &[1.0, 3.0, 2.0]);
-    assert_eq!(items_of(&digest).0, expected);
+    assert_eq!(save(&digest, true).0, expected);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn damaged_items_are_refused() {
 fn a_loaded_digest_goes_on_like_the_original() {
     let (mut rng, mut original) = (Rng::new(1), Digest::new(20));
     for len in [1, 1, 3, 17, 400].repeat(20) {
-        let mut loaded = load(items_of(&original).0).unwrap();
+        let mut loaded = load(save(&original, true).0).unwrap();
         let values: Vec<_> = (0..len).map(|_| rng.below(50) as f64).collect();
         add(&mut loaded, &values);
         add(&mut original, &values);
@@ -103,6 +103,19 @@ fn huge_values_give_finite_estimates() {
         assert!(digest.quantile(q).is_finite(), "{q}");
         assert!((0.0..=1.0).contains(&digest.cdf((2.0 * q - 1.0) * f64::MAX)));
     }
+}
+
+#[test]
+fn the_trimmed_mean_of_huge_values_or_of_a_tiny_range_is_a_number() {
+    let (mut digest, huge) = (Digest::new(100), 2_f64.powi(1023));
+    assert!(digest.trimmed_mean(0.0, 1.0).is_nan());
+    add(&mut digest, &[huge, huge, 1.5 * huge, 1.5 * huge]);
+    assert_eq!(digest.trimmed_mean(0.0, 1.0), 1.25 * huge);
+
+    let mut digest = Digest::new(100);
+    add(&mut digest, &[1.0, 2.0, 3.0]);
+    let third = 1.0_f64 / 3.0;
+    assert_eq!(digest.trimmed_mean(third, third.next_up()), 1.0);
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! The commands of top-k sketches: TOPK.RESERVE, ADD, INCRBY, QUERY, COUNT, LIST and INFO.
 
 use super::TopK;
-use crate::counters::reserved::{Reserved, edit, free_key, positive, read, reply_field, store};
+use crate::counters::reserved::{
+    Reserved, depth, edit, free_key, positive, read, reply_field, store,
+};
 use crate::table::Limit;
+use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
@@ -78,12 +81,12 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 3 | 6) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(wrong_arity(ctx));
     }
     let key = free_key(ctx, args, CmdError::fixed("TopK: key already exists"))?;
     let k = positive(args.get(2), "TopK: invalid k")?;
     let width = positive(args.try_get(3).unwrap_or(b"8"), "TopK: invalid width")?;
-    let depth = positive(args.try_get(4).unwrap_or(b"7"), "TopK: invalid depth")?;
+    let depth = depth(ctx, args.try_get(4).unwrap_or(b"7"), "TopK: invalid depth")?;
     let decay = args.try_get(5).map_or(Some(0.9), parse_score);
     let decay = decay.filter(|decay| *decay > 0.0 && *decay <= 1.0);
     let decay = decay.ok_or(CmdError::fixed(
@@ -116,7 +119,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Redis: a replica of Redis would differ otherwise.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(wrong_arity(ctx));
     }
     edit(ctx, args, "topk.incrby", |sketch, reply| {
         let pairs = (2..args.len()).step_by(2);
@@ -159,7 +162,7 @@ fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(wrong_arity(ctx));
     }
     if args.try_get(2).is_some_and(|word| !is(word, "withcount")) {
         return Err(CmdError::fixed("WITHCOUNT keyword expected"));

@@ -7,7 +7,9 @@ use super::valkey::ValkeyBloom;
 use crate::filters::adding::Items;
 use crate::filters::chunks::{self, Loading, Misplaced};
 use crate::filters::stored::{Open, put, store, whole};
-use crate::filters::{EXISTS, read_any, read_existing, wrong_arity};
+use crate::filters::tables::TABLES_MAX;
+use crate::filters::{EXISTS, read_any, read_existing};
+use crate::wrong_arity;
 use dovetail_base::number::parse_i64;
 use dovetail_config::BloomFormat;
 use dovetail_context::command::rows::{CREATE, FAST_READ, GROW, INSERT, READ, UPDATE};
@@ -261,7 +263,7 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor =
         parse_i64(args.get(2)).ok_or(CmdError::fixed("ERR Second argument must be numeric"))?;
     let key = ctx.key(args.get(1));
-    chunks::load::<RedisBloom>(ctx, &key, (cursor, args.get(3)), &TEXTS)
+    chunks::load::<RedisBloom>(ctx, &key, (cursor, args.get(3)), TABLES_MAX, &TEXTS)
 }
 
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

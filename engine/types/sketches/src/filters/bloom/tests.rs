@@ -5,8 +5,9 @@ use super::valkey::{FIXED_SEED, Growth, ValkeyBloom};
 use super::{REDIS_TYPE, Shape, VALKEY_TYPE};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX};
-use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild, save};
+use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild};
 use crate::table::Limit;
+use crate::testing::save;
 use dovetail_seam::value_type::ModuleItem::{Double, Text, Unsigned};
 
 const SMALL: Bounds = Bounds {

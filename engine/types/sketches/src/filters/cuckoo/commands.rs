@@ -6,10 +6,9 @@ use crate::filters::adding::Items;
 use crate::filters::chunks::{self, HEADER, Loading};
 use crate::filters::stored::{self, Filter, Open, store, whole};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
-use crate::filters::{
-    BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, read_any, read_existing, wrong_arity,
-};
+use crate::filters::{BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, read_any, read_existing};
 use crate::table::{Limit, TooLarge};
+use crate::wrong_arity;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::rows::{
@@ -155,6 +154,11 @@ fn create(ctx: &mut Ctx<'_>, key: &Key<'_>, shape: Shape) -> Outcome {
     Ok(())
 }
 
+/// The number of tables that no command of a client can exceed.
+fn tables_limit(ctx: &Ctx<'_>) -> usize {
+    TABLES_MAX.max(ctx.config.sketches.cf_max_expansions.into())
+}
+
 /// Fails if `key` exists.
 fn check_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
     match ctx.keyspace.db(ctx.db).edit(key) {
@@ -259,11 +263,7 @@ fn add_to_existing(
     // As in Redis, `cf-max-expansions` is checked once for each command, so many items can take a filter beyond it.
     let tables_max = usize::from(ctx.config.sketches.cf_max_expansions);
     let is_limited = !is_new && !ctx.replays_records();
-    let bounds = Bounds::of(
-        ctx,
-        ctx.config.limits.proto_max_bulk_len,
-        tables_max.max(TABLES_MAX),
-    );
+    let bounds = Bounds::of(ctx, ctx.config.limits.proto_max_bulk_len, tables_limit(ctx));
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
@@ -454,5 +454,5 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cursor == HEADER {
         check_missing(ctx, &key)?;
     }
-    chunks::load::<Cuckoo>(ctx, &key, (cursor, args.get(3)), &TEXTS)
+    chunks::load::<Cuckoo>(ctx, &key, (cursor, args.get(3)), tables_limit(ctx), &TEXTS)
 }

@@ -5,8 +5,9 @@ use super::buckets::Item;
 use super::filter::{Cuckoo, Shape, packed_count};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX};
-use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild, save};
+use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild};
 use crate::table::Limit;
+use crate::testing::save;
 use dovetail_seam::value_type::ModuleItem::{Text, Unsigned};
 use dovetail_seam::value_type::ValueType;
 
