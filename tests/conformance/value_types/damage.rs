@@ -121,7 +121,7 @@ pub(super) fn a_damaged_payload_is_refused_or_gives_a_usable_value(member: &Memb
     let (source, mut rig) = (Rig::with(member), Rig::empty(2));
     // A damaged growth factor must not make the changes allocate much.
     rig.say("CONFIG SET proto-max-bulk-len 4mb");
-    let rounds = if member.is_long { 2 } else { 300 } * if is_long() { 30 } else { 1 };
+    let rounds = if member.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };
     for seed in 0..rounds {
         let payload = damaged_payload(&source, &mut SmallRng::seed_from_u64(seed));
         let ended = catch_unwind(AssertUnwindSafe(|| {

@@ -65,9 +65,10 @@ pub(super) const ROWS: &[Row] = &[
     valid(
         Series,
         2,
-        "DEL {own.source} {own.rollup}; TS.CREATE {own.source} DUPLICATE_POLICY LAST; TS.CREATE {own.rollup}; \
-         TS.CREATERULE {own.source} {own.rollup} AGGREGATION (sum|min|count|last) 20; TS.MADD <{own.source} {ts.next} {measure}>; \
-         TS.ADD {own.source} 300 1; TS.ADD {own.source} (105|125|145) 7; TS.DEL {own.source} (100|120) (119|150); TS.RANGE {own.rollup} - +",
+        "TS.CREATE {own.raw} DUPLICATE_POLICY LAST; TS.CREATE {own.sums}; \
+         TS.CREATERULE {own.raw} {own.sums} AGGREGATION (sum|min|count|last) 20; TS.MADD <{own.raw} {ts.next} {measure}>; \
+         TS.ADD {own.raw} 300 1; TS.ADD {own.raw} (105|125|145) 7; TS.DEL {own.raw} (100|120) (119|150); TS.RANGE {own.sums} - +; \
+         DEL {own.raw} {own.sums}",
     ),
     valid(Series, 2, "TS.CREATE {own.source}; TS.ADD {own.source} 20000 {measure}; TS.GET {own.rollup} [LATEST]"),
     valid(Series, 1, "(TS.DELETERULE {own.source} ({own.rollup}|{own.window})|TS.CREATERULE {own.source} {own.source} AGGREGATION sum 10)"),
