@@ -209,6 +209,8 @@ fn info_values_are_correct(setup: &Setup) -> Result<()> {
         field(&mut client, "stats", "keyspace_hits")? == "0",
         "RESETSTAT resets"
     );
+    client.expect("CMS.QUERY missing a", "-CMS: key does not exist\r\n")?;
+    ensure!(field(&mut client, "errorstats", "errorstat_CMS_")? == "count=1");
     Ok(())
 }
 

@@ -207,6 +207,8 @@ pub(super) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
     let mut errors: Vec<_> = view.ctx.observed.stats.errors_by_prefix.iter().collect();
     errors.sort_unstable();
     for (prefix, count) in errors {
+        // Errors such as "CMS: key does not exist" have no code. In INFO, `:` ends a name and `#` begins a comment.
+        let prefix = prefix.replace([':', '#'], "_");
         out.put(
             format_args!("errorstat_{prefix}"),
             format_args!("count={count}"),
