@@ -216,3 +216,23 @@ fn restart_under_load(cluster: &mut Cluster, slot: u16, primary: usize) -> Resul
     cluster.await_health()?;
     ensure_complete(cluster, &writers.stop()?)
 }
+
+#[test]
+fn a_replica_that_is_reset_drops_the_data_of_modules_beside_the_keys() -> Result<()> {
+    // A snapshot without keys, but with a block of the search module.
+    const SNAPSHOT: &[u8] = b"REDIS0012\
+        \xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02\x01\x05\x03idx\x00\xff\0\0\0\0\0\0\0\0";
+    let mut cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
+    let primary = &cluster.members[0];
+    std::fs::write(primary.server()?.dir().join("dump.rdb"), SNAPSHOT)?;
+    primary.client()?.expect("DEBUG RELOAD NOSAVE", "+OK\r\n")?;
+    let replica = cluster.add(&dovetail()?, Some(0))?;
+    let replica = &cluster.members[replica];
+    let has_block = || anyhow::Ok(replica.say("INFO modules")?.contains("carried_block"));
+    until("the replica has the block", || {
+        Ok(has_block()?.then_some(()))
+    })?;
+    replica.client()?.expect("CLUSTER RESET", "+OK\r\n")?;
+    ensure!(!has_block()?);
+    Ok(())
+}

@@ -1,7 +1,6 @@
 //! CLUSTER subcommands about nodes: the members of the cluster, and the role of this node.
 
 use super::{bus, finish, has_keys, node_id, refusal};
-use crate::common::db_indexes;
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_context::command::options::{integer, is};
@@ -122,9 +121,7 @@ pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn discard_copy(ctx: &mut Ctx<'_>) {
     // Become a primary at once, so that no further change from the former primary arrives.
     roles::become_primary(ctx);
-    for db in db_indexes(ctx.keyspace) {
-        ctx.keyspace.flush(db);
-    }
+    ctx.keyspace.flush_all();
     ctx.propagate_as(&[b"FLUSHALL"]);
     ctx.propagation.force();
 }
