@@ -181,7 +181,14 @@ fn a_change_of_a_carried_value_is_not_skipped(setup: &Setup) -> Result<()> {
     let why = "'JSON.SET' at byte 0, but the key holds a value of the type ReJSON-RL in format version 99";
     let vectors =
         "it needs the module 'vectorset', which this server does not have; run BGREWRITEAOF";
-    for (command, reason) in [("JSON.SET j $.a 1", why), ("VREM v a", vectors)] {
+    for (command, reason) in [
+        ("JSON.SET j $.a 1", why),
+        (
+            "TS.MADD s 1 1 j 1 1",
+            "'TS.MADD' at byte 0, but the key holds",
+        ),
+        ("VREM v a", vectors),
+    ] {
         let dir = TempDir::new()?;
         let (base, changes) = (snapshot_of(&[FUTURE]), records(&[command]));
         let listed = "file b.rdb seq 1 type b\nfile i.aof seq 1 type i\n";
@@ -229,6 +236,10 @@ fn the_checker_shows_converts_and_drops_the_data_of_modules(_: &Setup) -> Result
     check(
         "--convert redis7 --drop-type ft_index0 dump.rdb some.rdb",
         &[needed, dropped],
+    )?;
+    check(
+        "--convert redis7 --drop-type VectorSet dump.rdb same.rdb",
+        &[needed, "--drop-type VectorSet had no effect"],
     )?;
     check(
         "--convert redis7 --drop-type all dump.rdb plain.rdb",

@@ -85,6 +85,13 @@ impl Contents {
         }
         out.push_str(&module_lines("needs a module", &self.modules));
         out.push_str(&module_lines("left out", &self.dropped_modules));
+        for name in request.dropped_types.iter().filter(|name| *name != "all") {
+            let mut dropped = self.dropped_modules.0.keys();
+            if !dropped.any(|data| data.of.name.as_str() == name) {
+                let why = "the input has no type with exactly this name";
+                let _infallible = writeln!(out, "  --drop-type {name} had no effect: {why}");
+            }
+        }
         let expired = plural(self.expired, "key");
         let empty = plural(self.empty, "key");
         for (is_there, line) in [

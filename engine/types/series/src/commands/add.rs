@@ -14,6 +14,7 @@ use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_config::DuplicatePolicy;
 use dovetail_context::command::{CmdError, Ctx, Outcome, module};
 use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_dataset::value::module::{Opaque, boxed};
 use dovetail_resp::Args;
 
 const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
@@ -169,6 +170,15 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(wrong_arity(ctx));
+    }
+    // A replica or the log must not skip a sample for a series whose format this server cannot read. They notice only
+    // errors of the whole command.
+    let is_carried = |at| {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(at)));
+        entry.and_then(boxed::<Opaque>).is_some()
+    };
+    if ctx.replays_records() && (1..args.len()).step_by(3).any(is_carried) {
+        return Err(NOT_A_SERIES);
     }
     // The samples that the log and the replicas get, each with the index of its key.
     let mut recorded = Vec::new();
