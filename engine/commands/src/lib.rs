@@ -18,7 +18,6 @@ mod keys;
 mod lists;
 mod pubsub;
 mod replication;
-
 mod scripting;
 mod server;
 mod sets;

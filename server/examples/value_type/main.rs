@@ -35,7 +35,7 @@ struct Stats {
     max: f64,
 }
 
-/// The name in snapshots and in the reply of TYPE. It has exactly nine characters.
+/// The name in snapshots and in the reply of TYPE. It must have exactly nine letters, digits, `-` or `_`.
 const NAME: TypeName = TypeName::new("stats-run");
 /// The version of the saved items. Raise it when they change, and let `load` read the older versions too.
 const VERSION: u16 = 1;
@@ -54,8 +54,9 @@ impl ValueType for Stats {
 }
 
 impl ModuleValue for Stats {
+    /// With `const`, an invalid name or version is an error of the compiler, and no panic of the server.
     fn id(&self) -> ModuleId {
-        ModuleId::new(NAME, VERSION)
+        const { ModuleId::new(NAME, VERSION) }
     }
 
     /// The value is small, so it is saved in one part.
@@ -130,7 +131,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 static MODULE: Module = Module {
     name: "stats",
-    version: 1,
+    version: 10_000,
     types: &[&STATS],
     families: &[COMMANDS],
 };

@@ -158,10 +158,7 @@ pub(crate) fn read_options(batch: usize) -> ReadOptions {
     // An attacker who knows the seed could choose keys that make reading slow.
     let seed = RandomState::new().hash_one(0);
     ReadOptions {
-        limits: Limits {
-            modules: known_types(),
-            ..Limits::of(&Encodings::default(), &map::hasher(seed))
-        },
+        limits: Limits::with_modules(&Encodings::default(), &map::hasher(seed), known_types()),
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch,

@@ -415,9 +415,7 @@ impl Db {
         );
         let now_ms = self.now_ms();
         let mut stored = Stored::Replaced;
-        if tag == TAG_MODULE {
-            self.common.modules.borrow_mut().note_value(tag, &body);
-        }
+        let may_have_labels = tag == TAG_MODULE && self.note_module_value(&body);
         match self.store.entry(key.hash, key.bytes) {
             Lookup::Occupied(mut entry) => {
                 let old = entry.deadline();
@@ -455,8 +453,10 @@ impl Db {
                 stored = Stored::Created;
             }
         }
-        if tag >= TAG_MODULE {
-            self.note_value(key, tag);
+        if is_expiring_tag(tag) {
+            self.note_elements(key);
+        } else if may_have_labels {
+            self.index_labels(key);
         }
         if let Deadline::At(at) = deadline {
             self.observers.deadline_set(key.bytes, at);
@@ -518,13 +518,20 @@ impl Db {
         self.labels.sweep(steps, &self.store, &self.hasher);
     }
 
-    /// Registers a value that was just stored: a module value with the index of labels, and a hash or set whose
-    /// elements have deadlines for their active expiry.
+    /// Notes the type of a module value that is about to be stored. Returns whether the value may have labels: a packed
+    /// one has none.
     #[cold]
-    fn note_value(&mut self, key: &Key<'_>, tag: u8) {
-        if !is_expiring_tag(tag) {
-            self.index_labels(key);
-        } else if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
+    fn note_module_value(&self, body: &NewBody<'_, Value>) -> bool {
+        let mut modules = self.common.modules.borrow_mut();
+        modules.note_value(TAG_MODULE, body);
+        matches!(body, NewBody::Object(_))
+    }
+
+    /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
+    /// elements have deadlines.
+    #[cold]
+    fn note_elements(&mut self, key: &Key<'_>) {
+        if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
             note_stored(&mut entry);
             let has_expired = hidden_len(entry.as_ref()) > 0;
             if has_expired {

@@ -87,10 +87,8 @@ impl Keyspace {
     /// The rules for reading values into this keyspace: the configured `encodings`, its hasher and its module types.
     #[must_use]
     pub fn limits(&self, encodings: &Encodings) -> Limits {
-        Limits {
-            modules: self.common.modules.borrow().types.clone(),
-            ..Limits::of(encodings, self.hasher())
-        }
+        let modules = self.common.modules.borrow().types.clone();
+        Limits::with_modules(encodings, self.hasher(), modules)
     }
 
     /// Reserves space for `keys` keys in an empty database. The number comes from a file and may be wrong,

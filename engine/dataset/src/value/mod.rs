@@ -65,8 +65,8 @@ pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 const TAGS_END: u8 = 1 << 4;
 
 const _: () = assert!(
-    TAG_MODULE < TAGS_END,
-    "a record would lose a part of its tag"
+    TAG_MODULE < INNER_TAGS && INNER_TAGS < TAGS_END,
+    "a tag would be taken for that of a hash or set with deadlines, or not fit into a record"
 );
 
 /// `word` as an element of a listpack: an integer if it is the decimal text of one, else bytes.

@@ -44,14 +44,20 @@ pub struct Limits {
     pub set: set::Limits,
     /// The limits for sorted sets.
     pub zset: zset::Limits,
-    /// The module types that can be read. [`Self::of`] knows none, so their values are carried unread.
+    /// The module types that can be read. Values of other types are carried unread.
     pub modules: ModuleTypes,
 }
 
 impl Limits {
-    /// The configured limits.
+    /// The configured limits, without module types. This allocates, so commands use `Keyspace::limits` instead.
     #[must_use]
     pub fn of(encodings: &Encodings, hasher: &RandomState) -> Self {
+        Self::with_modules(encodings, hasher, ModuleTypes::default())
+    }
+
+    /// The configured limits, and the module types that can be read.
+    #[must_use]
+    pub fn with_modules(encodings: &Encodings, hasher: &RandomState, modules: ModuleTypes) -> Self {
         let size = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
         Self {
             list: list::Limits {
@@ -74,7 +80,7 @@ impl Limits {
                 value_bytes: size(encodings.zset_max_listpack_value),
                 hasher: hasher.clone(),
             },
-            modules: ModuleTypes::default(),
+            modules,
         }
     }
 }

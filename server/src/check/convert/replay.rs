@@ -17,7 +17,6 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::{ListenerId, Now};
-
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
 use dovetail_dataset::rdb::{Event, ReadError, Reader};
 use dovetail_executor::Parts;

@@ -18,7 +18,6 @@ use dovetail_aof::write::OPTIONAL_ELEMENTS_MAX;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
 use dovetail_dataset::value::expiring::{DEADLINE_MAX, Editor, deadline_of, edit, is_expiring_tag};
-use dovetail_dataset::value::restore::Limits;
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
 
@@ -141,7 +140,7 @@ pub fn has_collection(ctx: &Ctx<'_>, key: &Key<'_>, family: &Family) -> Result<b
 /// The configured size limits of the compact encodings: of a listpack and, for a set, also those of all set
 /// encodings.
 fn limits_of(ctx: &Ctx<'_>, family: &Family) -> (hash::Limits, Option<set::Limits>) {
-    let limits = Limits::of(&ctx.config.encodings, ctx.keyspace.hasher());
+    let limits = ctx.keyspace.limits(&ctx.config.encodings);
     match family.kind {
         Kind::Hash => (limits.hash, None),
         _ => (limits.set.of_listpack(), Some(limits.set)),

@@ -115,7 +115,7 @@ impl ModuleTypes {
         let Some(bytes) = value.packed() else {
             return Ok(BuiltValue::object(TAG_MODULE, Value::Module(value)));
         };
-        out.push(number_of(&self.0, value.id().name(), bytes));
+        out.push(self.number(value.id().name(), bytes));
         out.extend_from_slice(bytes);
         Ok(BuiltValue::in_buffer(TAG_MODULE))
     }
@@ -137,15 +137,11 @@ impl ModuleTypes {
 
     /// The first byte of a record in which a value of the type `name` is packed as `bytes`.
     pub(crate) fn number(&self, name: TypeName, bytes: &[u8]) -> u8 {
-        number_of(&self.0, name, bytes)
+        debug_assert!(bytes.len() <= PACKED_BYTES_MAX, "a packed value is small");
+        let number = self.0.iter().position(|it| it.name == name);
+        let number = number.and_then(|number| u8::try_from(number).ok());
+        number.expect("the type of a packed value is in the list of its module")
     }
-}
-
-fn number_of(types: &TypeList, name: TypeName, bytes: &[u8]) -> u8 {
-    debug_assert!(bytes.len() <= PACKED_BYTES_MAX, "a packed value is small");
-    let number = types.iter().position(|it| it.name == name);
-    let number = number.and_then(|number| u8::try_from(number).ok());
-    number.expect("the type of a packed value is in the list of its module")
 }
 
 /// The type and the bytes of the value of `entry`, if it is a packed module value.
