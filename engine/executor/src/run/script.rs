@@ -79,7 +79,7 @@ pub(super) struct RunningScript {
 
 impl RunningScript {
     /// The limits that apply to the script's next command.
-    fn limits(&self) -> ScriptLimits<'_> {
+    fn script_limits(&self) -> ScriptLimits<'_> {
         ScriptLimits {
             is_read_only: self.run.read_only,
             // After its first write a script ignores `maxmemory`, so that it is not applied only in part.
@@ -391,7 +391,7 @@ impl Runner<'_> {
         nested.ctx.propagation.targets = buffers.change_targets.get();
         // Do not count hot keys here: the request that has called the script counts its keys.
         let counting = nested.ctx.observed.hot_keys.pause();
-        let called = nested.call_from_script(running.limits(), &words.args());
+        let called = nested.call_from_script(running.script_limits(), &words.args());
         if let Err(error) = &called {
             reply_with_error(&mut nested.ctx, error);
             buffers.is_refused.set(true);
