@@ -272,6 +272,16 @@ nil
 ["\{\"a\":[9,1]}", "2"]
 > JSON.GET k
 "\{\"a\":[9,0]}"
+> JSON.SET k $ [[1,{"a":[2,[3,4]],"b":5},6]]
++OK
+> JSON.ARRPOP k $..* 1
+["\{\"a\":[2],\"b\":5}", nil, nil, nil, "[3]", nil, nil, "4", nil, nil]
+
+# json: a large array that matches many times is searched once
+> EVAL "return redis.call('JSON.SET', 'k', '$', '[[' .. ('0,'):rep(500000) .. '1],[' .. ('1,'):rep(5000) .. '1]]')" 0
++OK
+> EVAL "local r = redis.call('JSON.ARRINDEX', 'k', '$[' .. ('0,'):rep(50000) .. '1]', 1) return {#r, r[1], r[50000], r[50001]}" 0
+[:50001, :500000, :500000, :0]
 
 # json: descriptions, and what is missing
 > JSON.SET k $ {"a":1,"f":1.5,"s":"foo","b":true,"n":null,"o":{"a":2},"l":[1,"two",{"a":3}]}

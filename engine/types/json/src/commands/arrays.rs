@@ -8,6 +8,7 @@ use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
 use crate::document::ValueRef;
 use crate::document::edit::{self, Action, Edit};
+use crate::document::packed::{self, Shape};
 use crate::path::{Node, View};
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
@@ -93,11 +94,11 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// The result of `JSON.ARRPOP` for one array.
-struct Popped {
+struct Popped<'a> {
     /// The positions that are removed from the array so far. Popping one index again always widens this range.
     gap: Range<usize>,
-    /// The location of the element and its packed value; `None` if the array was empty.
-    element: Option<(Vec<usize>, Vec<u8>)>,
+    /// The removed element; `None` if the array was empty.
+    element: Option<Match<'a>>,
 }
 
 /// Replies: the removed elements, and null for an empty array.
@@ -111,42 +112,58 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, &key, path)?;
-    let mut plan = targets.plan(|found, previous: Option<&Popped>, edits| {
+    let mut plan = targets.plan(|found, previous: Option<&Popped<'_>>, edits| {
         let gap = previous.map_or(0..0, |it| it.gap.clone());
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))
     })?;
-    // The reply shows an element without what the command removes from arrays inside it.
     edit::sort(&mut plan.edits);
-    for (location, value) in plan
-        .results
-        .iter_mut()
-        .flatten()
-        .flat_map(|it| &mut it.element)
-    {
-        let later = &plan.edits[plan.edits.partition_point(|it| it.location <= *location)..];
-        let inner = &later[..later.partition_point(|it| it.location.starts_with(location))];
-        if !inner.is_empty() {
-            edit::rewrite(&std::mem::take(value), inner, location.len(), value);
-        }
-    }
-    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, popped| {
-        match &popped.element {
-            Some((_, value)) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
-            None => reply.null(),
-        }
+    let plan = plan.map(|popped, removals| {
+        let Match { value, location } = popped.element?;
+        // The reply shows an element without what the command removes from arrays inside it.
+        let later = &removals[removals.partition_point(|it| it.location <= location)..];
+        let inner = &later[..later.partition_point(|it| it.location.starts_with(&location))];
+        let mut bytes = Vec::new();
+        pack_without(value, inner, location.len(), &mut bytes);
+        Some(bytes)
+    });
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, element| match element {
+        Some(value) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
+        None => reply.null(),
     })?;
     commit(ctx, &key, plan.edits, "json.arrpop");
     Ok(())
 }
 
+/// Appends the packed form of `value`, which is `depth` levels below the root, without the descendants at the
+/// locations of the sorted `removals`. It does not read those, so nested matches do not copy them once for each level.
+fn pack_without(value: ValueRef<'_>, mut removals: &[Edit<'_>], depth: usize, out: &mut Vec<u8>) {
+    if removals.is_empty() {
+        return value.pack(out);
+    }
+    let (is_object, start) = (value.view() == View::Object, packed::open(out));
+    for (position, (name, child)) in value.children().enumerate() {
+        let own;
+        (own, removals) =
+            removals.split_at(removals.partition_point(|it| it.location[depth] == position));
+        if own.first().is_some_and(|it| it.location.len() == depth + 1) {
+            continue;
+        }
+        if is_object {
+            packed::push_string(out, name);
+        }
+        pack_without(child, own, depth + 1, out);
+    }
+    packed::close(out, start, Shape::container(is_object));
+}
+
 /// Plans to remove the element at `index` of an array of `len` elements, not counting those in `gap`.
-fn pop(
-    mut array: Match<'_>,
+fn pop<'a>(
+    mut array: Match<'a>,
     len: usize,
     gap: Range<usize>,
     index: i64,
     edits: &mut Vec<Edit<'_>>,
-) -> Popped {
+) -> Popped<'a> {
     let left = len - gap.len();
     let Some(last) = left.checked_sub(1) else {
         return Popped { gap, element: None };
@@ -158,7 +175,8 @@ fn pop(
     };
     array.location.push(position);
     let element = array.value.element(position);
-    let element = element.map(|value| (array.location.clone(), value.to_packed()));
+    let location = array.location.clone();
+    let element = element.map(|value| Match { value, location });
     edits.push(array.edit(Action::Remove(1)));
     Popped { gap, element }
 }
@@ -173,5 +191,23 @@ fn pop_format(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<WriteVa
         _ if !ctx.reply.is_resp3() => Err(FORMAT_NEEDS_RESP3),
         name if is(name, "strings") => Ok(None),
         name => expanded_format(name).map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::{DEPTH_MAX, Document};
+    use crate::text::parse;
+
+    #[test]
+    fn a_popped_element_is_packed_without_copying_what_is_popped_inside_it() {
+        let packed = |json: &str| parse(json, DEPTH_MAX).unwrap().bytes;
+        let json = format!(r#"{{"a":[1,"{}",2]}}"#, "x".repeat(100_000));
+        let (element, mut out) = (Document::new(&packed(&json)), Vec::new());
+        let removal = Edit::below(&[7, 0], 1, Action::Remove(1));
+        pack_without(element.root(), &[removal], 1, &mut out);
+        assert_eq!(out, packed(r#"{"a":[1,2]}"#));
+        assert!(out.capacity() < 100);
     }
 }

@@ -1,4 +1,4 @@
-//! The way of a command that changes a document: it locates the matches, plans its edits, and then commits them.
+//! The steps of a command that changes a document: it locates the matches, plans its edits, and then commits them.
 //!
 //! Only planning can fail, so a command changes all its matches or none.
 
@@ -134,7 +134,17 @@ pub(super) struct Plan<'e, R> {
     pub(super) is_legacy: bool,
 }
 
-impl<R> Plan<'_, R> {
+impl<'e, R> Plan<'e, R> {
+    /// Replaces each result by what `convert` makes of it and of all edits.
+    pub(super) fn map<T>(self, convert: impl Fn(R, &[Edit<'_>]) -> T) -> Plan<'e, T> {
+        let convert = |result: Option<R>| Some(convert(result?, &self.edits));
+        Plan {
+            results: self.results.into_iter().map(convert).collect(),
+            edits: self.edits,
+            is_legacy: self.is_legacy,
+        }
+    }
+
     /// Replies with the results, each written by `write`: an array for a JSONPath, and the last result for a legacy
     /// path. Fails with `no_result` if a legacy path has none.
     pub(super) fn reply(

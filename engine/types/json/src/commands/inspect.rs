@@ -6,11 +6,13 @@ use super::access::{
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
-use crate::document::{Document, ValueRef};
+use crate::document::{Document, Form, ValueRef};
 use crate::path::{Node, Number, View};
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// The replies of one command for the cases in which it has no value to describe. `None` is a null.
 struct Failures {
@@ -146,17 +148,28 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 6 {
         return Err(arity_error(ctx));
     }
-    describe(ctx, args, &FAILURES, &|reply, array| {
-        if array.view() != View::Array {
-            return false;
-        }
+    let search = |array: ValueRef<'_>| {
         let len = array.child_count();
         let [start, end] = [start, stop].map(|index| position_of(index, len).unwrap_or(0));
         // A `start` beyond the end is the last element.
         let range = start.min(len.saturating_sub(1))..if stop == 0 { len } else { end };
         let mut elements = range.clone().zip(array.children_from(range.start));
-        match elements.find(|(_, (_, element))| element.equals(wanted.root())) {
-            Some((position, _)) => reply.count(position),
+        let found = elements.find(|(_, (_, element))| element.equals(wanted.root()));
+        found.map(|(position, _)| position)
+    };
+    // A short path can match one large array many thousand times. Each such array is searched only once.
+    let searched = RefCell::new(BTreeMap::new());
+    describe(ctx, args, &FAILURES, &|reply, array| {
+        if array.view() != View::Array {
+            return false;
+        }
+        let position = match array.0 {
+            Form::Packed(_) => search(array),
+            Form::Large(large) => *(searched.borrow_mut().entry(std::ptr::from_ref(large)))
+                .or_insert_with(|| search(array)),
+        };
+        match position {
+            Some(position) => reply.count(position),
             None => reply.integer(-1),
         }
         true

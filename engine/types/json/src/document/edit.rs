@@ -214,7 +214,10 @@ impl Level {
                 new.push(piece);
                 continue;
             }
-            if container.index.is_some() {
+            // Most edits keep the names of the piece. Then the names need no hashing, unless the piece is split.
+            let changes_list = |it: &Edit<'_>| it.is_for_parent() && it.location.len() == depth + 1;
+            let keeps_names = self.removed_until <= piece.first && !own.iter().any(changes_list);
+            if container.index.is_some() && !keeps_names {
                 piece.postings(&mut old_names);
             }
             let (label, begin) = (piece.label, new.len());
@@ -223,8 +226,13 @@ impl Level {
             let made = &mut new[begin..];
             tree::set_labels(made, label);
             container.piece_memory += made.iter().map(|it| it.body.memory()).sum::<usize>();
-            if let Some(names) = &mut container.index {
+            if let Some(names) = &mut container.index
+                && (!keeps_names || made.len() > 1)
+            {
                 made.iter().for_each(|it| it.postings(&mut new_names));
+                if keeps_names {
+                    old_names.extend(new_names.iter().map(|(hash, _)| (*hash, label)));
+                }
                 names.update(&old_names, &new_names);
                 old_names.clear();
                 new_names.clear();

@@ -1,11 +1,20 @@
 //! The names of members: the removal of duplicates from new objects, and the index of a large object.
 
 use super::packed::{self, Entry, Run, Shape};
+use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
 
-/// Returns a hash of a name. It has no secret seed: equal hashes cost a scan of the object at worst.
+/// Returns the hash of a name in a [`NameIndex`].
+///
+/// Each name with the same hash slows a lookup down. The key is not secret, but with SipHash it takes billions of
+/// attempts to find even two such names, and nobody can find hundreds.
+pub(super) fn index_hash(name: &[u8]) -> u64 {
+    SipHasher13::new().hash(name)
+}
+
+/// Returns a fast hash of a name, for [`UniqueNames`]. Collisions are easy to make, and cost only an exact check.
 #[inline]
-pub(super) fn hash(name: &[u8]) -> u64 {
+fn fast_hash(name: &[u8]) -> u64 {
     let mix =
         |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let (words, tail) = name.as_chunks::<8>();
@@ -28,7 +37,7 @@ impl UniqueNames {
         let run = Run::members(packed::open_body(out, start));
         self.hashes.clear();
         self.hashes.reserve(16);
-        self.hashes.extend(run.map(|entry| hash(entry.name)));
+        self.hashes.extend(run.map(|entry| fast_hash(entry.name)));
         self.hashes.sort_unstable();
         if self.hashes.windows(2).any(|pair| pair[0] == pair[1]) {
             let (unique, old_len) = (without_duplicates(run), run.bytes.len());
@@ -76,16 +85,13 @@ impl NameIndex {
 
     /// Returns the labels of the pieces that may have `name`.
     pub(super) fn labels(&self, name: &[u8]) -> impl Iterator<Item = u64> {
-        let hash = hash(name);
+        let hash = index_hash(name);
         let postings = self.0.range((hash, 0)..=(hash, u64::MAX));
         postings.map(|(_, label)| *label)
     }
 
     /// Replaces the postings `old` of one piece by `new`, those of the pieces that it has become.
     pub(super) fn update(&mut self, old: &[Posting], new: &[Posting]) {
-        if old == new {
-            return;
-        }
         for gone in old.iter().filter(|posting| !new.contains(posting)) {
             self.0.remove(gone);
         }
@@ -102,5 +108,23 @@ impl NameIndex {
     /// Removes about as many names as one node has. Returns false if there were none.
     pub(super) fn free_some(&mut self) -> bool {
         (0..8).filter_map(|_| self.0.pop_last()).count() > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_are_made_to_collide_have_different_hashes_in_an_index() {
+        // The second word of each name cancels what the first has done to the fast hash.
+        let name = |first: u64| {
+            let second = fast_hash(&first.to_le_bytes()).rotate_left(29);
+            [first.to_le_bytes(), second.to_le_bytes()].concat()
+        };
+        assert!((0..100).all(|first| fast_hash(&name(first)) == 0));
+        let postings = (0..100).map(|label| (index_hash(&name(label)), label));
+        let index = NameIndex::new(postings.collect());
+        assert_eq!(index.labels(&name(7)).collect::<Vec<_>>(), [7]);
     }
 }

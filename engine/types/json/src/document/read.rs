@@ -31,11 +31,16 @@ impl<'a> ValueRef<'a> {
     /// Returns a copy of the value in the packed form.
     pub(crate) fn to_packed(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.memory());
-        match self.0 {
-            Form::Packed(value) => bytes.extend_from_slice(value),
-            Form::Large(large) => large.pack(&mut bytes),
-        }
+        self.pack(&mut bytes);
         bytes
+    }
+
+    /// Appends the packed form of the value.
+    pub(crate) fn pack(self, out: &mut Vec<u8>) {
+        match self.0 {
+            Form::Packed(value) => out.extend_from_slice(value),
+            Form::Large(large) => large.pack(out),
+        }
     }
 
     /// Returns the bytes of memory that the value takes.

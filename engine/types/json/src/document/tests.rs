@@ -188,6 +188,16 @@ fn the_members_after_a_very_long_name_are_in_runs_of_their_own() {
 }
 
 #[test]
+fn the_index_follows_members_whose_run_is_split_by_a_grown_value() {
+    let member = |number: usize| (number.to_string().into_bytes(), Value::Null);
+    let mut document = Document::new(&pack(&Value::Object((0..1_000).map(member).collect())));
+    let large = pack(&Value::Array(vec![Value::Null; 5_000]));
+    document.apply(&[Edit::below(&[], 40, Action::Set(large.into()))]);
+    document.check();
+    assert_eq!(document.root().member(b"41").unwrap().0, 41);
+}
+
+#[test]
 fn a_removed_subtree_is_handed_over_to_be_freed_in_slices() {
     let member = |number: usize| (number.to_string().into_bytes(), Value::Null);
     let large = Value::Object((0..20_000).map(member).collect());

@@ -167,7 +167,7 @@ impl Piece {
 
     /// Appends to `out` what the index of names has for this piece of an object.
     pub(super) fn postings(&self, out: &mut Vec<Posting>) {
-        let posting = |name| (names::hash(packed::body(name)), self.label);
+        let posting = |name| (names::index_hash(packed::body(name)), self.label);
         match &self.body {
             Body::Large(large) => out.push(posting(&large.name)),
             Body::Packed(bytes) => {

@@ -11,8 +11,9 @@ use crate::text;
 use dovetail_base::number::Digits;
 use dovetail_seam::value_type::{LONG_BYTES, Position, Rebuilt};
 
-/// The longest name in the path of a command. Paths are repeated in many commands.
-const NAME_BYTES_MAX: usize = 512;
+/// The longest path of a value that is filled by further commands, each of which repeats that path. Also the longest
+/// name that such a command adds to it.
+const PATH_BYTES_MAX: usize = 512;
 
 type Out<'o> = &'o mut dyn FnMut(&[&[u8]]);
 
@@ -47,7 +48,8 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
 /// Adds `large`, which `walk` has just opened, to its parent: either empty, or whole, so that the walk can skip it.
 fn begin(walk: &mut Walk<'_>, large: &Large, key: &[u8], out: Out<'_>) {
     let value = ValueRef::large(large);
-    let is_divided = large.memory() > LONG_BYTES;
+    let path = path_to(&walk.open);
+    let is_divided = large.memory() > LONG_BYTES && path.len() <= PATH_BYTES_MAX;
     let empty: Option<&[u8]> = match value.view() {
         View::String(_) if is_divided => Some(b"\"\""),
         View::Array if is_divided => Some(b"[]"),
@@ -59,7 +61,7 @@ fn begin(walk: &mut Walk<'_>, large: &Large, key: &[u8], out: Out<'_>) {
         Some((_, parents @ [_, ..])) if large.name.is_empty() => {
             out(&[b"JSON.ARRAPPEND", key, &path_to(parents), &json]);
         }
-        _ => out(&[b"JSON.SET", key, &path_to(&walk.open), &json]),
+        _ => out(&[b"JSON.SET", key, &path, &json]),
     }
     if empty.is_none() {
         walk.leave();
@@ -82,7 +84,7 @@ fn add_entries(run: Run<'_>, key: &[u8], path: &[u8], out: Out<'_>) {
 
 /// Returns true if all servers understand `name` between quotes in a path. Redis 8.2 misreads escapes and leading spaces.
 fn fits_path(name: &[u8]) -> bool {
-    name.len() <= NAME_BYTES_MAX && packed::find_special(name).is_none() && !name.starts_with(b" ")
+    name.len() <= PATH_BYTES_MAX && packed::find_special(name).is_none() && !name.starts_with(b" ")
 }
 
 /// Returns the path to the last of `nodes`, which begin with the root.
