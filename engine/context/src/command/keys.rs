@@ -54,8 +54,8 @@ pub const fn only_key(spec: &Spec) -> Option<u16> {
     }
 }
 
-/// The index of the `member` or `field` argument in a request without options, such as 2 for HGET; 0 if the command
-/// has none. Used for prefetching.
+/// The index of the `member`, `field` or `item` argument in a request without options, such as 2 for HGET; 0 if the
+/// command has none. Used for prefetching.
 #[must_use]
 pub fn element_word(spec: &Spec) -> u16 {
     let mut word = 0;
@@ -64,7 +64,7 @@ pub fn element_word(spec: &Spec) -> u16 {
         let opened = part.matches('[').count();
         if depth + opened == 0 {
             word += 1;
-            if matches!(part, "member" | "field") {
+            if matches!(part, "member" | "field" | "item") {
                 return if fixed_first_key(spec) > 0 { word } else { 0 };
             }
         }

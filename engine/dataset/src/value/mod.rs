@@ -215,11 +215,16 @@ impl Value {
     }
 
     /// The hash of a field or member, for [`Self::prefetch_element`]; `None` for types without a hash table.
+    /// A module value needs no steps: it prefetches at once.
     #[must_use]
     #[inline]
     pub fn element_hash(&self, element: &[u8]) -> Option<u64> {
         match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => None,
+            Self::String(_) | Self::List(_) | Self::Stream(_) => None,
+            Self::Module(value) => {
+                value.prefetch(element);
+                None
+            }
             Self::Hash(table) | Self::Set(table) => Some(table.hash(element)),
             Self::Zset(zset) => Some(zset.hash(element)),
         }

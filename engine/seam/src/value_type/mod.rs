@@ -153,6 +153,10 @@ pub trait ModuleValue: ValueType + Any {
         false
     }
 
+    /// Loads the memory that a command will need for `element` into the processor's cache. The engine calls it before it
+    /// runs several requests for one key, if their syntax has a `member`, `field` or `item`.
+    fn prefetch(&self, _element: &[u8]) {}
+
     /// Whether a change of this value can unblock clients that wait for its key.
     fn unblocks_clients(&self) -> bool {
         false

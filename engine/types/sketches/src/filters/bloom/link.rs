@@ -1,12 +1,17 @@
 //! One link in the chain of a Bloom filter: the numbers that describe a table, and testing and setting its bits.
 
 use crate::filters::fields::require;
+use dovetail_memory::prefetch;
 use dovetail_seam::value_type::Damaged;
 
 /// The maximum number of bits of one item. The lowest error rate that a double can hold needs 1,075.
 const HASHES_MAX: u32 = 2048;
 /// The number of bits that a lookup tests without a branch, so that the processor loads them at the same time.
 const TESTED_TOGETHER: u32 = 4;
+/// A table of up to this many bytes is not prefetched, because it probably is in the processor's cache.
+const CACHED_BYTES: usize = 1 << 20;
+/// The maximum number of bits of one item that are prefetched.
+const PREFETCHED_MAX: u32 = 16;
 
 /// A divisor with its reciprocal, which replaces a division by two multiplications (Barrett reduction).
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -99,6 +104,16 @@ impl Link {
             }
         }
         missing == 0
+    }
+
+    /// Loads the first bits of an item into the processor's cache, unless the table is small enough to stay there.
+    pub(super) fn prefetch<H: Fn(u32) -> u64>(&self, table: &[u8], hashes: impl FnOnce() -> H) {
+        if table.len() > CACHED_BYTES {
+            let hash = hashes();
+            for number in 0..self.hashes.min(PREFETCHED_MAX) {
+                prefetch(&table[self.place(hash(number)).0]);
+            }
+        }
     }
 
     /// Sets all bits of an item in a table that is not full. If one of them was not set, counts the item and

@@ -440,4 +440,13 @@ impl ModuleValue for RedisBloom {
     fn commands(&self, key: &[u8], from: Position, out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
         chunks::rebuild(self, key, from, out)
     }
+
+    /// Only the newest table is prefetched: it is the largest, and the only one that gets new items.
+    fn prefetch(&self, item: &[u8]) {
+        if let (Some(newest), Some(table)) = (self.links.last(), self.tables.last()) {
+            newest
+                .link
+                .prefetch(table, || hashes_of(item, self.options));
+        }
+    }
 }
