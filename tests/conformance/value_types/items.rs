@@ -45,7 +45,7 @@ impl ItemWriter for Saved {
         super::rig::KEY.as_bytes()
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         assert_eq!(self.missing, 0, "the string before this item is incomplete");
         self.part_bytes += match item {
             ModuleItem::Text(text) => 1 + text.len(),
@@ -55,7 +55,7 @@ impl ItemWriter for Saved {
     }
 
     fn text(&mut self, text: &[u8]) {
-        self.item(&ModuleItem::Text(text.to_vec()));
+        self.any_item(&ModuleItem::Text(text.to_vec()));
     }
 
     fn begin_text(&mut self, len: usize) {

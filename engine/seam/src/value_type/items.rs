@@ -85,7 +85,7 @@ pub trait ItemWriter {
     fn key(&self) -> &[u8];
 
     /// Writes one item.
-    fn item(&mut self, item: &ModuleItem);
+    fn any_item(&mut self, item: &ModuleItem);
 
     /// Writes a string.
     fn text(&mut self, text: &[u8]);
@@ -104,12 +104,12 @@ pub trait ItemWriter {
 
     /// Writes an integer.
     fn unsigned(&mut self, number: u64) {
-        self.item(&ModuleItem::Unsigned(number));
+        self.any_item(&ModuleItem::Unsigned(number));
     }
 
     /// Writes a floating-point number of eight bytes.
     fn double(&mut self, number: f64) {
-        self.item(&ModuleItem::Double(number));
+        self.any_item(&ModuleItem::Double(number));
     }
 
     /// Writes a string of any length, or its part that begins at byte `from`. Returns the byte at which the next
@@ -137,7 +137,7 @@ impl ItemWriter for Digested<'_> {
         &[]
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         match item {
             ModuleItem::Signed(number) | ModuleItem::Unsigned(number) => {
                 (self.0)(&number.to_le_bytes());

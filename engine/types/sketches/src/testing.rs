@@ -13,7 +13,7 @@ impl ItemWriter for Collected {
         b"k"
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         self.items.push(item.clone());
     }
 

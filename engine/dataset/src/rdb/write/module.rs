@@ -43,7 +43,7 @@ impl<S: Sink> ItemWriter for Items<'_, S> {
         self.key
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         match item {
             ModuleItem::Signed(number) => self.write_integer(item_kinds::SIGNED, *number),
             ModuleItem::Unsigned(number) => self.write_integer(item_kinds::UNSIGNED, *number),

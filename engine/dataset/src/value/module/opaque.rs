@@ -66,7 +66,7 @@ impl ModuleValue for Opaque {
                         return Some(Position(index, next));
                     }
                 }
-                number => out.item(number),
+                number => out.any_item(number),
             }
         }
         None

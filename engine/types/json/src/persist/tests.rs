@@ -23,7 +23,7 @@ impl ItemWriter for Saved {
         b"k"
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         panic!("a document is saved as text, not as {item:?}");
     }
 

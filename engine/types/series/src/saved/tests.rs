@@ -17,7 +17,7 @@ impl ItemWriter for Items {
         b"k"
     }
 
-    fn item(&mut self, item: &ModuleItem) {
+    fn any_item(&mut self, item: &ModuleItem) {
         self.items.push(item.clone());
     }
 

@@ -126,7 +126,7 @@ impl Parser<'_> {
 
     /// Reads a sum, or two sums with a relation between them.
     fn comparison(&mut self) -> Result<Term, PathError> {
-        let left = self.sum()?;
+        let left = self.addition()?;
         let start = self.scanner.position;
         let sign = SIGNS.iter().find(|(sign, _)| self.scanner.accept(sign));
         let relation = sign
@@ -137,13 +137,13 @@ impl Parser<'_> {
             return Ok(left);
         };
         let left = self.as_expression(left)?;
-        let right = self.sum()?;
+        let right = self.addition()?;
         let operands = (left, relation, self.as_expression(right)?);
         Ok(Term::Test(Test::Relation(Box::new(operands))))
     }
 
     /// Reads `a + b - ...`.
-    pub(super) fn sum(&mut self) -> Result<Term, PathError> {
+    pub(super) fn addition(&mut self) -> Result<Term, PathError> {
         self.arithmetic(
             &[("+", Binary::Add), ("-", Binary::Subtract)],
             Self::product,
@@ -245,7 +245,7 @@ impl Parser<'_> {
         self.scanner.position += 1;
         let mut has_more = !self.scanner.accept(")");
         while has_more {
-            let argument = self.nested(Self::sum)?;
+            let argument = self.nested(Self::addition)?;
             arguments.push(self.as_expression(argument)?);
             has_more = self.list_continues(")", "expected ',' or ')'")?;
         }

@@ -71,7 +71,7 @@ impl<'p> Parser<'p> {
     }
 
     fn whole_path(&mut self) -> Result<Term, PathError> {
-        let term = self.sum()?;
+        let term = self.addition()?;
         match self.scanner.peek() {
             None => Ok(term),
             Some(_) => Err(self
