@@ -20,6 +20,7 @@ one_poller! {
     copies_in_slices_agree,
     a_log_that_is_rewritten_as_commands_agrees,
     migrated_keys_agree,
+    a_copied_filter_reaches_the_replica_without_copy,
 }
 
 /// Runs generated commands, with another seed each time.
@@ -161,5 +162,27 @@ fn migrated_keys_agree(setup: &Setup) -> Result<()> {
         }
         ensure_has(&target, &expected).with_context(|| format!("seed {seed}"))?;
     }
+    Ok(())
+}
+
+/// Redis refuses COPY for a Bloom filter, so its replicas and its readers of the log would lose the copy.
+fn a_copied_filter_reaches_the_replica_without_copy(setup: &Setup) -> Result<()> {
+    let (primary, replica) = (launch(setup).start()?, launch(setup).start()?);
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    let mut client = primary.client()?;
+    for command in [
+        "BF.ADD a item",
+        "EXPIRE a 100000",
+        "COPY a b",
+        "COPY a c DB 1",
+        "BF.ADD b other",
+    ] {
+        client.expect(command, ":1\r\n")?;
+    }
+    await_same_offset(&[&primary, &replica])?;
+    ensure_has(&replica, &digests(&mut client)?)?;
+    let executed = replica.client()?.say("INFO commandstats")?.text();
+    ensure!(!executed.contains("cmdstat_copy"), "{executed}");
     Ok(())
 }

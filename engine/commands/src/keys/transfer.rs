@@ -8,6 +8,7 @@ use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::Databases;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
+use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -81,8 +82,12 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
+    let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
     ctx.keyspace.db(to_db).place(&to, contents);
+    if is_module && ctx.propagation.is_recording() {
+        propagate_copied_value(ctx, to_db, &to);
+    }
     debug_assert!(
         is_stored(ctx.keyspace, ctx.db, &from) && is_stored(ctx.keyspace, to_db, &to),
         "COPY keeps the source and creates the destination"
@@ -93,6 +98,20 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .notify(EventClasses::GENERIC, "copy_to", to_db, to.bytes);
     ctx.reply.integer(1);
     Ok(())
+}
+
+/// Propagates the new value at `to` instead of COPY, because Redis refuses COPY for the values of many modules.
+fn propagate_copied_value(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
+    let from_db = ctx.db;
+    let select = |ctx: &mut Ctx<'_>, db: DbIndex| {
+        if to_db != from_db {
+            ctx.propagate_as(&[b"SELECT", Digits::of_u64(db.0.into()).as_bytes()]);
+        }
+    };
+    select(ctx, to_db);
+    let copy = ctx.keyspace.peek_db(to_db).peek(to);
+    ctx.propagation.replace_with_value(to.bytes, copy);
+    select(ctx, from_db);
 }
 
 /// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
