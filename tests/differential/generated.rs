@@ -82,7 +82,11 @@ fn conditions_answer_as_valkey_does() -> Result<(), ShortError> {
 #[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
 fn producers_are_answered_as_redis_8_10_does() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
-        let servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
+        let mut servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
+        // XINFO STREAM has only the fields of the version that the server claims.
+        let mut client = servers.subject().client()?;
+        client.expect("CONFIG SET redis-version 8.10.0", "+OK\r\n")?;
+        drop(client);
         run_plan_on(servers, setup, &[Family::Producers], 2)
     })
 }
