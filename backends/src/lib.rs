@@ -3,6 +3,7 @@
 //! | folder | what it holds |
 //! | --- | --- |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
+//! | [`cold`] | the stores for values that do not fit into memory |
 //! | [`container`] | how much memory and processor time the process may use |
 //! | [`debug_children`] | forked child processes, in which clients debug scripts |
 //! | [`disk`] | files, with threads for syncs, removals and other jobs |
@@ -18,6 +19,7 @@
 #![deny(unsafe_code)]
 
 pub mod child;
+pub mod cold;
 pub mod container;
 pub mod debug_children;
 pub mod disk;

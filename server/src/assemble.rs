@@ -1,6 +1,7 @@
 //! Creates the parts of a server from its configuration, and runs them.
 
 use crate::cluster::ClusterNode;
+use crate::cold;
 use crate::host::{ServerHost, ServerLoopHost, StopSource};
 use crate::listeners::Listeners;
 use crate::log::Log;
@@ -14,6 +15,7 @@ use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::{Heartbeat, Watchdog};
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
+use dovetail_backends::cold::COLD_STORES;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::eviction::POLICIES;
@@ -34,6 +36,7 @@ use dovetail_config::Config;
 use dovetail_context::command::Module;
 use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
+use dovetail_seam::cold::{ColdStore, ColdStoreEntry};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
@@ -85,6 +88,8 @@ pub struct Backends {
     pub ack_policies: &'static [AckPolicyEntry],
     /// Opens an additional replication link, which receives all writes just as the configured links do.
     pub link: Option<OpenLink>,
+    /// The available stores for cold values. `tiered-store` selects one.
+    pub cold_stores: &'static [ColdStoreEntry],
     /// The modules that add types of values and their commands.
     pub modules: &'static [&'static Module],
 }
@@ -96,6 +101,7 @@ impl Default for Backends {
             persistence: PERSISTENCE_MODES,
             ack_policies: ACK_POLICIES,
             link: None,
+            cold_stores: COLD_STORES,
             modules: MODULES,
         }
     }
@@ -185,7 +191,16 @@ impl Assembly {
         let sockets = sockets.with_options(host.socket_options(&config));
         let cluster = node.map(|node| node.start(&config, disk.new_handle()));
         let cluster = cluster.transpose()?;
-        let engine = engine(config, host, identity, disk, (backends, links), cluster)?;
+        let cold = cold::open(&config.tiered, backends.cold_stores, sockets.waker())?;
+        let engine = engine(
+            config,
+            host,
+            identity,
+            disk,
+            (backends, links),
+            cold,
+            cluster,
+        )?;
         Ok(Self {
             engine,
             loop_host: ServerLoopHost {
@@ -268,6 +283,7 @@ fn engine(
     identity: ProcessInfo,
     disk: SystemDisk,
     (backends, replication_links): (Backends, Vec<Box<dyn ReplicationLink>>),
+    cold: Option<Box<dyn ColdStore>>,
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
     let parts = Parts {
@@ -282,6 +298,7 @@ fn engine(
         disk: Rc::new(RefCell::new(disk)),
         persistence: backends.persistence,
         policies: POLICIES,
+        cold,
         ack_policies: backends.ack_policies,
         replication_links,
         cluster,

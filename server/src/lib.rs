@@ -34,6 +34,7 @@
 mod assemble;
 mod cli;
 mod cluster;
+mod cold;
 pub mod command_line;
 mod config_file;
 mod daemon;

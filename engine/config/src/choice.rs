@@ -188,6 +188,29 @@ choices! {
         /// The type `bloomfltr` of Valkey.
         Valkey = "valkey",
     }
+    /// The value of `tiered-policy`: the eviction policy that chooses the values to move to disk.
+    TieredPolicy {
+        /// The policy in `maxmemory-policy`, if it can choose among all keys.
+        Auto = "auto",
+        /// As `allkeys-random`.
+        Random = "random",
+        /// As `allkeys-lru`.
+        Lru = "lru",
+        /// As `allkeys-lrm`.
+        Lrm = "lrm",
+        /// As `allkeys-lfu`.
+        Lfu = "lfu",
+        /// As `allkeys-hyperbolic`.
+        Hyperbolic = "hyperbolic",
+        /// As `allkeys-exact-lru`.
+        ExactLru = "exact-lru",
+        /// As `allkeys-sieve`.
+        Sieve = "sieve",
+        /// As `allkeys-s3fifo`.
+        S3Fifo = "s3fifo",
+        /// As `allkeys-wtinylfu`.
+        WTinyLfu = "wtinylfu",
+    }
     /// The value of `snapshot-by`: which process writes background snapshots.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.

@@ -33,7 +33,7 @@ pub use choice::{
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
     MaxmemoryPolicy, OomScoreAdj, Permission, PollerChoice, PropagationError, PubsubDefault,
     RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, SnapshotBy, Supervision,
-    SyslogFacility, TlsAuthClients, TlsClientUser,
+    SyslogFacility, TieredPolicy, TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Directive, Effect, Group, Mutability, Visibility};
 pub use directives::cluster::Cluster;
@@ -51,6 +51,7 @@ pub use directives::series::{AGGREGATORS, Compaction, Series};
 pub use directives::sketches::{Fraction, Sketches};
 pub use directives::startup::{Declarations, Includes, Rename, Renames, Startup};
 pub use directives::test_aids::TestAids;
+pub use directives::tiered::Tiered;
 pub use directives::tls::Tls;
 pub use directives::{GROUPS, all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
@@ -88,6 +89,8 @@ pub struct Config {
     pub observe: Observe,
     /// The memory limit, eviction, expiry and lazy freeing.
     pub memory: Memory,
+    /// Cold values on disk.
+    pub tiered: Tiered,
     /// The sizes up to which values keep their compact encoding.
     pub encodings: Encodings,
     /// The defaults and limits of Bloom and cuckoo filters.

@@ -84,6 +84,7 @@ impl Parts {
             disk: Rc::new(RefCell::new(NullDisk)),
             persistence: &[],
             policies: &[],
+            cold: None,
             ack_policies: &[],
             replication_links: Vec::new(),
             cluster: None,

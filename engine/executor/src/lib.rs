@@ -45,6 +45,7 @@ use dovetail_context::command::{Document, Module, Propagation, Spec};
 use dovetail_context::script::OpenLua;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::cold::ColdStore;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
@@ -91,6 +92,8 @@ pub struct Parts {
     pub persistence: &'static [PersistenceEntry],
     /// The available eviction policies. If none matches the configuration, no key is evicted.
     pub policies: &'static [PolicyEntry],
+    /// The store for values that do not fit into memory, not started yet. `None` keeps all values in memory.
+    pub cold: Option<Box<dyn ColdStore>>,
     /// The available rules for how many replicas must acknowledge a write before its reply is sent. If
     /// none matches the configuration, no replica must.
     pub ack_policies: &'static [AckPolicyEntry],

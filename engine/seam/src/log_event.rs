@@ -153,6 +153,9 @@ log_events! {
     SLOTS_MOVED Notice "slots-moved" "Hash slots have moved between this node and another one, with all their keys.";
     SLOTS_NOT_MOVED Warning "slots-not-moved" "A move of hash slots has failed. They stay with the node that had them.";
     MAXMEMORY_LOW Warning "maxmemory-low" "The new `maxmemory` is very small, or smaller than the used memory.";
+    TIERED_NOTE Notice "tiered-note" "The store for cold values has started, was kept for the next start, or works again.";
+    TIERED_WRITE_FAILED Warning "tiered-write-failed" "Cold values cannot be written. They stay in memory, and writes are refused while memory is full.";
+    TIERED_READ_FAILED Warning "tiered-read-failed" "A cold value cannot be read. Commands that need it get an error.";
 
     // The stored data.
     LOAD_NOTE Warning "load-note" "Something about the stored files that an operator should know.";

@@ -18,6 +18,7 @@ pub(super) mod series;
 pub(super) mod sketches;
 pub(super) mod startup;
 pub(super) mod test_aids;
+pub(super) mod tiered;
 pub(super) mod tls;
 
 use super::directive::{Directive, Group};
@@ -52,6 +53,10 @@ pub static GROUPS: &[Group] = &[
     Group {
         title: "Memory, expiry, lazy freeing",
         rows: memory::ROWS,
+    },
+    Group {
+        title: "Cold values on disk",
+        rows: tiered::ROWS,
     },
     Group {
         title: "Value encodings",

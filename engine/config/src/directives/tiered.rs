@@ -1,0 +1,40 @@
+//! Directives for keeping cold values on disk when memory is full.
+
+use super::{MEMORY, int};
+use crate::choice::{TieredPolicy, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::setting::{Kind, Setting, Text};
+
+group! {
+    /// Cold values on disk (tiering).
+    Tiered at tiered {
+        /// Where the server keeps cold values when `maxmemory` is reached, instead of evicting their keys:
+        /// `log` (its own files), `lmdb` or `redb` (libraries, if the server was built with them), or
+        /// `none`, which keeps all values in memory. Keys always stay in memory.
+        store: Text = Text::from("none"),
+        "tiered-store", Kind::PlainText, StartOnly, Live;
+
+        /// The directory for the files of cold values; a relative name is in `dir`. Use a local SSD. These
+        /// files do not replace snapshots or the append-only file.
+        dir: Text = Text::from("tiered"),
+        "tiered-dir", Kind::PlainText, StartOnly, Live;
+
+        /// The maximum space for cold values on disk; 0 is no limit. About two thirds of it hold values. At
+        /// this limit the server evicts keys or refuses writes, as `maxmemory-policy` says.
+        max_disk: u64 = 0,
+        "tiered-max-disk", MEMORY, Mutable, Live;
+
+        /// Values of fewer bytes stay in memory, because moving them would free too little.
+        min_value_size: u32 = 64,
+        "tiered-min-value-size", int(0, 2048), StartOnly, Live;
+
+        /// The eviction policy that chooses the values to move to disk. `auto` takes the one in
+        /// `maxmemory-policy`, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
+        policy: TieredPolicy = TieredPolicy::Auto,
+        "tiered-policy", choice::<TieredPolicy>(), Mutable, Live;
+
+        /// For tests: the server moves all values to disk after each request, whatever `maxmemory` is.
+        spill_all: bool = false,
+        "tiered-spill-all", Kind::Bool, Mutable, Live, Hidden;
+    }
+}

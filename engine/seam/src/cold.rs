@@ -1,0 +1,211 @@
+//! The seam that decides where cold values lie: values that the engine has moved out of memory.
+//!
+//! A store keeps byte strings, and gives each a [`Handle`]. It knows nothing of keys, types or databases. The engine
+//! decides which values are cold, and keeps their handles in the table of keys. A store need not survive a crash:
+//! snapshots and the log make the data durable.
+//!
+//! Contract (`tests/conformance/cold` checks it for every member):
+//! 1. *Exact bytes.* From the moment at which [`ColdStore::put`] returns until [`ColdStore::remove`], each read gives
+//!    the bytes that were put, or an error. It never gives other bytes.
+//! 2. *Stable, small handles.* The handle of a value never changes. Handles of removed values are used again, so that
+//!    all handles stay near the largest number of values that the store has had.
+//! 3. *No loss by failed writes.* Bytes that could not be written stay in memory and stay readable. The store refuses
+//!    further values, and tries again at least once a second.
+//! 4. *No waiting.* Only the methods that say so wait for the disk. When work ends in the background, the store wakes
+//!    the event loop.
+//! 5. *Bounded memory.* Besides a few bytes for each value, and the values that are being read, a store uses a fixed
+//!    amount of memory.
+//! 6. *No policy.* A store does not log, and removes no value by itself.
+//!
+//! The engine never removes a value while it is being read, or while a scan runs.
+
+use super::poller::Wake;
+use dovetail_base::Micros;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The longest byte string that the engine puts into a store.
+pub const VALUE_BYTES_MAX: usize = 128 << 20;
+
+/// Names a value in a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Handle(pub u32);
+
+/// A failure of a store, as a text for operators. It names the file and the cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ColdError(pub String);
+
+impl fmt::Display for ColdError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ColdError {}
+
+/// The result of a call to a store.
+pub type ColdResult<T> = Result<T, ColdError>;
+
+/// Why a store does not take a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// Too many bytes wait for the disk, or space must be reclaimed first. This ends without the engine's help.
+    Busy,
+    /// The values have reached the limit of [`ColdStore::set_limit`]. Removing values ends this at once.
+    Full,
+    /// The disk has failed, or has no space left.
+    Failed(ColdError),
+}
+
+/// Says who runs a scan, and whether it may wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scanner {
+    /// The event loop, between requests. The scan must not wait.
+    Slices,
+    /// The server's process, which does nothing else meanwhile. The scan may wait.
+    Blocking,
+    /// A process that was forked just after [`ColdStore::begin_scan`]. It has a copy of the store's memory, but
+    /// none of its threads, and it must change no file. The scan may wait.
+    Child,
+}
+
+/// The result of one step of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scanned {
+    /// More values may follow at once.
+    More,
+    /// The next values are being read. The store wakes the event loop when they are there.
+    Waiting,
+    /// All values were shown.
+    End,
+}
+
+/// The sizes and counters of a store. All are in bytes unless their names say otherwise.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ColdSizes {
+    /// The number of values.
+    pub values: u64,
+    /// The space that the values need on the disk, with their headers.
+    pub live_bytes: u64,
+    /// The space that the files take on the disk, including that of removed values.
+    pub disk_bytes: u64,
+    /// The bytes that were put and are not written yet.
+    pub waiting_bytes: u64,
+    /// The bytes that were written to the disk since the start, including those that were copied.
+    pub written_bytes: u64,
+    /// The bytes that were copied to reclaim the space of removed values.
+    pub copied_bytes: u64,
+    /// The memory that grows with the number of values: the table of their places.
+    pub index_memory: u64,
+}
+
+/// Receives a value that was read, or the reason why it cannot be read.
+pub type ReadVisitor<'a> = dyn FnMut(Handle, ColdResult<&[u8]>) + 'a;
+
+/// Keeps values outside of memory. All calls come from the thread of the event loop.
+pub trait ColdStore: fmt::Debug {
+    /// Prepares the store. It is the first call, and may wait for the disk. If the last process has called
+    /// [`Self::keep`] with `stamp`, its values are back under their old handles, and the result is true. In all other
+    /// cases the store is empty, and old files are removed. Values come back once at most.
+    ///
+    /// # Errors
+    /// When the store cannot work, for example because its folder is not writable.
+    fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool>;
+
+    /// Limits the space on the disk to about `bytes`; 0 is no limit. The store keeps a part of it free for removed
+    /// values whose space is not reclaimed yet.
+    fn set_limit(&mut self, bytes: u64);
+
+    /// Stores the concatenation of `parts`, which has between one and [`VALUE_BYTES_MAX`] bytes.
+    ///
+    /// # Errors
+    /// Why the store has not taken the value.
+    fn put(&mut self, parts: &[&[u8]]) -> Result<Handle, Refusal>;
+
+    /// Forgets a value. Its space is reclaimed later.
+    fn remove(&mut self, handle: Handle);
+
+    /// Asks for a value. The read begins with the next [`Self::turn`] at the latest, and many run at the same time.
+    /// The engine has one read at most for each value.
+    fn start_read(&mut self, handle: Handle);
+
+    /// Calls `visit` once for each read that has ended since the last call, in any order.
+    fn take_reads(&mut self, visit: &mut ReadVisitor<'_>);
+
+    /// Replaces the contents of `into` by a value, and waits for the disk.
+    ///
+    /// # Errors
+    /// When the value cannot be read, or is damaged.
+    fn read_now(&mut self, handle: Handle, into: &mut Vec<u8>) -> ColdResult<()>;
+
+    /// Runs at the end of each turn of the event loop: starts reads and writes, and does a short step of reclaiming
+    /// space. `now` is monotonic. Returns when it must run again if nothing wakes the loop: `now` if
+    /// [`Self::take_reads`] has results, [`Micros::NEVER`] if there is nothing to do.
+    fn turn(&mut self, now: Micros) -> Micros;
+
+    /// The reason why [`Self::put`] would refuse a short value now, if there is one.
+    fn refusal(&self) -> Option<Refusal>;
+
+    /// Waits for the disk until [`Self::refusal`] is not [`Refusal::Busy`].
+    fn wait_until_ready(&mut self);
+
+    /// Begins a scan, which shows each value that the store has now exactly once, in the order that is fastest for
+    /// the disk. It may also show later values. One scan runs at a time, and all other calls work meanwhile.
+    fn begin_scan(&mut self);
+
+    /// Calls `visit` with the next values of the scan, about 64 KB of them at most unless one is longer.
+    ///
+    /// # Errors
+    /// When a value cannot be read, or is damaged. The scan must then be ended.
+    fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned>;
+
+    /// Ends the scan, whether it is complete or not. If a child has run it, the child has exited or is being killed.
+    fn end_scan(&mut self);
+
+    /// Whether [`Scanner::Child`] may scan this store. If not, snapshots are written in slices.
+    fn allows_child(&self) -> bool;
+
+    /// Makes all values durable, so that the next process gets them back from [`Self::start`] with the same `stamp`.
+    /// It is the last call, and waits for the disk. Without it, dropping the store removes its files.
+    ///
+    /// # Errors
+    /// When the disk fails, or this store cannot keep values. The next process then loads them from a snapshot or log.
+    fn keep(&mut self, _stamp: u64) -> ColdResult<()> {
+        Err(ColdError(
+            "this store keeps no values across a restart".to_owned(),
+        ))
+    }
+
+    /// The sizes and counters.
+    fn sizes(&self) -> ColdSizes;
+
+    /// The bytes of memory in buffers that were taken from the global allocator. They do not count towards
+    /// `maxmemory`: otherwise each spilled value would cause the next one to be spilled. Must cost O(1).
+    fn buffer_memory(&self) -> usize;
+}
+
+/// Everything that a store gets when it is opened.
+#[derive(Clone)]
+pub struct ColdSettings {
+    /// The folder for the files. It may not exist yet. The store locks it against other processes.
+    pub folder: PathBuf,
+    /// Wakes the event loop.
+    pub wake: Arc<dyn Wake>,
+}
+
+impl fmt::Debug for ColdSettings {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = out.debug_struct("ColdSettings");
+        out.field("folder", &self.folder).finish_non_exhaustive()
+    }
+}
+
+/// A row in the table of stores.
+#[derive(Clone, Copy, Debug)]
+pub struct ColdStoreEntry {
+    /// The value of `tiered-store` that selects the store.
+    pub name: &'static str,
+    /// Opens the store. It touches no values before [`ColdStore::start`].
+    pub open: fn(ColdSettings) -> ColdResult<Box<dyn ColdStore>>,
+}
