@@ -1,6 +1,7 @@
 //! The stores for cold values: where values lie that the engine has moved out of memory.
 
 mod in_memory;
+pub mod log;
 
 pub use in_memory::InMemory;
 
