@@ -1,10 +1,11 @@
 //! Checks that all members of each seam keep its contract: pollers, disks, persistence, eviction policies,
-//! replication modes and types of values, including the simulated ones.
+//! stores for cold values, replication modes and types of values, including the simulated ones.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cases;
+mod cold;
 mod disk;
 mod encrypted;
 mod environment;

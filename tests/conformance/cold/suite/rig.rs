@@ -1,0 +1,391 @@
+//! A store under test, with a model of its values and an event loop that runs only when the store asks for it.
+
+use dovetail_base::Micros;
+use dovetail_base::rng::Rng;
+use dovetail_seam::cold::{
+    ColdResult, ColdSettings, ColdStore, ColdStoreEntry, Handle, Refusal, Scanned, Scanner,
+};
+use dovetail_seam::poller::Wake;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Condvar, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+pub(super) const KB: usize = 1 << 10;
+pub(super) const MB: usize = 1 << 20;
+
+/// The longest wait for a store.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The real time after which the clock of the rig jumps to the time at which the store is due.
+const NAP: Duration = Duration::from_millis(2);
+/// A store may keep this many bytes unwritten until more values come.
+const UNWRITTEN_MAX: u64 = MB as u64;
+
+/// Random bytes. Each value is a slice of them, so the model needs no copies.
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut bytes = vec![0; 10 * MB];
+    Rng::new(1).fill(&mut bytes);
+    bytes
+});
+
+/// The values that a store must have.
+pub(super) type Model = BTreeMap<Handle, &'static [u8]>;
+
+/// Whether `DOVETAIL_LONG=1` requests a long run.
+pub(super) fn is_long() -> bool {
+    std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1")
+}
+
+/// Remembers a wake until the rig has seen it.
+#[derive(Debug, Default)]
+struct Bell {
+    has_rung: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Wake for Bell {
+    fn wake(&self) {
+        *self.has_rung.lock().unwrap() = true;
+        self.changed.notify_one();
+    }
+}
+
+impl Bell {
+    /// Returns false if no wake comes in this time.
+    fn wait(&self, time: Duration) -> bool {
+        let has_rung = self.has_rung.lock().unwrap();
+        let waited = self.changed.wait_timeout_while(has_rung, time, |it| !*it);
+        std::mem::take(&mut *waited.unwrap().0)
+    }
+}
+
+/// A path for the folder of a store. Neither it nor its parent exists at first, and both are removed at the end.
+#[derive(Debug)]
+pub(super) struct Folder(PathBuf);
+
+impl Folder {
+    pub(super) fn new() -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("dovetail-cold-{}-{number}", std::process::id());
+        Self(std::env::temp_dir().join(name).join("tiered"))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Opens a store in this folder, and does not start it.
+    pub(super) fn open(&self, member: ColdStoreEntry) -> ColdResult<Box<dyn ColdStore>> {
+        self.open_with(member, Arc::default())
+    }
+
+    fn open_with(&self, member: ColdStoreEntry, wake: Arc<Bell>) -> ColdResult<Box<dyn ColdStore>> {
+        let folder = self.0.clone();
+        (member.open)(ColdSettings { folder, wake })
+    }
+
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten();
+        entries.map(|entry| entry.unwrap().path()).collect()
+    }
+
+    /// The space that the files take on the disk. A file may be removed while they are counted.
+    pub(super) fn bytes(&self) -> u64 {
+        let files = self.files();
+        let found = files.iter().filter_map(|file| fs::metadata(file).ok());
+        found.map(|file| file.blocks() * 512).sum()
+    }
+
+    /// Copies the files as they are now, which is what a killed process leaves behind.
+    pub(super) fn copy(&self) -> Self {
+        let copy = Self::new();
+        fs::create_dir_all(&copy.0).unwrap();
+        for file in self.files() {
+            let copied = fs::copy(&file, copy.0.join(file.file_name().unwrap()));
+            assert!(copied.is_ok() || !file.exists(), "{copied:?}");
+        }
+        copy
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // Ignore errors: files that stay in a temporary folder do no harm.
+        drop(self.0.parent().map(fs::remove_dir_all));
+    }
+}
+
+/// A scan in progress.
+#[derive(Debug)]
+pub(super) struct Scan {
+    /// The values that the store had at the beginning, and has not shown yet.
+    missing: BTreeSet<Handle>,
+    shown: BTreeSet<Handle>,
+}
+
+/// A started store. Each method checks the answers of the store against the model.
+#[derive(Debug)]
+pub(super) struct Rig {
+    pub(super) store: Box<dyn ColdStore>,
+    pub(super) folder: Folder,
+    pub(super) model: Model,
+    /// The reads that were started and have not ended.
+    pub(super) reading: BTreeSet<Handle>,
+    pub(super) rng: Rng,
+    pub(super) now: Micros,
+    bell: Arc<Bell>,
+}
+
+impl Rig {
+    pub(super) fn new(member: ColdStoreEntry) -> Self {
+        let (rig, has_values) = Self::start(member, Folder::new(), None);
+        assert!(!has_values);
+        rig
+    }
+
+    /// Starts a store in `folder`. Also returns the result of `start`.
+    pub(super) fn start(
+        member: ColdStoreEntry,
+        folder: Folder,
+        stamp: Option<u64>,
+    ) -> (Self, bool) {
+        let bell = Arc::<Bell>::default();
+        let mut store = folder.open_with(member, Arc::clone(&bell)).unwrap();
+        let has_values = store.start(stamp).unwrap();
+        let rig = Self {
+            store,
+            folder,
+            model: Model::new(),
+            reading: BTreeSet::new(),
+            rng: Rng::new(2),
+            now: Micros::from_secs(1),
+            bell,
+        };
+        (rig, has_values)
+    }
+
+    /// Drops the store.
+    pub(super) fn stop(self) -> (Folder, Model) {
+        drop(self.store);
+        (self.folder, self.model)
+    }
+
+    pub(super) fn below(&mut self, bound: usize) -> usize {
+        usize::try_from(self.rng.below(bound as u64)).unwrap()
+    }
+
+    /// Random bytes, 9 MB at most.
+    pub(super) fn noise(&mut self, len: usize) -> &'static [u8] {
+        &NOISE[self.below(MB)..][..len]
+    }
+
+    /// The handle of a random value. The store must have one.
+    pub(super) fn any(&mut self) -> Handle {
+        let last = self.model.last_key_value().unwrap().0.0;
+        let from = u32::try_from(self.rng.below(u64::from(last) + 1)).unwrap();
+        *self.model.range(Handle(from)..).next().unwrap().0
+    }
+
+    pub(super) fn turn(&mut self) -> Micros {
+        self.now = self.now.plus(Micros(100));
+        self.store.turn(self.now)
+    }
+
+    /// Ends a turn, and sleeps as the event loop does: until the store is due, or wakes it.
+    pub(super) fn sleep(&mut self, what: &str) {
+        let due = self.turn();
+        self.sleep_until(due, what);
+    }
+
+    fn sleep_until(&mut self, due: Micros, what: &str) {
+        if due == Micros::NEVER {
+            assert!(self.bell.wait(TIMEOUT), "no wake and no due time: {what}");
+        } else if due > self.now && !self.bell.wait(NAP) {
+            self.now = due;
+        }
+    }
+
+    /// Runs the event loop until `is_done` returns true.
+    pub(super) fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !is_done(self) {
+            assert!(Instant::now() < deadline, "timeout: {what}");
+            let due = self.turn();
+            if is_done(self) {
+                return;
+            }
+            self.sleep_until(due, what);
+        }
+    }
+
+    /// Runs the event loop until nearly all values are on the disk.
+    pub(super) fn until_written(&mut self) {
+        self.until("the values are written", |rig| {
+            rig.store.sizes().waiting_bytes <= UNWRITTEN_MAX
+        });
+    }
+
+    /// Calls `put` once.
+    pub(super) fn offer(&mut self, value: &'static [u8]) -> Result<Handle, Refusal> {
+        let handle = self.store.put(&[value])?;
+        let old = self.model.insert(handle, value);
+        assert!(old.is_none(), "{handle:?} is in use");
+        Ok(handle)
+    }
+
+    /// Calls `put`, and runs the event loop while the store is busy.
+    pub(super) fn offer_patiently(&mut self, value: &'static [u8]) -> Result<Handle, Refusal> {
+        let mut result = Err(Refusal::Busy);
+        self.until("the store is no longer busy", |rig| {
+            result = rig.offer(value);
+            result != Err(Refusal::Busy)
+        });
+        result
+    }
+
+    /// Puts a random value.
+    pub(super) fn put(&mut self, len: usize) -> Handle {
+        let value = self.noise(len);
+        self.offer_patiently(value).unwrap()
+    }
+
+    /// Puts `count` random values, and ends a turn now and then.
+    pub(super) fn fill(&mut self, count: usize, len: usize) -> Vec<Handle> {
+        let put = |index| {
+            if index % 16 == 15 {
+                self.turn();
+            }
+            self.put(len)
+        };
+        (0..count).map(put).collect()
+    }
+
+    /// Leaves about 4 MB of values of mixed lengths, with gaps between them. The last ones were put in this turn.
+    pub(super) fn fill_mixed(&mut self) {
+        for (count, len) in [
+            (300, 20),
+            (500, KB),
+            (200, 9 * KB),
+            (2, MB + 1),
+            (9, 70 * KB),
+        ] {
+            self.fill(count, len);
+        }
+        self.until_written();
+        self.replace(200, 3 * KB);
+        for _ in 0..100 {
+            let handle = self.any();
+            self.remove(handle);
+        }
+        self.fill(10, 100);
+    }
+
+    /// Replaces `count` random values by new ones.
+    pub(super) fn replace(&mut self, count: usize, len: usize) {
+        for index in 0..count {
+            let handle = self.any();
+            self.remove(handle);
+            self.put(len);
+            if index % 16 == 15 {
+                self.turn();
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, handle: Handle) {
+        self.model.remove(&handle).unwrap();
+        self.store.remove(handle);
+    }
+
+    pub(super) fn start_read(&mut self, handle: Handle) {
+        if self.reading.insert(handle) {
+            self.store.start_read(handle);
+        }
+    }
+
+    pub(super) fn take_reads(&mut self) {
+        self.store.take_reads(&mut |handle, read| {
+            assert!(self.reading.remove(&handle), "{handle:?} is not being read");
+            assert!(read.unwrap() == self.model[&handle], "{handle:?} differs");
+        });
+    }
+
+    /// Ends all reads. Like the engine, it asks for results only after a wake or at the due time.
+    pub(super) fn finish_reads(&mut self) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !self.reading.is_empty() {
+            assert!(Instant::now() < deadline, "timeout: the reads end");
+            self.sleep("the reads end");
+            self.take_reads();
+        }
+    }
+
+    pub(super) fn read_now(&mut self, handle: Handle) {
+        let mut value = b"old contents".to_vec();
+        self.store.read_now(handle, &mut value).unwrap();
+        assert!(value == self.model[&handle], "{handle:?} differs");
+    }
+
+    /// Reads all values, in both ways.
+    pub(super) fn check(&mut self) {
+        assert_eq!(self.store.sizes().values, self.model.len() as u64);
+        let handles: Vec<Handle> = self.model.keys().copied().collect();
+        handles.iter().for_each(|&handle| self.start_read(handle));
+        self.finish_reads();
+        handles.iter().for_each(|&handle| self.read_now(handle));
+    }
+
+    pub(super) fn begin_scan(&mut self) -> Scan {
+        self.store.begin_scan();
+        Scan {
+            missing: self.model.keys().copied().collect(),
+            shown: BTreeSet::new(),
+        }
+    }
+
+    /// Does one step of a scan.
+    pub(super) fn scan(&mut self, scan: &mut Scan, by: Scanner) -> Scanned {
+        let (mut bytes, mut longest) = (0, 0);
+        let scanned = self.store.scan(by, &mut |handle, value| {
+            assert!(scan.shown.insert(handle), "{handle:?} is shown twice");
+            assert!(
+                self.model.get(&handle) == Some(&value),
+                "{handle:?} differs"
+            );
+            scan.missing.remove(&handle);
+            bytes += value.len();
+            longest = longest.max(value.len());
+        });
+        assert!(bytes - longest <= 128 * KB, "one step shows {bytes} bytes");
+        let scanned = scanned.unwrap();
+        if scanned == Scanned::End {
+            assert!(scan.missing.is_empty(), "not shown: {:?}", scan.missing);
+        }
+        scanned
+    }
+
+    /// Runs a scan to its last value. Only a scan in slices gets turns.
+    pub(super) fn finish_scan(&mut self, scan: &mut Scan, by: Scanner) {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            assert!(Instant::now() < deadline, "timeout: the scan ends");
+            match self.scan(scan, by) {
+                Scanned::More => {}
+                Scanned::Waiting if by == Scanner::Slices => self.sleep("the scan goes on"),
+                Scanned::Waiting => panic!("nothing wakes a scan by {by:?}"),
+                Scanned::End => return,
+            }
+        }
+    }
+
+    /// Runs a whole scan.
+    pub(super) fn scan_all(&mut self, by: Scanner) {
+        let mut scan = self.begin_scan();
+        self.finish_scan(&mut scan, by);
+        self.store.end_scan();
+    }
+}
