@@ -55,7 +55,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(ALWAYS)
         .doc("", "Stops watching all keys."),
     Spec::new("watch", -2, watch)
-        .traits(Traits::RUNS_INSIDE_MULTI)
+        .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::IGNORES_VALUES))
         .of(Group::Transactions, "2.2.0", PER_KEY)
         .flags(ALWAYS.union(Flags::NO_MULTI))
         .keys(&[Keys::all(KeyFlags::RO)])

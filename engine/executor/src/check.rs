@@ -2,6 +2,7 @@
 //!
 //! Shape: each part checks its own state. This file passes each table the other state that it must agree with.
 
+use crate::memory_keeping::Fetching;
 use crate::waiting::check_computation;
 use crate::world::World;
 use dovetail_context::conn::{Conn, LOADER, PRIMARY, SessionFlags, WritePause};
@@ -53,7 +54,7 @@ fn check_postponed_clients(world: &World) {
         );
     }
     assert_eq!(
-        postponed.len(),
+        postponed.len() + Fetching::waiting_clients(world),
         clients.count_flagged(SessionFlags::PAUSED),
         "a postponed request would never run again"
     );

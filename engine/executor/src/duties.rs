@@ -72,6 +72,11 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
+        run: |engine| engine.requests.resume_fetched(&mut engine.world),
+        due: |_| NEVER,
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
         run: Engine::end_waits,
         due: |engine| next_end_of_wait(&engine.world),
     },
@@ -166,6 +171,12 @@ const DUTIES: &[Duty] = &[
         when: BETWEEN_SCRIPTS,
         run: |engine| unblock_satisfied_waits(&mut engine.world),
         due: |_| NEVER,
+    },
+    // The store for cold values comes after all duties that run commands, so that it starts their reads in this turn.
+    Duty {
+        when: ALWAYS,
+        run: |engine| engine.store_turns.turn(&mut engine.world),
+        due: |engine| engine.store_turns.due(&engine.world),
     },
     Duty {
         when: ALWAYS,

@@ -53,7 +53,7 @@ use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use load::Loader;
-use memory_keeping::{Defrag, Expiry};
+use memory_keeping::{Defrag, Expiry, StoreTurns};
 use messages::deliver;
 use migrate::Migrator;
 use monitoring::{Visitors, log_late_replies};
@@ -123,6 +123,7 @@ pub struct Engine {
     cron: Cron,
     expiry: Expiry,
     defrag: Defrag,
+    store_turns: StoreTurns,
     loader: Loader,
     replicator: Replicator,
     links: Links,
@@ -154,6 +155,7 @@ impl Engine {
             cron: Cron::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),
+            store_turns: StoreTurns::default(),
             loader: Loader::default(),
             replicator: Replicator::default(),
             links: Links::default(),
@@ -199,13 +201,17 @@ impl Engine {
     }
 
     /// Whether the engine needs another turn without new events: a script is suspended, a long result is being
-    /// computed, MIGRATE must connect, or an attempt to connect has failed and must be reported.
+    /// computed, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         let world = &self.world;
         is_script_ready(world)
             || world.clients.computation().is_some()
             || world.clients.postponed.is_woken()
+            || world
+                .keyspace
+                .tier()
+                .is_some_and(|tier| tier.pending_reads() > 0)
             || world.orders.migration.is_some()
             || world.outbound.has_work()
     }

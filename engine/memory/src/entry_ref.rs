@@ -6,7 +6,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use crate::prefetch::line;
-use crate::record::{Body, Record};
+use crate::record::{Body, Record, Stub};
 use crate::slab::{EntryId, Slab};
 
 /// An entry for reading.
@@ -57,11 +57,31 @@ impl<'a, T> EntryRef<'a, T> {
         self.record.tag()
     }
 
-    /// The value of the entry: an integer, bytes or an object.
+    /// The value of the entry: an integer, bytes or an object. Panics if the record is cold.
     #[inline]
     pub fn body(&self) -> Body<'a, T> {
         // SAFETY: a Store<T> has objects of T only, and 'a borrows the store.
         unsafe { self.record.body() }
+    }
+
+    /// Whether the record has a [`Stub`] instead of its body.
+    #[must_use]
+    #[inline]
+    pub fn is_cold(&self) -> bool {
+        self.record.is_cold()
+    }
+
+    /// The data that a cold record has instead of its body; `None` for other records.
+    #[must_use]
+    #[inline]
+    pub fn stub(&self) -> Option<Stub> {
+        self.record.stub()
+    }
+
+    /// The handle of an equal copy of the body, if the record was cold and has not been opened for a change since.
+    #[must_use]
+    pub fn copy(&self) -> Option<u32> {
+        self.record.copy()
     }
 
     /// The deadline in unix milliseconds, if there is one.

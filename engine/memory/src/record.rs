@@ -3,7 +3,8 @@
 //! Format: `[tag, 1 B] [kind and forms, 1 B] [key length] [body length, bytes only] [deadline, 8 B, if any]
 //! [key] [body]`. A length has 1, 2, 4 or 8 bytes, as its form says. An integer has the smallest sufficient
 //! size of 1, 2, 4 and 8 bytes. An object is the pointer of its box. Nothing is aligned, and numbers are in
-//! the byte order of the host.
+//! the byte order of the host. A cold record has a [`Stub`] of 4 or 5 bytes as its body, and a record with a copy has
+//! the 4 bytes of a handle after its body.
 
 use std::marker::PhantomData;
 use std::ptr::NonNull;
@@ -40,11 +41,21 @@ pub enum NewBody<'a, T> {
     Object(Box<T>),
 }
 
+/// The data that a cold record has instead of its body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stub {
+    /// The owner's name for the body, which it keeps somewhere else.
+    pub handle: u32,
+    /// Eight bits whose meaning the owner defines. They take no space if they are 0.
+    pub note: u8,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Int,
     Bytes,
     Object,
+    Cold,
 }
 
 const TAG_MASK: u8 = 0x0f;
@@ -53,7 +64,9 @@ const BODY_SHIFT: u8 = 1;
 const KEY_SHIFT: u8 = 3;
 const FORM_MASK: u8 = 3;
 const KIND_SHIFT: u8 = 5;
+const HAS_COPY: u8 = 1 << 7;
 const HEAD_BYTES: usize = 2;
+const HANDLE_BYTES: usize = 4;
 const DEADLINE_BYTES: usize = 8;
 /// The bit in a record's deadline word that says which of the two expiry queues has the record; see `deadlines`.
 pub(crate) const DEADLINE_MARK: u64 = 1 << 63;
@@ -113,7 +126,7 @@ fn width(form: u8) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The layout byte. From the lowest bit: whether there is a deadline (1 bit), the width of the body length (2
-    /// bits), the width of the key length (2 bits), the kind of body (2 bits).
+    /// bits), the width of the key length (2 bits), the kind of body (2 bits), whether a copy exists (1 bit).
     forms: u8,
     pub(crate) key_len: usize,
     pub(crate) body_len: usize,
@@ -168,11 +181,36 @@ impl Plan {
 
     #[inline]
     pub(crate) fn kind(&self) -> Kind {
-        match self.forms >> KIND_SHIFT {
+        match self.forms >> KIND_SHIFT & FORM_MASK {
             0 => Kind::Int,
             1 => Kind::Bytes,
-            _ => Kind::Object,
+            2 => Kind::Object,
+            _ => Kind::Cold,
         }
+    }
+
+    /// This layout, with `stub` instead of the body and without a copy.
+    pub(crate) fn as_cold(self, stub: Stub) -> Self {
+        let has_note = u8::from(stub.note != 0);
+        let kept = self.forms & (HAS_DEADLINE | FORM_MASK << KEY_SHIFT);
+        Self {
+            forms: kept | has_note << BODY_SHIFT | (Kind::Cold as u8) << KIND_SHIFT,
+            body_len: HANDLE_BYTES + usize::from(has_note),
+            ..self
+        }
+    }
+
+    /// This layout, with or without the handle of a copy.
+    pub(crate) fn with_copy(self, has_copy: bool) -> Self {
+        Self {
+            forms: self.forms & !HAS_COPY | (u8::from(has_copy) * HAS_COPY),
+            ..self
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_copy(&self) -> bool {
+        self.forms & HAS_COPY != 0
     }
 
     #[inline]
@@ -203,16 +241,12 @@ impl Plan {
     /// Bytes of the whole record.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.body_at() + self.body_len
+        self.body_at() + self.body_len + usize::from(self.has_copy()) * HANDLE_BYTES
     }
 }
 
 #[inline]
 fn key_at(forms: u8) -> usize {
-    debug_assert!(
-        forms >> KIND_SHIFT <= Kind::Object as u8,
-        "the memory has no record"
-    );
     usize::from(KEY_AT[usize::from(forms & 0x7f)])
 }
 
@@ -303,6 +337,7 @@ impl<'a> Record<'a> {
             Kind::Bytes => self.length(HEAD_BYTES + width(plan.key_form()), plan.body_form()),
             Kind::Int => width(plan.body_form()),
             Kind::Object => size_of::<NonNull<u8>>(),
+            Kind::Cold => HANDLE_BYTES + usize::from(plan.body_form()),
         };
         Plan {
             key_len,
@@ -367,7 +402,40 @@ impl<'a> Record<'a> {
                 // SAFETY: the box is live as long as its record, and not mutated.
                 Body::Object(unsafe { object.as_ref() })
             }
+            Kind::Cold => body_is_elsewhere(),
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_cold(self) -> bool {
+        self.byte(1) >> KIND_SHIFT == Kind::Cold as u8
+    }
+
+    #[inline]
+    pub(crate) fn has_copy(self) -> bool {
+        self.byte(1) & HAS_COPY != 0
+    }
+
+    /// The stub of a cold record; `None` for other records.
+    #[inline]
+    pub(crate) fn stub(self) -> Option<Stub> {
+        let plan = self.is_cold().then(|| self.plan())?;
+        let at = plan.body_at();
+        Some(Stub {
+            handle: u32::from_ne_bytes(self.array(at)),
+            note: match plan.body_len > HANDLE_BYTES {
+                true => self.byte(at + HANDLE_BYTES),
+                false => 0,
+            },
+        })
+    }
+
+    /// The handle of the copy, if the record has one.
+    pub(crate) fn copy(self) -> Option<u32> {
+        let plan = self.has_copy().then(|| self.plan())?;
+        Some(u32::from_ne_bytes(
+            self.array(plan.body_at() + plan.body_len),
+        ))
     }
 
     #[inline]
@@ -393,6 +461,11 @@ impl<'a> Record<'a> {
         // SAFETY: the body of an object is a pointer, at no particular alignment.
         unsafe { at.read_unaligned() }
     }
+}
+
+#[cold]
+fn body_is_elsewhere() -> ! {
+    panic!("the body of a cold record is read: the caller must fetch it first")
 }
 
 /// Exclusive access to the memory of a record, for writing.
@@ -507,7 +580,7 @@ impl<'a> RecordMut<'a> {
                     self.put_slice(at, part);
                     at += part.len();
                 }
-                debug_assert_eq!(at, plan.bytes(), "the layout matches");
+                debug_assert_eq!(at, plan.body_at() + plan.body_len, "the layout matches");
             }
             NewBody::Object(object) => {
                 debug_assert_eq!(plan.kind(), Kind::Object, "the layout matches");
@@ -523,6 +596,19 @@ impl<'a> RecordMut<'a> {
     #[inline]
     pub(crate) fn set_tag(&mut self, tag: u8) {
         self.put(0, [tag & TAG_MASK]);
+    }
+
+    pub(crate) fn write_stub(&mut self, plan: &Plan, stub: Stub) {
+        debug_assert_eq!(*plan, plan.as_cold(stub), "the layout matches");
+        self.put(plan.body_at(), stub.handle.to_ne_bytes());
+        if stub.note != 0 {
+            self.put(plan.body_at() + HANDLE_BYTES, [stub.note]);
+        }
+    }
+
+    pub(crate) fn write_copy(&mut self, plan: &Plan, handle: u32) {
+        debug_assert!(plan.has_copy(), "the layout matches");
+        self.put(plan.body_at() + plan.body_len, handle.to_ne_bytes());
     }
 
     /// Moves `len` bytes within the record.

@@ -3,6 +3,7 @@
 use super::{delete, notify_key_miss};
 use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_context::command::batch::each_key;
+use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::type_name_of;
@@ -36,6 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Removes keys and frees large values later.",
         ),
     Spec::new("exists", -2, exists)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, "1.0.0", PER_KEY)
         .flags(FAST_READ)
         .keys(&[Keys::all(KeyFlags::RO)])
@@ -43,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key [key ...]", "Counts how many of the keys exist.")
         .history(&[("3.0.3", "More than one `key`.")]),
     Spec::new("touch", -2, touch)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, "3.2.1", PER_KEY)
         .flags(FAST_READ)
         .keys(&[Keys::all(KeyFlags::RO)])
@@ -52,6 +55,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Updates the access time of keys, and counts how many of them exist.",
         ),
     Spec::new("type", 2, type_of)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, "1.0.0", "O(1)")
         .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])

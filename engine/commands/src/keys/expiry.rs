@@ -6,6 +6,7 @@ use dovetail_base::number::Digits;
 use dovetail_context::command::expire::{Unit, add_jitter, to_unix_ms};
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::spec::Handler;
+use dovetail_context::command::spec::Traits;
 use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
@@ -14,6 +15,7 @@ const HISTORY: &[(&str, &str)] = &[("7.0.0", "`NX`, `XX`, `GT` and `LT`.")];
 
 const fn setter(name: &'static str, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, -3, run)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, since, "O(1)")
         .flags(FAST_WRITE)
         .keys(const { &[Keys::first(UPDATE)] })
@@ -22,6 +24,7 @@ const fn setter(name: &'static str, run: Handler, since: &'static str) -> Spec {
 
 const fn getter(name: &'static str, run: Handler, since: &'static str) -> Spec {
     Spec::new(name, 2, run)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, since, "O(1)")
         .flags(FAST_READ)
         .keys(const { &[Keys::first(READ)] })
@@ -67,6 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns the expire time of a key, in milliseconds since the unix epoch.",
     ),
     Spec::new("persist", 2, persist)
+        .traits(Traits::IGNORES_VALUES)
         .of(Group::Generic, "2.2.0", "O(1)")
         .flags(FAST_WRITE)
         .keys(&[Keys::first(UPDATE)])

@@ -325,7 +325,7 @@ fn concerns_cluster(name: &str) -> bool {
 /// configuration on each use need nothing here.
 fn apply_to_engine(ctx: &mut Ctx<'_>, changes: &Changes) {
     (ctx.keyspace).set_notify(ctx.config.observe.notify_keyspace_events);
-    ctx.keyspace.configure_policy(&ctx.config.memory);
+    ctx.keyspace.configure(ctx.config);
     ctx.observed.apply(ctx.config);
     ctx.persist.apply(ctx.config);
     ctx.update_expiry();

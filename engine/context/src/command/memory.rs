@@ -8,7 +8,7 @@ use crate::replication::Replication;
 use dovetail_dataset::keyspace::Keyspace;
 
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
-/// the buffer of the append-only file, and a running forkless snapshot with the flushed databases that it still
+/// the buffers of the append-only file and of the store for cold values, and a running forkless snapshot with the flushed databases that it still
 /// needs. Large values that are being sent are not included, because the dataset may share them.
 ///
 /// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
@@ -23,7 +23,8 @@ pub fn transient_bytes(
 ) -> u64 {
     let records =
         propagation.memory() + persist.progress().buffer_memory + replication.backlog.memory();
-    let bytes = clients.transient_memory() + records + persist.save_memory();
+    let cold = keyspace.tier().map_or(0, |tier| tier.buffer_memory());
+    let bytes = clients.transient_memory() + records + persist.save_memory() + cold;
     bytes as u64 + keyspace.flushed_memory()
 }
 
@@ -46,7 +47,10 @@ impl Ctx<'_> {
     pub fn excess_memory(&mut self) -> u64 {
         let limit = self.config.memory.maxmemory.bytes;
         let held = self.host.used_memory();
-        if limit == 0 || held <= limit || self.ignores_maxmemory() {
+        if limit == 0
+            || held <= limit
+            || (self.ignores_maxmemory() && self.keyspace.tier().is_none())
+        {
             return 0;
         }
         let beyond = (held - limit).saturating_sub(self.transient_memory());
@@ -56,8 +60,10 @@ impl Ctx<'_> {
         beyond.saturating_sub(self.keyspace.idle_memory())
     }
 
-    /// Whether `maxmemory` is not enforced: on a replica with `replica-ignore-maxmemory`, and in `import-mode`.
-    fn ignores_maxmemory(&self) -> bool {
+    /// Whether `maxmemory` evicts no keys and refuses no writes: on a replica with `replica-ignore-maxmemory`, and in
+    /// `import-mode`. Values are still spilled.
+    #[must_use]
+    pub fn ignores_maxmemory(&self) -> bool {
         let this = &self.config.replication;
         this.import_mode || (this.replica_ignore_maxmemory && self.replication.is_replica())
     }

@@ -88,6 +88,8 @@ bit_set! {
         MOVES_KEYS = 12, "moves_keys";
         /// An admin command that a replica nevertheless accepts in the replication stream: CLUSTER SYNCSLOTS.
         CONCERNS_REPLICAS = 13, "concerns_replicas";
+        /// Looks only at the names, types and deadlines of its keys, so cold values stay on disk: EXISTS, TTL.
+        IGNORES_VALUES = 14, "ignores_values";
     }
 }
 

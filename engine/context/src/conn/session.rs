@@ -236,6 +236,8 @@ pub struct Session {
     pub bytes_out: u64,
     /// Number of commands run.
     pub commands: u64,
+    /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
+    pub cold_waits: (u64, u8),
     /// The last turn in which the client sent something. Used to count active connections.
     pub last_turn: u64,
     /// The transaction between MULTI and EXEC.
@@ -282,6 +284,7 @@ impl Session {
             bytes_in: 0,
             bytes_out: 0,
             commands: 0,
+            cold_waits: (0, 0),
             last_turn: 0,
             last_write_offset: 0,
             multi: None,

@@ -152,7 +152,12 @@ impl Persist {
             // An AOF base file made of commands, not RDB, can only be written by a child process.
             false => SnapshotBy::Fork,
         };
+        let allows_child = options.cold.as_ref().is_none_or(|cold| cold.allows_child());
+        if !allows_child && !is_snapshot {
+            return Err("this tiered-store needs aof-use-rdb-preamble yes".to_owned());
+        }
         let obstacle = match way {
+            _ if !allows_child => Some(None),
             SnapshotBy::Fork => None,
             SnapshotBy::Slices => Some(None),
             SnapshotBy::Auto => context.obstacle_to_fork().map(Some),
@@ -162,7 +167,7 @@ impl Persist {
             None => match fork(save, context, options) {
                 Ok((stopped_us, pid)) => {
                     self.note_fork(stopped_us);
-                    return Ok(self.track(SavedBy::Child(pid), save, context));
+                    return Ok(self.track(SavedBy::Child(pid), save, context, options));
                 }
                 Err(refusal) if way == SnapshotBy::Auto => Some(refusal),
                 Err(refusal) => return Err(refusal),
@@ -183,11 +188,17 @@ impl Persist {
         };
         let (keyspace, functions) = (&mut *context.keyspace, context.functions);
         let slices = Slices::begin(purpose, keyspace, functions, options, target);
-        Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context))
+        Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
     }
 
     /// Stores the new save as the running one. Returns who writes it, for the server's log.
-    fn track(&mut self, by: SavedBy, save: Option<&Save>, context: &SaveContext<'_>) -> String {
+    fn track(
+        &mut self,
+        by: SavedBy,
+        save: Option<&Save>,
+        context: &SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> String {
         debug_assert!(
             self.running.is_none(),
             "the file of the first save would never be taken over"
@@ -205,6 +216,7 @@ impl Persist {
             keys: context.keys(),
             facts: ChildProgress::default(),
             written_at: None,
+            _cold: options.cold.clone(),
         });
         name
     }

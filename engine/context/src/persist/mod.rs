@@ -23,6 +23,7 @@ pub use schedule::DueSave;
 use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::LoadCounts;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
 use dovetail_seam::disk::{DiskError, Open};
 use dovetail_seam::host::ChildProgress;
@@ -34,6 +35,7 @@ use dovetail_seam::persistence::{
 };
 use slices::Slices;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 /// How long the reply to a write waits for an append-only file that cannot be written. Long enough for a brief disk
 /// problem to pass, and short enough that clients do not time out.
@@ -117,6 +119,8 @@ pub struct RunningSave {
     pub facts: ChildProgress,
     /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
     written_at: Option<Micros>,
+    /// Keeps the cold values in their store until the save has ended.
+    _cold: Option<Rc<ColdSnapshot>>,
 }
 
 impl RunningSave {

@@ -9,6 +9,7 @@ use crate::script::Functions;
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
@@ -77,6 +78,7 @@ impl SaveContext<'_> {
             timestamps: this.aof_timestamp_enabled,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
+            cold: ColdSnapshot::begin(self.keyspace).map(Rc::new),
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,
             module_blocks: match this.rdb_save_module_data {

@@ -11,9 +11,11 @@ use super::write_dataset::{SnapshotOptions, write_head};
 use crate::script::Functions;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
 use dovetail_dataset::rdb::{BlockPlace, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::parts::PartStart;
+use dovetail_seam::cold::{ColdError, Scanned, Scanner};
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
@@ -40,6 +42,11 @@ struct Encoded {
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
+    /// The values that were cold when the snapshot began. They are encoded after all others, with `cold_usage`.
+    cold: Option<Rc<ColdSnapshot>>,
+    cold_usage: Option<Usage>,
+    /// Why a cold value cannot be read, so that the snapshot fails.
+    failure: Option<ColdError>,
     keys: u64,
     /// How many records, or parts of long ones, have been encoded so far.
     steps: u64,
@@ -62,8 +69,29 @@ impl Encoded {
         }
     }
 
-    fn key(&mut self, db: DbIndex, entry: Entry<'_>) {
-        let usage = (self.usage_of)(entry);
+    fn take(&mut self, db: DbIndex, entry: Entry<'_>) {
+        let Some(cold) = self.cold.as_ref().filter(|_| entry.is_cold()).cloned() else {
+            return self.key(db, entry, (self.usage_of)(entry));
+        };
+        let taken = cold.take(db, entry, &mut |entry| self.key(db, entry, self.cold_usage));
+        self.failure = self.failure.take().or(taken.err());
+    }
+
+    /// Encodes the next cold values. Call it after all records have been captured.
+    fn scan_cold(&mut self) -> Scanned {
+        let Some(cold) = self.cold.clone() else {
+            return Scanned::End;
+        };
+        let scanned = cold.scan(Scanner::Slices, &mut |db, entry| {
+            self.key(db, entry, self.cold_usage)
+        });
+        scanned.unwrap_or_else(|error| {
+            self.failure = Some(error);
+            Scanned::Waiting
+        })
+    }
+
+    fn key(&mut self, db: DbIndex, entry: Entry<'_>, usage: Option<Usage>) {
         if let Some(writer) = self.writer_in(db) {
             let Ok(()) = writer.key(entry, usage);
             self.keys += 1;
@@ -120,7 +148,7 @@ struct Encoder(RefCell<Encoded>);
 
 impl DatasetCapture for Encoder {
     fn take(&self, db: DbIndex, entry: Entry<'_>) {
-        self.0.borrow_mut().key(db, entry);
+        self.0.borrow_mut().take(db, entry);
     }
 
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
@@ -138,6 +166,8 @@ pub(super) struct Slices {
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
     module_blocks: Rc<[ModuleBlock]>,
     is_captured: bool,
+    /// Set while the next cold values are being read. The store wakes the event loop when they are there.
+    waits_for_store: bool,
     /// Whether all data of the snapshot have been passed to the disk.
     is_handed_over: bool,
     /// The peak number of bytes that waited for the disk or the replicas.
@@ -177,6 +207,9 @@ impl Slices {
             sizes: sizes.collect(),
             usage_of: Box::new(keyspace.usage_reader(options.policy)),
             long: None,
+            cold: options.cold.clone(),
+            cold_usage: Keyspace::usage_of_cold(options.policy),
+            failure: None,
             keys: 0,
             steps: 0,
         })));
@@ -190,6 +223,7 @@ impl Slices {
             sending: Bytes::new(),
             module_blocks: Rc::clone(&options.module_blocks),
             is_captured: false,
+            waits_for_store: false,
             is_handed_over: false,
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
@@ -217,7 +251,7 @@ impl Slices {
     /// then wakes the event loop.
     pub(super) fn next_slice(&self) -> Option<Micros> {
         let has_room = self.waiting_bytes() < WAITING_BYTES_MAX;
-        (!self.is_captured && has_room).then_some(self.next_slice)
+        (!self.is_captured && has_room && !self.waits_for_store).then_some(self.next_slice)
     }
 
     /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
@@ -227,15 +261,26 @@ impl Slices {
         keyspace: &mut Keyspace,
         goes_on: &mut dyn FnMut() -> bool,
     ) {
-        if self.next_slice().is_some_and(|due| due <= now) {
+        self.waits_for_store = false;
+        if self.next_slice().is_some_and(|due| due <= now)
+            && self.encoder.0.borrow().failure.is_none()
+        {
             let steps = self.steps();
             let mut goes_on = || {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
                 !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
             };
             let has_more = keyspace.capture_some(&mut goes_on);
+            let mut scanned = Scanned::More;
+            while !has_more
+                && scanned == Scanned::More
+                && (self.encoder.0.borrow().cold.is_none() || goes_on())
+            {
+                scanned = self.encoder.0.borrow_mut().scan_cold();
+            }
+            self.waits_for_store = scanned == Scanned::Waiting;
             self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));
-            if !has_more {
+            if scanned == Scanned::End {
                 self.end();
             }
         }
@@ -291,6 +336,14 @@ impl Slices {
             cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };
+        if let Some(error) = &self.encoder.0.borrow().failure {
+            return (
+                progress,
+                Some(ChildEnd::Failed(format!(
+                    "a cold value cannot be read: {error}"
+                ))),
+            );
+        }
         let Some(file) = &mut self.file else {
             let is_over = self.is_captured && waiting == 0;
             return (progress, is_over.then_some(ChildEnd::Done));

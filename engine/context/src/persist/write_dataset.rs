@@ -9,13 +9,16 @@ use crate::script::Functions;
 use dovetail_aof::write as log;
 use dovetail_base::DbIndex;
 use dovetail_config::{MaxmemoryPolicy, REDIS_VERSION};
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
     BlockPlace, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
 };
+use dovetail_seam::cold::{ColdError, Scanned, Scanner};
 use dovetail_seam::disk::{Disk, DiskError, DiskResult};
 use dovetail_seam::host::ProgressReporter;
 use dovetail_seam::persistence::{Format, Save, SaveKind};
+use dovetail_seam::poller::SystemError;
 use dovetail_seam::save_file::SaveFile;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,6 +49,8 @@ pub(super) struct SnapshotOptions {
     pub(super) parts: SnapshotParts,
     /// The data of modules that are written beside the keys.
     pub(super) module_blocks: Rc<[ModuleBlock]>,
+    /// The values that were cold when the snapshot began; `None` if there were none.
+    pub(super) cold: Option<Rc<ColdSnapshot>>,
 }
 
 /// Sends the dataset as an RDB snapshot through the child's output pipe. Returns its length.
@@ -63,6 +68,7 @@ pub(super) fn send_snapshot(
         keyspace,
         functions,
         after_visit,
+        cold: options.cold.as_deref(),
     };
     let reporter = RefCell::new(reporter);
     let mut counter = KeyCounter::new(&reporter, options.key_delay_us);
@@ -120,6 +126,7 @@ pub(super) fn write_file(
         keyspace,
         functions,
         after_visit,
+        cold: options.cold.as_deref(),
     };
     let reporter = RefCell::new(reporter);
     let mut counter = KeyCounter::new(&reporter, options.key_delay_us);
@@ -203,6 +210,7 @@ struct Dataset<'k> {
     keyspace: &'k mut Keyspace,
     functions: &'k Functions,
     after_visit: AfterVisit,
+    cold: Option<&'k ColdSnapshot>,
 }
 
 impl Dataset<'_> {
@@ -214,13 +222,83 @@ impl Dataset<'_> {
             .collect()
     }
 
-    /// Calls `visit` with every record of one database, expired ones included, until `visit` fails.
-    fn each<E>(
+    fn keys_in(&self, databases: &[DbIndex]) -> u64 {
+        databases
+            .iter()
+            .map(|index| self.keyspace.peek_db(*index).len() as u64)
+            .sum()
+    }
+
+    /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails. The records have
+    /// their access clocks only `with_clocks`. Most cold records are left to [`Self::each_cold`].
+    fn each<E: ColdFailure>(
         &mut self,
         index: DbIndex,
+        with_clocks: bool,
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.keyspace.walk(index, self.after_visit, visit)
+        let cold = self.cold;
+        let mut visit = |entry: Entry<'_>| match cold.filter(|_| entry.is_cold()) {
+            None => visit(entry),
+            Some(cold) => {
+                let mut result = Ok(());
+                cold.take(index, entry, &mut |entry| result = visit(entry))
+                    .map_err(E::of)?;
+                result
+            }
+        };
+        match with_clocks {
+            true => self.keyspace.walk_with_clocks(index, &mut visit),
+            false => self.keyspace.walk(index, self.after_visit, &mut visit),
+        }
+    }
+
+    /// Calls `visit` with the records that [`Self::each`] has left out, now with their values, until `visit` fails. It
+    /// gets the database of a record if that differs from the database of the one before.
+    fn each_cold<E: ColdFailure>(
+        &self,
+        visit: &mut dyn FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(cold) = self.cold else { return Ok(()) };
+        let by = match self.after_visit {
+            AfterVisit::Free => Scanner::Child,
+            AfterVisit::Keep => Scanner::Blocking,
+        };
+        let (mut selected, mut result) = (None, Ok(()));
+        loop {
+            let scanned = cold.scan(by, &mut |db, entry| {
+                if result.is_ok() {
+                    result = visit((selected.replace(db) != Some(db)).then_some(db), entry);
+                }
+            });
+            if scanned.map_err(E::of)? == Scanned::End || result.is_err() {
+                return result;
+            }
+        }
+    }
+}
+
+/// An error of a sink that can also say that a cold value cannot be read.
+trait ColdFailure {
+    fn of(error: ColdError) -> Self;
+}
+
+impl ColdFailure for String {
+    fn of(error: ColdError) -> Self {
+        format!("a cold value cannot be read: {error}")
+    }
+}
+
+impl ColdFailure for DiskError {
+    fn of(error: ColdError) -> Self {
+        const EIO: i32 = 5;
+        Self {
+            path: String::of(error).into(),
+            cause: SystemError {
+                op: "read",
+                errno: EIO,
+            },
+        }
     }
 }
 
@@ -262,7 +340,7 @@ pub(super) fn write_head<S: Sink>(
     Ok(())
 }
 
-fn write_snapshot<S: Sink>(
+fn write_snapshot<S: Sink<Error: ColdFailure>>(
     sink: S,
     purpose: SaveKind,
     dataset: &mut Dataset<'_>,
@@ -275,26 +353,29 @@ fn write_snapshot<S: Sink>(
         true => dataset.databases(),
         false => Vec::new(),
     };
+    let keys = dataset.keys_in(&databases);
     for index in databases {
         let usage_of = dataset.keyspace.usage_reader(options.policy);
         let db = dataset.keyspace.peek_db(index);
-        let (keys, before) = (db.len() as u64, counter.keys);
-        writer.select(u64::from(index.0), keys, db.with_deadline() as u64)?;
+        writer.select(
+            u64::from(index.0),
+            db.len() as u64,
+            db.with_deadline() as u64,
+        )?;
         let mut write = |entry: Entry<'_>| {
             counter.key();
             writer.key(entry, usage_of(entry))
         };
-        match Keyspace::records_usage(options.policy) {
-            true => dataset.keyspace.walk_with_clocks(index, &mut write)?,
-            false => dataset.each(index, &mut write)?,
-        }
-        debug_assert_eq!(
-            counter.keys - before,
-            keys,
-            "the number of keys in the snapshot of database {}",
-            index.0
-        );
+        dataset.each(index, Keyspace::records_usage(options.policy), &mut write)?;
     }
+    dataset.each_cold(&mut |select, entry| {
+        if let Some(index) = select {
+            writer.select(u64::from(index.0), 0, 0)?;
+        }
+        counter.key();
+        writer.key(entry, Keyspace::usage_of_cold(options.policy))
+    })?;
+    debug_assert_eq!(counter.keys, keys, "the number of keys in the snapshot");
     writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
     writer.finish().map(|(_, written)| written)
 }
@@ -337,22 +418,22 @@ fn write_commands(
         );
         out.flush_if_full();
     }
-    for index in dataset.databases() {
-        let keys = dataset.keyspace.peek_db(index).len() as u64;
-        let before = counter.keys;
-        log::select(&mut out.bytes, index.0);
-        dataset.each(index, &mut |entry| {
-            counter.key();
-            write_key(&mut out, entry);
-            out.failure.take().map_or(Ok(()), Err)
-        })?;
-        debug_assert_eq!(
-            counter.keys - before,
-            keys,
-            "the number of keys in the commands for database {}",
-            index.0
-        );
+    let databases = dataset.databases();
+    let keys = dataset.keys_in(&databases);
+    let mut write = |select: Option<DbIndex>, entry: Entry<'_>| {
+        if let Some(index) = select {
+            log::select(&mut out.bytes, index.0);
+        }
+        counter.key();
+        write_key(&mut out, entry);
+        out.failure.take().map_or(Ok(()), Err)
+    };
+    for index in databases {
+        let mut select = Some(index);
+        dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
     }
+    dataset.each_cold(&mut write)?;
+    debug_assert_eq!(counter.keys, keys, "the number of keys in the commands");
     out.sink.chunk(&out.bytes)
 }
 

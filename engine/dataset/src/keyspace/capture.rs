@@ -54,7 +54,7 @@ impl DbCapture {
 
 impl Capture<Value> for DbCapture {
     fn is_long(&self, entry: Entry<'_>) -> bool {
-        matches!(entry.body(), Body::Object(value) if value.is_long())
+        !entry.is_cold() && matches!(entry.body(), Body::Object(value) if value.is_long())
     }
 
     fn take(&self, entry: Entry<'_>) {

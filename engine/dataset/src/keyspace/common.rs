@@ -2,6 +2,7 @@
 
 use super::access::AccessTracker;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
+use super::cold::Tier;
 use super::labels::LabelIndex;
 use super::modules::Modules;
 use super::own_deadlines::OwnDeadlines;
@@ -52,6 +53,8 @@ pub(super) struct Common {
     pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
     /// The types of modules, and their data beside the keys.
     pub(super) modules: RefCell<Modules>,
+    /// The store for cold values, with which a database prepares its next table after a flush.
+    pub(super) tier: RefCell<Option<Rc<Tier>>>,
 }
 
 impl Common {
@@ -69,6 +72,7 @@ impl Common {
             slowest_removals: Cell::default(),
             own_deadlines: RefCell::default(),
             modules: RefCell::default(),
+            tier: RefCell::default(),
             changes: Changes::default(),
             change_count: Cell::default(),
         }

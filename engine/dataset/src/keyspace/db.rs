@@ -18,6 +18,7 @@ use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{
     AccessBits, Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry,
 };
+use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{ModuleType, ModuleValue};
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -62,6 +63,9 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     }
     store.set_clock(Rc::clone(&common.clock));
     store.set_context(common.modules.borrow().types.as_context());
+    if let Some(tier) = &*common.tier.borrow() {
+        tier.prepare(&mut store);
+    }
     store
 }
 
@@ -189,10 +193,18 @@ impl Db {
     #[must_use]
     #[inline]
     pub fn large(&self, key: &Key<'_>) -> Option<&Value> {
-        match self.store.find(key.hash, key.bytes)?.body() {
+        let entry = self.store.find(key.hash, key.bytes);
+        match entry.filter(|entry| !entry.is_cold())?.body() {
             Body::Object(value) => Some(value),
             _ => None,
         }
+    }
+
+    /// The handle of the value of `key` if that is cold. `None` also if the key has expired: no command will read it.
+    pub fn cold_handle(&self, key: &Key<'_>) -> Option<Handle> {
+        let entry = self.store.find(key.hash, key.bytes)?;
+        let stub = entry.stub().filter(|_| is_alive(entry, self.now_ms()))?;
+        Some(Handle(stub.handle))
     }
 
     /// Prefetches the buckets and records of several keys.

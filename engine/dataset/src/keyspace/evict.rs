@@ -6,8 +6,10 @@ use super::Db;
 use super::access::refreshed_clock;
 use super::common::Common;
 use super::evictor::{Evictor, NEWCOMERS_AT_ONCE};
+use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_config::{MaxmemoryPolicy, Memory};
+use dovetail_config::{MaxmemoryPolicy, Memory, TieredPolicy};
+use dovetail_memory::{Among, Store};
 use dovetail_seam::eviction::{
     EvictionPolicy, Pick, PolicyEntry, PolicySettings, Scope, Touch, Victim,
 };
@@ -16,6 +18,8 @@ use std::rc::Rc;
 /// In each turn, at least 1/128 of the queued new keys are registered with the eviction policy, so that the queue
 /// cannot grow without end.
 const NEWCOMERS_SHARE: usize = 128;
+/// The largest number of random keys of a database among which [`Eviction::evict_idle`] chooses.
+const IDLE_SAMPLES_MAX: u32 = 32;
 
 /// When the eviction policy is replaced, its state is freed later instead of at once if it has more bytes than this.
 const POLICY_LARGE_BYTES: usize = 256 << 10;
@@ -27,6 +31,8 @@ pub struct Policy {
     pub entry: &'static PolicyEntry,
     /// Whether the policy evicts any key or only keys with a deadline.
     pub scope: Scope,
+    /// Set if the policy chooses hot values to move to disk, instead of keys to evict.
+    pub spills: bool,
     /// The settings that the policy reads.
     pub settings: PolicySettings,
     /// `lfu-log-factor`.
@@ -34,11 +40,19 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// The keys from which the policy chooses.
+    pub(super) fn among(&self) -> Among {
+        match self.spills {
+            true => Among::Movable,
+            false => among(self.scope),
+        }
+    }
+
     /// Whether this and `other` are the same eviction policy, so that CONFIG SET need not rebuild the policy's
     /// state.
     fn can_continue(&self, other: &Self) -> bool {
         std::ptr::eq(self.entry, other.entry)
-            && self.scope == other.scope
+            && self.among() == other.among()
             && (self.entry.enters || self.settings == other.settings)
     }
 
@@ -70,11 +84,29 @@ pub(super) fn parse_policy(policy: MaxmemoryPolicy) -> Option<(Scope, &'static s
     Some((scope, name))
 }
 
+/// The name of the policy that chooses the values to spill.
+fn spilling_policy(tiered: TieredPolicy, evicting: MaxmemoryPolicy) -> &'static str {
+    match (tiered, parse_policy(evicting)) {
+        (TieredPolicy::Auto, None | Some((_, "ttl"))) => TieredPolicy::WTinyLfu.word(),
+        (TieredPolicy::Auto, Some((_, name))) => name,
+        (named, _) => named.word(),
+    }
+}
+
+fn among(scope: Scope) -> Among {
+    match scope {
+        Scope::AllKeys => Among::All,
+        Scope::Volatile => Among::WithDeadline,
+    }
+}
+
 /// The state of eviction that all databases share.
 pub(super) struct Eviction {
     common: Rc<Common>,
     /// The eviction policy in force.
     policy: Option<Policy>,
+    /// `maxmemory-policy`, which says what [`Self::evict_idle`] may evict.
+    configured: MaxmemoryPolicy,
     /// All available eviction policies.
     policies: &'static [PolicyEntry],
     /// Seed for the random choices of policies.
@@ -97,6 +129,7 @@ impl Eviction {
         Self {
             common,
             policy: None,
+            configured: MaxmemoryPolicy::NoEviction,
             policies: &[],
             seed,
             evicted_key: Vec::new(),
@@ -117,14 +150,26 @@ impl Eviction {
         self.policies = policies;
     }
 
-    /// Puts `maxmemory-policy` and its settings from `memory` into force in all of `dbs`.
-    pub(super) fn configure<'a>(&mut self, memory: &Memory, dbs: impl Iterator<Item = &'a mut Db>) {
-        let wanted = parse_policy(memory.maxmemory_policy).and_then(|(scope, name)| {
+    /// Puts `maxmemory-policy` and its settings from `memory` into force in all of `dbs`. `tiered` is
+    /// `tiered-policy` if there is a store for cold values.
+    pub(super) fn configure<'a>(
+        &mut self,
+        memory: &Memory,
+        tiered: Option<TieredPolicy>,
+        dbs: impl Iterator<Item = &'a mut Db>,
+    ) {
+        self.configured = memory.maxmemory_policy;
+        let named = match tiered {
+            Some(tiered) => Some((Scope::AllKeys, spilling_policy(tiered, self.configured))),
+            None => parse_policy(self.configured),
+        };
+        let wanted = named.and_then(|(scope, name)| {
             let entry = self.policies.iter().find(|row| row.name == name)?;
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
             is_wanted.then_some(Policy {
                 entry,
                 scope,
+                spills: tiered.is_some(),
                 settings: PolicySettings {
                     samples: memory.maxmemory_samples,
                     decay_minutes: memory.lfu_decay_time_minutes,
@@ -234,7 +279,7 @@ impl Eviction {
             return;
         };
         for index in databases_from(self.next_tidy_db, dbs.len()) {
-            dbs[index].tidy(policy.scope, &mut steps);
+            dbs[index].tidy(policy.among(), &mut steps);
         }
         self.next_tidy_db = (self.next_tidy_db + 1) % dbs.len();
     }
@@ -274,9 +319,90 @@ impl Eviction {
         steps: &mut u32,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
-        let Some(policy) = self.policy else {
+        let (index, victim) = match self.choose(dbs, steps) {
+            Ok(chosen) => chosen,
+            Err(none) => return none,
+        };
+        let db = &mut dbs[index.index()];
+        if let Some(policy) = self.policy {
+            db.forget_candidate();
+            if db.evict_at(victim.key, policy.among(), &mut self.evicted_key) {
+                on_evicted(index, &self.evicted_key);
+            }
+            // Choose the next candidate now, so that its record is in the CPU cache by the time it is evicted.
+            db.candidate(policy, steps);
+        }
+        Evicted::Key(index)
+    }
+
+    /// Like [`Self::evict`], while the policy chooses values to spill. Evicts the idlest of some random keys that
+    /// `maxmemory-policy` allows, or the one that expires first under `volatile-ttl`. With `prefers_hot`, it evicts a
+    /// key with a cold value only if the sample has no other.
+    pub(super) fn evict_idle(
+        &mut self,
+        dbs: &mut [Db],
+        steps: &mut u32,
+        prefers_hot: bool,
+        on_evicted: impl FnOnce(DbIndex, &[u8]),
+    ) -> Evicted {
+        let Some((scope, name)) = parse_policy(self.configured) else {
             return Evicted::Nothing;
         };
+        let samples = self
+            .policy
+            .map_or(1, |policy| policy.settings.samples.min(IDLE_SAMPLES_MAX));
+        let samples = if prefers_hot {
+            IDLE_SAMPLES_MAX
+        } else {
+            samples
+        };
+        let (access, mut best, mut has_keys) = (&self.common.access, None, false);
+        for (index, db) in (0..).map(DbIndex).zip(dbs.iter()) {
+            let store = db.store();
+            if store.is_empty() || (scope == Scope::Volatile && store.with_deadline() == 0) {
+                continue;
+            }
+            has_keys = true;
+            *steps = steps.saturating_sub(samples);
+            for entry in (0..samples).filter_map(|_| match scope {
+                Scope::AllKeys => store.sample(access.bits()),
+                Scope::Volatile => store.sample_with_deadline(access.bits()),
+            }) {
+                let time = match name {
+                    "ttl" => entry.deadline().unwrap_or(u64::MAX),
+                    _ => access.last_access(&entry),
+                };
+                let rank = (prefers_hot && entry.is_cold(), time);
+                if best.is_none_or(|(known, _, _)| rank < known) {
+                    best = Some((rank, index, db.hasher().hash(entry.key())));
+                }
+            }
+        }
+        let Some((_, index, hash)) = best else {
+            *steps = 0;
+            return if has_keys {
+                Evicted::OutOfSteps
+            } else {
+                Evicted::Nothing
+            };
+        };
+        let locator = Store::<Value>::locator(hash);
+        if dbs[index.index()].evict_at(locator, among(scope), &mut self.evicted_key) {
+            on_evicted(index, &self.evicted_key);
+        }
+        Evicted::Key(index)
+    }
+
+    /// The best candidate of all databases. The policy offers it again until it is forgotten or used.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) fn choose(
+        &mut self,
+        dbs: &mut [Db],
+        steps: &mut u32,
+    ) -> Result<(DbIndex, Victim), Evicted> {
+        let policy = self.policy.ok_or(Evicted::Nothing)?;
         let (mut best, mut is_short): (Option<(usize, Victim)>, bool) = (None, false);
         let mut first = None;
         for index in databases_from(self.next_evict_db, dbs.len()) {
@@ -295,20 +421,12 @@ impl Eviction {
         }
         // Rotate the database that is tried first: it gets most of the steps, and it wins ties between candidates.
         self.next_evict_db = first.map_or(0, |first| (first + 1) % dbs.len());
-        let Some((index, victim)) = best else {
-            return if is_short {
-                Evicted::OutOfSteps
-            } else {
-                Evicted::Nothing
-            };
-        };
-        let db = DbIndex(u32::try_from(index).unwrap_or(0));
-        if dbs[index].evict_at(victim.key, policy.scope, &mut self.evicted_key) {
-            on_evicted(db, &self.evicted_key);
+
+        match best {
+            Some((index, victim)) => Ok((DbIndex(u32::try_from(index).unwrap_or(0)), victim)),
+            None if is_short => Err(Evicted::OutOfSteps),
+            None => Err(Evicted::Nothing),
         }
-        // Choose the next candidate now, so that its record is in the CPU cache by the time it is evicted.
-        dbs[index].candidate(policy, steps);
-        Evicted::Key(db)
     }
 
     /// Asserts that each database uses the current eviction policy, and that keys which the policy does not know yet

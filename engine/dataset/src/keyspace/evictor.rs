@@ -2,6 +2,7 @@
 
 use super::Db;
 use super::access::AccessTracker;
+use super::cold::may_spill;
 use super::evict::Policy;
 use crate::value::Value;
 use ahash::RandomState;
@@ -57,14 +58,14 @@ struct EvictableKeys<'a> {
     store: &'a mut Store<Value>,
     access: &'a AccessTracker,
     hasher: &'a RandomState,
-    scope: Scope,
+    among: Among,
     weighs: bool,
     next_samples: &'a [Cell<u64>; 2],
 }
 
 impl EvictableKeys<'_> {
     fn resident(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Resident> {
-        if self.scope == Scope::Volatile && entry.deadline().is_none() {
+        if self.among == Among::WithDeadline && entry.deadline().is_none() {
             return None;
         }
         Some(resident(self.access, entry, key, self.weighs))
@@ -73,13 +74,6 @@ impl EvictableKeys<'_> {
     fn sampled(&self, entry: EntryRef<'_, Value>) -> Option<Resident> {
         let hash = self.hasher.hash_one(entry.key());
         self.resident(entry, Store::<Value>::locator(hash))
-    }
-}
-
-fn among(scope: Scope) -> Among {
-    match scope {
-        Scope::AllKeys => Among::All,
-        Scope::Volatile => Among::WithDeadline,
     }
 }
 
@@ -107,35 +101,53 @@ impl Residents for EvictableKeys<'_> {
     }
 
     fn count(&self) -> usize {
-        match self.scope {
-            Scope::AllKeys => self.store.len(),
-            Scope::Volatile => self.store.with_deadline(),
+        match self.among {
+            Among::All => self.store.len(),
+            Among::WithDeadline => self.store.with_deadline(),
+            Among::Movable => self.store.cold_counts().movable,
         }
     }
 
     fn find(&self, key: Locator) -> Option<Resident> {
-        self.resident(self.store.find_at(key, among(self.scope))?, key)
+        self.resident(self.store.find_at(key, self.among)?, key)
     }
 
     fn set_mark(&mut self, key: Locator, mark: u16) {
-        if let Some(entry) = self.store.find_at(key, among(self.scope)) {
+        if let Some(entry) = self.store.find_at(key, self.among) {
             entry.set_mark(mark);
         }
     }
 
     fn sample(&mut self) -> Option<Resident> {
         let random = self.access.bits();
-        let entry = match self.scope {
-            Scope::AllKeys => self.store.sample(random),
-            Scope::Volatile => self.store.sample_with_deadline(random),
+        let entry = match self.among {
+            Among::All => self.store.sample(random),
+            Among::WithDeadline => self.store.sample_with_deadline(random),
+            Among::Movable => {
+                let mut found = None;
+                self.sample_run(1, &mut |resident| found = Some(resident));
+                return found;
+            }
         };
         self.sampled(entry?)
     }
 
     fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Resident)) {
-        if self.scope == Scope::Volatile {
+        if self.among == Among::WithDeadline {
             let count = count.min(SAMPLES_MAX);
             return (0..count).map_while(|_| self.sample()).for_each(visit);
+        }
+        if self.among == Among::Movable {
+            let mut left = count;
+            return self
+                .store
+                .sample_movable(self.access.bits(), &mut |key, entry| {
+                    if may_spill(entry) {
+                        visit(resident(self.access, entry, key, self.weighs));
+                        left -= 1;
+                    }
+                    left > 0
+                });
         }
         let [soon, later] = self.next_samples;
         let random = soon.replace(later.replace(self.access.bits()));
@@ -170,9 +182,10 @@ impl Db {
         );
         let marks = policy.is_some_and(|policy| policy.entry.marks());
         let newcomers = match policy {
-            Some(policy) if policy.entry.enters => match policy.scope {
-                Scope::AllKeys => Newcomers::Inserted,
-                Scope::Volatile => Newcomers::WithDeadline,
+            Some(policy) if policy.entry.enters => match policy.among() {
+                Among::All => Newcomers::Inserted,
+                Among::WithDeadline => Newcomers::WithDeadline,
+                Among::Movable => Newcomers::Movable,
             },
             _ => Newcomers::Unnamed,
         };
@@ -213,9 +226,12 @@ impl Db {
             // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
-        let scope = policy.map_or(Scope::AllKeys, |policy| policy.scope);
-        let in_scope =
-            |entry: &EntryRef<'_, Value>| scope == Scope::AllKeys || entry.deadline().is_some();
+        let among = policy.map_or(Among::All, |policy| policy.among());
+        let in_scope = |entry: &EntryRef<'_, Value>| match among {
+            Among::All => true,
+            Among::WithDeadline => entry.deadline().is_some(),
+            Among::Movable => !entry.is_cold(),
+        };
         if evictor.has_unregistered_keys {
             let Evictor { policy, enters, .. } = evictor;
             let weighs = evictor.weighs;
@@ -233,15 +249,19 @@ impl Db {
                 let Some(key) = store.take_newcomer() else {
                     break;
                 };
-                if let Some(entry) = store.find_at(key, among(scope)) {
+                if let Some(entry) = store.find_at(key, among) {
                     let shown = resident(&common.access, entry, key, evictor.weighs);
-                    // Keep the hits that the key got since it was created.
-                    let hits = common.access.policy_hits(shown.mark);
+                    // Keep the hits that the key got since it was created. The hit that has fetched a value is its first
+                    // use in memory, and does not count: otherwise one pass over all keys would look like reuse.
+                    let hits = match entry.copy() {
+                        Some(_) => 0,
+                        None => common.access.policy_hits(shown.mark),
+                    };
                     entry.set_mark(evictor.policy.enter(shown) | hits);
                 }
                 steps += TIDY_STEPS;
             }
-            self.tidy(scope, &mut steps);
+            self.tidy(among, &mut steps);
         }
         let has_unregistered_keys = self
             .evictor()
@@ -250,7 +270,7 @@ impl Db {
     }
 
     /// Makes the eviction policy drop its entries for deleted keys.
-    pub(super) fn tidy(&mut self, scope: Scope, steps: &mut u32) {
+    pub(super) fn tidy(&mut self, among: Among, steps: &mut u32) {
         let hasher = self.hasher().state().clone();
         let (store, evictor, common) = self.eviction_parts();
         let Some(evictor) = evictor else {
@@ -260,7 +280,7 @@ impl Db {
             store,
             access: &common.access,
             hasher: &hasher,
-            scope,
+            among,
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
@@ -275,11 +295,14 @@ impl Db {
         let Some(evictor) = evictor else {
             return Pick::Nothing;
         };
+        if policy.spills && store.cold_counts().movable == 0 {
+            return Pick::Nothing;
+        }
         let mut keys = EvictableKeys {
             store,
             access: &common.access,
             hasher: &hasher,
-            scope: policy.scope,
+            among: policy.among(),
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
@@ -310,7 +333,7 @@ impl Db {
             return Pick::OutOfSteps;
         }
         if let Pick::Victim(victim) = pick
-            && let Some(entry) = keys.store.find_at(victim.key, among(policy.scope))
+            && let Some(entry) = keys.store.find_at(victim.key, policy.among())
         {
             entry.prefetch();
             let named = resident(keys.access, entry, victim.key, keys.weighs);
@@ -319,15 +342,30 @@ impl Db {
         pick
     }
 
-    /// Removes the key at `locator`, and copies its name to `key`. Returns whether the key existed.
-    pub(super) fn evict_at(&mut self, locator: Locator, scope: Scope, key: &mut Vec<u8>) -> bool {
-        let (store, evictor, common) = self.eviction_parts();
-        if let Some(evictor) = evictor {
+    /// Forgets the key that [`Self::candidate`] has chosen, because it is evicted or spilled.
+    pub(super) fn forget_candidate(&mut self) {
+        if let (_, Some(evictor), _) = self.eviction_parts() {
             evictor.candidate = None;
         }
-        let gone = store.evict_at(locator, among(scope), &mut |entry| {
+    }
+
+    /// Gives the key that [`Self::candidate`] has chosen back to the policy, because its value must stay in memory.
+    pub(super) fn pass_over_candidate(&mut self) {
+        if let (store, Some(evictor), _) = self.eviction_parts()
+            && let Some((victim, resident)) = evictor.candidate.take()
+            && let Some(entry) = store.find_at(victim.key, Among::Movable)
+            && evictor.enters
+        {
+            entry.set_mark(evictor.policy.enter(resident));
+        }
+    }
+
+    /// Removes the key at `locator`, and copies its name to `key`. Returns whether the key existed.
+    pub(super) fn evict_at(&mut self, locator: Locator, among: Among, key: &mut Vec<u8>) -> bool {
+        let (store, _, common) = self.eviction_parts();
+        let gone = store.evict_at(locator, among, &mut |entry| {
             debug_assert!(
-                scope == Scope::AllKeys || entry.deadline().is_some(),
+                among == Among::All || entry.deadline().is_some(),
                 "a volatile policy evicts a key without a deadline"
             );
             key.clear();

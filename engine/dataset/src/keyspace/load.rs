@@ -299,6 +299,7 @@ mod tests {
     fn counting_keyspace() -> Keyspace {
         let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
         keyspace.set_policy(Some(Policy {
+            spills: false,
             entry: &COUNTING,
             scope: Scope::AllKeys,
             settings: PolicySettings {

@@ -1,14 +1,16 @@
 //! Keeps the memory of the keyspace small: evicts keys, destroys removed values, and compacts the databases.
 
-use super::access::idle_secs;
+use super::access::{RECENT_SECS, idle_secs};
+use super::cold::Tier;
 use super::evict::{Evicted, Policy, parse_policy};
 use super::evictor::NEWCOMERS_AT_ONCE;
 use super::{Db, Keyspace, SlowestRemovals};
 use crate::rdb::Usage;
 use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_config::{EventClasses, MaxmemoryPolicy, Memory};
-use dovetail_memory::EntryRef;
+use dovetail_config::{Config, EventClasses, MaxmemoryPolicy, Memory};
+use dovetail_memory::{ColdCounts, EntryRef};
+use dovetail_seam::cold::Refusal;
 use dovetail_seam::eviction::{PolicyEntry, PolicyMemory};
 use std::rc::Rc;
 
@@ -18,11 +20,32 @@ impl Keyspace {
         self.eviction.set_available(policies);
     }
 
-    /// Applies the policy that the configuration names. Without `maxmemory` nothing is evicted, but the LFU
+    /// Applies the policy and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
     /// counters are maintained, because OBJECT FREQ shows them.
-    pub fn configure_policy(&mut self, memory: &Memory) {
-        self.eviction
-            .configure(memory, self.dbs.iter_mut().chain(&mut self.async_load));
+    pub fn configure(&mut self, config: &Config) {
+        let tiered = self.tier.as_ref().map(|_| config.tiered.policy);
+        let dbs = self.dbs.iter_mut().chain(&mut self.async_load);
+        self.eviction.configure(&config.memory, tiered, dbs);
+        if let Some(tier) = &self.tier {
+            tier.configure(self.limits(&config.encodings), config.tiered.max_disk);
+        }
+    }
+
+    /// The store for cold values; `None` if all values stay in memory.
+    #[inline]
+    pub fn tier(&self) -> Option<&Rc<Tier>> {
+        self.tier.as_ref()
+    }
+
+    /// The numbers of cold, copied and movable values in all databases.
+    pub fn cold_counts(&self) -> ColdCounts {
+        let mut sum = ColdCounts::default();
+        for counts in self.dbs.iter().map(|db| db.store().cold_counts()) {
+            sum.cold += counts.cold;
+            sum.copied += counts.copied;
+            sum.movable += counts.movable;
+        }
+        sum
     }
 
     /// Whether the `maxmemory-policy` in `memory` is `noeviction` or an available policy. CONFIG SET checks this.
@@ -87,16 +110,26 @@ impl Keyspace {
         self.eviction.refresh_clocks(&self.dbs, parts);
     }
 
-    /// Evicts the best candidate of all databases, within about `steps` steps.
+    /// Evicts the best candidate of all databases, within about `steps` steps. With a tier, the policy chooses the values
+    /// to spill instead, and this evicts a key that has been idle for long.
     pub fn evict(&mut self, steps: &mut u32) -> Evicted {
         let is_noted = self.needs_removals(EventClasses::EVICTED);
-        self.eviction.evict(&mut self.dbs, steps, |db, key| {
+        let on_evicted = |db, key: &[u8]| {
             self.stats.evicted += 1;
             if is_noted {
                 self.common
                     .add_event(EventClasses::EVICTED, "evicted", db, key);
             }
-        })
+        };
+        match &self.tier {
+            None => self.eviction.evict(&mut self.dbs, steps, on_evicted),
+            Some(tier) => {
+                // Removing a cold value helps only if that makes room in the store for a hot one.
+                let frees_store = tier.refusal() == Some(Refusal::Full) && !tier.is_scanning();
+                self.eviction
+                    .evict_idle(&mut self.dbs, steps, !frees_store, on_evicted)
+            }
+        }
     }
 
     /// The memory that the eviction policies use, not counting the 16-bit mark of each key.
@@ -134,6 +167,15 @@ impl Keyspace {
                 return Some(Usage::Frequency(frequency.unwrap_or(u8::MAX)));
             }
             is_recorded.then(|| Usage::Idle(idle_secs(entry.access_clock(), access.now_secs())))
+        }
+    }
+
+    /// The usage to store with a cold value in a snapshot: it counts as long unused, so that a server which loads the
+    /// snapshot keeps the other values in memory.
+    pub fn usage_of_cold(policy: MaxmemoryPolicy) -> Option<Usage> {
+        match policy.counts_frequency() {
+            true => Some(Usage::Frequency(0)),
+            false => Self::records_usage(policy).then_some(Usage::Idle(RECENT_SECS)),
         }
     }
 

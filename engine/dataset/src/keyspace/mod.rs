@@ -7,6 +7,7 @@ pub mod access;
 mod capture;
 mod changes;
 mod check;
+pub mod cold;
 mod common;
 mod contents;
 mod db;
@@ -29,6 +30,7 @@ pub use capture::DatasetCapture;
 use capture::DbCapture;
 pub use changes::{Change, EventClasses, KeyEvent, KeyName};
 pub use check::Waiter;
+use cold::Tier;
 use common::Common;
 pub use common::SlowestRemovals;
 pub use contents::Contents;
@@ -104,6 +106,8 @@ pub struct Keyspace {
     /// that cache keys.
     pub records_removed: bool,
     eviction: Eviction,
+    /// The store for cold values; `None` if all values stay in memory.
+    tier: Option<Rc<Tier>>,
     hidden_slots: HiddenSlots,
 }
 
@@ -153,6 +157,7 @@ impl Keyspace {
             active_expire: true,
             flushed: FlushedStores::default(),
             records_removed: false,
+            tier: None,
             hidden_slots: HiddenSlots::default(),
         }
     }

@@ -45,6 +45,12 @@ pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
     }
 }
 
+/// Serializes a large value for this server's own use: without compression and checksum, and without any loss.
+pub(crate) fn dump_exactly(entry: EntryRef<'_, Value>) -> Vec<u8> {
+    let Ok(payload) = Writer::new(Vec::new(), WriteOptions::PLAIN).exact_payload(entry);
+    payload
+}
+
 /// Converts `payload`, which this server has accepted, to a version that Redis 7.0 accepts. `None` if Redis 7.0 does
 /// not know the type of its value.
 #[must_use]

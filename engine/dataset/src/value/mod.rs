@@ -260,11 +260,7 @@ impl Value {
 #[must_use]
 #[inline]
 pub fn kind_of(entry: EntryRef<'_, Value>) -> Kind {
-    match entry.body() {
-        Body::Int(_) => Kind::String,
-        Body::Bytes(_) => kind_of_tag(entry.tag()),
-        Body::Object(value) => value.kind(),
-    }
+    kind_of_tag(entry.tag())
 }
 
 /// The reply of the command TYPE for the value of `entry`.
@@ -279,7 +275,9 @@ pub fn unblocks_clients(entry: EntryRef<'_, Value>) -> bool {
     match kind_of(entry) {
         Kind::List | Kind::SortedSet | Kind::Stream => true,
         Kind::String | Kind::Hash | Kind::Set => false,
-        Kind::Module => module::with_value(entry, |value| value.unblocks_clients()),
+        Kind::Module => {
+            entry.is_cold() || module::with_value(entry, |value| value.unblocks_clients())
+        }
     }
 }
 
@@ -356,6 +354,14 @@ pub fn elements_of(entry: EntryRef<'_, Value>) -> Option<usize> {
 /// # Panics
 /// When an invariant is broken.
 pub fn check(entry: EntryRef<'_, Value>) {
+    if entry.is_cold() {
+        return;
+    }
+    let kind = match entry.body() {
+        Body::Int(_) => Kind::String,
+        Body::Bytes(_) => kind_of(entry),
+        Body::Object(value) => value.kind(),
+    };
     match entry.body() {
         Body::Int(_) => {}
         Body::Bytes(_) if entry.tag() == TAG_MODULE => {
@@ -371,8 +377,8 @@ pub fn check(entry: EntryRef<'_, Value>) {
     expiring::check(entry);
     let key = entry.key().escape_ascii();
     assert_eq!(
-        kind_of_tag(entry.tag()),
         kind_of(entry),
+        kind,
         "the tag of key {key} names another type than its value has"
     );
     assert!(

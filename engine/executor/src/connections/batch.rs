@@ -1,5 +1,6 @@
 //! A batch of requests: they are parsed, their keys are prefetched together, and then they run in order.
 
+use crate::memory_keeping::fetch_ahead;
 use crate::run::{Flow, Runner, are_replies_whole};
 use crate::world::World;
 use dovetail_base::{ConnId, DbIndex};
@@ -262,7 +263,8 @@ pub(super) fn run_batch(
     parser: &Parser,
     frames: &[Frame],
 ) -> Option<RunEnd> {
-    for frame in frames {
+    let mut frames = frames.iter();
+    while let Some(frame) = frames.next() {
         let args = frame.args_in(parser, bytes);
         runner.ctx.first_key_hash = frame.hashed;
         let before = runner.ctx.reply.buf.len();
@@ -273,6 +275,11 @@ pub(super) fn run_batch(
                 args.get(0).escape_ascii()
             ),
             Flow::Postponed => {
+                for later in frames.filter(|_| runner.ctx.keyspace.tier().is_some()) {
+                    if let Ok(command) = later.command {
+                        fetch_ahead(&runner.ctx, command, &later.args_in(parser, bytes));
+                    }
+                }
                 let (words, start, end) = (frame.words.clone(), frame.start, frame.end);
                 return Some(RunEnd::Postponed { words, start, end });
             }

@@ -7,6 +7,7 @@ use super::activity::Activity;
 use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_batch};
 use super::coalesce::CoalescedRequests;
 use super::limits::{check_input_limit, keep_input, store_partial};
+use crate::memory_keeping::Fetching;
 use crate::monitoring::{begin_late_requests, end_late_requests};
 use crate::waiting::drop_unused_result;
 use crate::world::{Shutdown, World};
@@ -184,16 +185,30 @@ impl Requests {
         let computation = world.clients.computation();
         let served = computation.filter(|it| it.is_complete).map(|it| it.client);
         for conn in world.clients.postponed.take() {
-            begin_late_requests(world, conn);
-            world.clients.unblock(conn, now);
-            self.resume_client(world, conn);
+            self.retry(world, conn);
             drop_unused_result(world, conn);
-            end_late_requests(world, conn);
         }
         if let Some(served) = served {
             // Be fair: otherwise one client could start every long computation while the others wait.
             world.clients.postponed.move_to_end(served);
         }
+    }
+
+    /// Runs the requests again that have waited for the store for cold values.
+    pub(crate) fn resume_fetched(&mut self, world: &mut World) {
+        for conn in Fetching::take_ready(world) {
+            if world.clients.has_flag(conn, SessionFlags::PAUSED) {
+                self.retry(world, conn);
+            }
+        }
+    }
+
+    /// Ends the wait of a client whose request was postponed, and runs its requests.
+    fn retry(&mut self, world: &mut World, conn: ConnId) {
+        begin_late_requests(world, conn);
+        world.clients.unblock(conn, world.now.monotonic);
+        self.resume_client(world, conn);
+        end_late_requests(world, conn);
     }
 
     /// Continues a request whose large word has been received completely.

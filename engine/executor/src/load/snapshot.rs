@@ -164,6 +164,10 @@ fn load_batch(
 ) -> Result<(), Duplicate> {
     let expired = rule_for_expired_keys(world, loading);
     let counts = world.keyspace.load(db, batch, expired)?;
+    if world.keyspace.tier().is_some() {
+        let mut server = world.server();
+        server.eviction.spill_excess(&mut server.ctx);
+    }
     loading.keys += counts.loaded;
     loading.expired += counts.expired;
     let names = counts.announced.into_iter().map(|key| (db, key));

@@ -4,6 +4,9 @@
 //! limits. If that is not enough, the command runs anyway, and every turn continues to evict in the background. If
 //! memory exceeds the limit by more than a small tolerance, a command ignores the step limit and evicts as much as
 //! was added since the last eviction. A command is refused only if no key may be evicted.
+//!
+//! With a store for cold values, the same steps spill values instead. Keys are then evicted only if the store is at its
+//! limit, or if no value is left to spill. While the disk is behind, commands that need memory wait for it.
 
 use super::freeing::free_discarded;
 use crate::messages::pass_on_changes;
@@ -13,6 +16,8 @@ use dovetail_context::command::spec::Flags;
 use dovetail_context::command::{CmdError, Ctx};
 use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::Evicted;
+use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
 /// The eviction steps that a command may use per point of `maxmemory-eviction-tenacity`, for the first ten points.
@@ -56,12 +61,24 @@ pub(crate) struct Eviction {
     since: Option<Micros>,
     /// When the last request began, memory was over the limit and no key could be evicted.
     is_out_of_memory: bool,
+    /// Set if the request that was checked last needs memory, and must wait until the store takes values again.
+    waits_for_store: bool,
 }
 
 impl Eviction {
     /// Whether memory was over `maxmemory`, with no key to evict, when the last request began.
     pub(crate) const fn has_found_no_room(&self) -> bool {
         self.is_out_of_memory
+    }
+
+    /// Whether the request that was checked last must wait until the store takes values again.
+    pub(super) const fn waits_for_store(&self) -> bool {
+        self.waits_for_store
+    }
+
+    /// Like [`Self::waits_for_store`], and forgets it.
+    pub(super) fn end_wait_for_store(&mut self) -> bool {
+        std::mem::take(&mut self.waits_for_store)
     }
 
     /// Asserts that the fields are consistent with each other.
@@ -87,6 +104,17 @@ enum Room {
     Pending,
     /// Memory is over the limit, and no key may be evicted.
     NothingToEvict,
+    /// Memory is over the limit, and the store for cold values must first write those that it has.
+    StoreIsBusy,
+}
+
+/// Says whether keys may be evicted to make room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Means {
+    /// Values are spilled if there is a store for them. Otherwise, or if that is not enough, keys are evicted.
+    Any,
+    /// Values are spilled, and no key is evicted.
+    Spilling,
 }
 
 impl Eviction {
@@ -99,8 +127,37 @@ impl Eviction {
         flags: Flags,
     ) -> Option<CmdError> {
         let asks = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
-        self.is_out_of_memory = asks && self.make_room(ctx) == Room::NothingToEvict;
-        (self.is_out_of_memory && flags.intersects(Flags::DENYOOM)).then_some(OUT_OF_MEMORY)
+        let room = if asks {
+            self.make_room(ctx)
+        } else {
+            Room::Enough
+        };
+        let grows = flags.intersects(Flags::DENYOOM);
+        self.is_out_of_memory = room == Room::NothingToEvict && !ctx.ignores_maxmemory();
+        self.waits_for_store = room == Room::StoreIsBusy && grows;
+        (self.is_out_of_memory && grows).then(|| out_of_memory(ctx))
+    }
+
+    /// Spills values if memory is over the limit, for the steps of one slice.
+    pub(super) fn spill_some(&mut self, ctx: &mut Ctx<'_>) {
+        let excess = ctx.excess_memory();
+        if excess > 0 {
+            self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling);
+        }
+    }
+
+    /// Spills values if memory is over the limit, for work that can neither wait for its turn nor be refused. If the
+    /// disk is far behind, all clients wait for it.
+    pub(crate) fn spill_excess(&mut self, ctx: &mut Ctx<'_>) {
+        let limit = ctx.config.memory.maxmemory.bytes;
+        while let excess @ 1.. = ctx.excess_memory()
+            && self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling) == Room::StoreIsBusy
+            && ctx.excess_memory() > tolerance(limit)
+            && self.limit == limit
+            && let Some(tier) = ctx.keyspace.tier()
+        {
+            tier.store().wait_until_ready();
+        }
     }
 
     /// Evicts keys if memory is over the limit, for as many steps as one command may use.
@@ -135,10 +192,10 @@ impl Eviction {
     /// Like [`Self::evict_keys`], and tells the latency monitor how long it took, if the monitor is on.
     fn evict_and_measure(&mut self, ctx: &mut Ctx<'_>, steps: u32, excess: u64) -> Room {
         if ctx.observed.latency.threshold_ms() == 0 {
-            return self.evict_keys(ctx, steps, excess);
+            return self.evict_keys(ctx, steps, excess, Means::Any);
         }
         let begun = (ctx.stopwatch)();
-        let room = self.evict_keys(ctx, steps, excess);
+        let room = self.evict_keys(ctx, steps, excess, Means::Any);
         let taken = (ctx.stopwatch)().saturating_sub(begun);
         let now = ctx.now.unix_secs();
         let latency = &mut ctx.observed.latency;
@@ -148,9 +205,15 @@ impl Eviction {
 
     /// Evicts keys until memory is below the limit or `steps` is used up. `excess` is the number of bytes over the
     /// limit. Beyond the tolerance, it ignores `steps` until the excess is no larger than after the last eviction.
-    fn evict_keys(&mut self, ctx: &mut Ctx<'_>, mut steps: u32, mut excess: u64) -> Room {
+    fn evict_keys(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        mut steps: u32,
+        mut excess: u64,
+        means: Means,
+    ) -> Room {
         let limit = ctx.config.memory.maxmemory.bytes;
-        let tolerance = (limit / TOLERANCE_SHARE).max(TOLERANCE_MIN);
+
         let is_known = self.limit == limit;
         let clients = &*ctx.clients;
         // Commands that a pause holds back, and a suspended script, must find the dataset unchanged.
@@ -164,12 +227,12 @@ impl Eviction {
                 self.note_below_limit(ctx);
                 return Room::Enough;
             }
-            if !may_remove {
+            if !may_remove && ctx.keyspace.tier().is_none() {
                 return Room::Pending;
             }
             if steps == 0 {
                 // After a change of `maxmemory` there may be much to evict: leave it to the background.
-                if !is_known || excess <= tolerance.max(self.last_excess_bytes) {
+                if !is_known || excess <= tolerance(limit).max(self.last_excess_bytes) {
                     return self.note_over_limit(ctx, excess);
                 }
                 steps = STEPS_MIN;
@@ -193,23 +256,15 @@ impl Eviction {
                 // Stop for now: a background thread is freeing values, and how much that frees is not known yet.
                 return self.note_over_limit(ctx, excess);
             }
-            match ctx.keyspace.evict(&mut steps) {
-                Evicted::Key(_) => {
-                    steps = steps.saturating_sub(STEPS_PER_KEY);
-                    if ctx.keyspace.has_changes() {
-                        pass_on_changes(ctx);
-                    }
-                    excess = ctx.excess_memory();
-                }
-                Evicted::OutOfSteps => {
-                    debug_assert_eq!(steps, 0, "this loop would not end");
-                }
-                Evicted::Nothing => {
-                    self.note_over_limit(ctx, excess);
-                    self.is_pending = false;
-                    return Room::NothingToEvict;
-                }
+            if let Some(room) = free_one(ctx, &mut steps, may_remove, means) {
+                // Eviction in the background goes on only if it has means that this attempt did not have.
+                let goes_on =
+                    self.is_pending && means == Means::Spilling && room == Room::NothingToEvict;
+                self.note_over_limit(ctx, excess);
+                self.is_pending = goes_on;
+                return room;
             }
+            excess = ctx.excess_memory();
         }
     }
 
@@ -252,6 +307,62 @@ impl Eviction {
             ctx.host.log(log_event::MAXMEMORY_LOW, &line);
         }
     }
+}
+
+/// Tries to spill one value or to evict one key. Returns the outcome if no further attempt can free memory now.
+fn free_one(ctx: &mut Ctx<'_>, steps: &mut u32, may_remove: bool, means: Means) -> Option<Room> {
+    if let Some(mut tiering) = Tiering::of(ctx.keyspace) {
+        // A long computation would have to begin again if one of its strings were spilled.
+        let computation = ctx.clients.computation();
+        match tiering.spill(steps, &|db, hash| {
+            computation.is_some_and(|it| it.reads(db, hash))
+        }) {
+            Spilled::Value => {
+                *steps = steps.saturating_sub(STEPS_PER_KEY);
+                return None;
+            }
+            Spilled::NotYet => return None,
+            Spilled::Refused(Refusal::Busy) => return Some(Room::StoreIsBusy),
+            // A failure of the disk must not cost any data.
+            Spilled::Refused(Refusal::Failed(_)) => return Some(Room::NothingToEvict),
+            Spilled::Refused(Refusal::Full) | Spilled::Nothing => {}
+        }
+        if !may_remove {
+            return Some(Room::Pending);
+        }
+        if means == Means::Spilling || ctx.ignores_maxmemory() {
+            return Some(Room::NothingToEvict);
+        }
+    }
+    match ctx.keyspace.evict(steps) {
+        Evicted::Key(_) => {
+            *steps = steps.saturating_sub(STEPS_PER_KEY);
+            if ctx.keyspace.has_changes() {
+                pass_on_changes(ctx);
+            }
+        }
+        Evicted::OutOfSteps => debug_assert_eq!(*steps, 0, "the caller's loop would not end"),
+        Evicted::Nothing => return Some(Room::NothingToEvict),
+    }
+    None
+}
+
+/// The OOM error. It names the cause if that is the store for cold values.
+#[cold]
+fn out_of_memory(ctx: &Ctx<'_>) -> CmdError {
+    let cause = match ctx.keyspace.tier().and_then(|tier| tier.refusal()) {
+        Some(Refusal::Full) => "The cold values have reached 'tiered-max-disk'".to_owned(),
+        Some(Refusal::Failed(error)) => format!("Cold values cannot be written: {error}"),
+        Some(Refusal::Busy) | None => return OUT_OF_MEMORY,
+    };
+    CmdError::text(format!(
+        "OOM command not allowed when used memory > 'maxmemory'. {cause}"
+    ))
+}
+
+/// The bytes by which memory may exceed `limit` before commands ignore their limit on eviction steps.
+fn tolerance(limit: u64) -> u64 {
+    (limit / TOLERANCE_SHARE).max(TOLERANCE_MIN)
 }
 
 /// The number of steps that one command may use for eviction.

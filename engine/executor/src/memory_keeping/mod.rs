@@ -1,10 +1,12 @@
-//! Gives memory back: expiry, eviction, compaction, freeing in steps, and the limit on the memory of clients.
+//! Gives memory back: expiry, eviction, tiering, compaction, freeing in steps, and the limit on the memory of clients.
 
 mod client_limit;
 mod defrag;
 mod eviction;
 mod expiry;
+mod fetching;
 mod freeing;
+mod tiering;
 
 pub(crate) use client_limit::{ClientLimit, limit_clients};
 pub(crate) use defrag::Defrag;
@@ -12,4 +14,6 @@ pub(crate) use eviction::{
     Eviction, OUT_OF_MEMORY, check_memory_limit, evict_in_background, has_eviction_work,
 };
 pub(crate) use expiry::Expiry;
+pub(crate) use fetching::{Fetching, Values, fetch_ahead, fetch_now};
 pub(crate) use freeing::{free_memory, has_memory_to_free};
+pub(crate) use tiering::StoreTurns;

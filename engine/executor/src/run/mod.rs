@@ -4,6 +4,7 @@
 //! | step | client | transaction | script | blocked client | primary | import |
 //! | --- | --- | --- | --- | --- | --- | --- |
 //! | `admission` | yes | yes | yes | yes | yes | yes |
+//! | cold values | waits | at once | at once | at once | at once | at once |
 //! | the handler, statistics, the record for log and replicas | yes | yes | yes | yes | yes | yes |
 //! | effects | yes | yes | yes | yes | yes | yes |
 //! | serves blocked clients | yes | after EXEC | after its end | the caller does | yes | yes |
@@ -34,7 +35,7 @@ pub(crate) use script::{ScriptClient, SuspendedScript, is_script_ready, run_scri
 pub(crate) use wake::{announce_own_changes, next_end_of_wait, retry_due_clients};
 
 use crate::admission::{Source, admit};
-use crate::memory_keeping::Eviction;
+use crate::memory_keeping::{Eviction, Fetching, fetch_now};
 use crate::messages::{
     feed_monitors, note_read_keys, pass_on_changes, prefetch_read_key, show_script_to_monitors,
 };
@@ -69,6 +70,7 @@ pub(crate) struct Runner<'a> {
     pub(crate) ctx: Ctx<'a>,
     pub(crate) blocked: &'a mut Blocked,
     pub(crate) eviction: &'a mut Eviction,
+    pub(crate) fetching: &'a mut Fetching,
     /// The suspended slow script, which runs one slice per turn. It is taken out of this field during a slice; then
     /// only `Scripts::busy` shows that the server is busy.
     pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
@@ -88,6 +90,7 @@ impl Runner<'_> {
             ctx: self.ctx.nested(conn, db, reply),
             blocked: self.blocked,
             eviction: self.eviction,
+            fetching: self.fetching,
             suspended_script: self.suspended_script,
             debug_children: self.debug_children,
             outbound: self.outbound,
@@ -112,6 +115,9 @@ impl Runner<'_> {
             self.ctx.first_key_hash = None;
         }
         admit(&mut self.ctx, source, command, args)?;
+        if self.ctx.keyspace.tier().is_some() {
+            fetch_now(&mut self.ctx, self.eviction, command, args)?;
+        }
         Ok(self.run_admitted(source, command, args))
     }
 

@@ -7,6 +7,12 @@ use dovetail_context::conn::{PRIMARY, SessionFlags};
 
 /// Postpones the current request, which has changed nothing yet. It runs again after `Postponed::wake`.
 pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
+    ctx.clients.postponed.push(ctx.conn);
+    hold_request(ctx)
+}
+
+/// Like [`postpone_request`], for a caller that will let the request run again itself.
+pub(super) fn hold_request(ctx: &mut Ctx<'_>) -> Flow {
     ctx.clients.begin_wait(ctx.conn, SessionFlags::PAUSED);
     let session = ctx.session();
     if session.flags.take(SessionFlags::ASKED) {
@@ -16,7 +22,6 @@ pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
     if let Some(client) = ctx.tracking.get_mut(ctx.conn) {
         client.postpone_request();
     }
-    ctx.clients.postponed.push(ctx.conn);
     Flow::Postponed
 }
 

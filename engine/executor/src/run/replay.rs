@@ -3,6 +3,7 @@
 use super::Runner;
 use super::script::ScriptEnd;
 use crate::admission::{Source, admit};
+use crate::memory_keeping::fetch_now;
 use crate::messages::pass_on_changes;
 use dovetail_context::command::table::LookupError;
 use dovetail_context::command::{CmdError, CommandId, Ctx, Effects, Group};
@@ -47,6 +48,9 @@ pub(crate) fn replay_logged(
     let ctx = &mut runner.ctx;
     (ctx.command, ctx.first_key_hash) = (command, None);
     admit(ctx, Source::Log, command, args).map_err(ReplayError::Refused)?;
+    if ctx.keyspace.tier().is_some() {
+        fetch_now(ctx, runner.eviction, command, args).map_err(ReplayError::Refused)?;
+    }
     let spec = ctx.commands.row(command).spec;
     let mut outcome = (spec.run)(ctx, args).map_err(|error| match spec.group {
         // The script is unknown, or does not compile.

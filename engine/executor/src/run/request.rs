@@ -2,7 +2,7 @@
 //!
 //! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 
-use super::postpone::postpone_request;
+use super::postpone::{hold_request, postpone_request};
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
 use super::transaction::queue_command;
 use super::{Flow, Runner};
@@ -10,6 +10,7 @@ use crate::admission::{
     Refusal, Source, admit_client, check_maxmemory, check_rules, check_slots, has_special_mode,
     serves_only_key,
 };
+use crate::memory_keeping::Values;
 use crate::messages::{begin_tracked_request, send_own_messages};
 use crate::request_info::runs_queue;
 use crate::waiting::{classify_reply, note_reply_start, queue_shows_nothing};
@@ -54,6 +55,9 @@ impl Runner<'_> {
         if let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args) {
             return refuse(&mut self.ctx, command, &error);
         }
+        if let Some(flow) = self.wait_for_values(command, args) {
+            return flow;
+        }
         // This is `run_admitted` without the steps for MONITOR and for tracking.
         let reply_start = note_reply_start(&mut self.ctx);
         let mut flow = self.execute(command, args);
@@ -80,12 +84,12 @@ impl Runner<'_> {
         let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
         let flow = match admitted.and_then(|()| check_maxmemory(ctx, self.eviction, command, args))
         {
-            Ok(()) => {
-                let reply_start = note_reply_start(ctx);
+            Ok(()) => self.wait_for_values(command, args).unwrap_or_else(|| {
+                let reply_start = note_reply_start(&mut self.ctx);
                 let flow = self.run_admitted(Source::Client, command, args);
                 classify_reply(&mut self.ctx, command, reply_start);
                 flow
-            }
+            }),
             Err(error) => refuse(ctx, command, &error),
         };
         send_own_messages(&mut self.ctx);
@@ -126,7 +130,25 @@ impl Runner<'_> {
             }
             return flow;
         }
+        if let Some(flow) = self.wait_for_values(command, args) {
+            send_own_messages(&mut self.ctx);
+            return flow;
+        }
         self.run_in_special_mode(flags, command, args)
+    }
+
+    /// Postpones a request whose values are cold, or refuses it if they cannot be read. `None` if it can run now.
+    #[inline]
+    fn wait_for_values(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
+        self.ctx.keyspace.tier()?;
+        match self
+            .fetching
+            .ask(&mut self.ctx, self.eviction, command, args)
+        {
+            Values::Hot => None,
+            Values::Awaited => Some(hold_request(&mut self.ctx)),
+            Values::Unreadable(error) => Some(refuse(&mut self.ctx, command, &error)),
+        }
     }
 
     /// Runs a command that has passed all checks. Its reply may be suppressed (CLIENT REPLY) or replaced later.

@@ -9,7 +9,7 @@ mod slice;
 pub(crate) use slice::{Pace, Slice, cron_period};
 
 use crate::Parts;
-use crate::memory_keeping::Eviction;
+use crate::memory_keeping::{Eviction, Fetching};
 use crate::outbound::Purpose;
 use crate::run::{Runner, SuspendedScript};
 use crate::waiting::Blocked;
@@ -32,6 +32,7 @@ use dovetail_context::script::Scripts;
 use dovetail_context::slot_migration::SlotMigrations;
 use dovetail_context::tracking::Tracking;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_memory::PageSource;
 use dovetail_resp::{Reply, ReplyBuf};
 use dovetail_seam::eviction::PolicyEntry;
@@ -105,6 +106,7 @@ pub(crate) struct World {
     // The following fields are documented in `Runner`.
     pub(crate) blocked: Blocked,
     pub(crate) eviction: Eviction,
+    pub(crate) fetching: Fetching,
     pub(crate) suspended_script: Option<Box<SuspendedScript>>,
     pub(crate) debug_children: Vec<ConnId>,
     pub(crate) outbound: OutboundConnections<Purpose>,
@@ -133,6 +135,17 @@ impl World {
         let mut keyspace =
             empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
         keyspace.set_module_types(module::types_of(parts.modules)?);
+        if let Some(mut store) = parts.cold {
+            store
+                .start(None)
+                .map_err(|why| format!("Can't start the store for cold values: {why}"))?;
+            let (min_bytes, limits) = (
+                config.tiered.min_value_size,
+                keyspace.limits(&config.encodings),
+            );
+            Tier::attach(&mut keyspace, store, min_bytes as usize, limits);
+        }
+        keyspace.configure(&config);
         let mut observed = Observed::new(commands.len());
         observed.apply(&config);
         let id = ReplicationId::draw(&mut rng);
@@ -163,6 +176,7 @@ impl World {
             persist,
             replication,
             eviction: Eviction::default(),
+            fetching: Fetching::default(),
             suspended_script: None,
             debug_children: Vec::new(),
             outbound: OutboundConnections::default(),
@@ -250,6 +264,7 @@ impl World {
             },
             blocked: &mut self.blocked,
             eviction: &mut self.eviction,
+            fetching: &mut self.fetching,
             suspended_script: &mut self.suspended_script,
             debug_children: &mut self.debug_children,
             outbound: &mut self.outbound,
@@ -372,7 +387,7 @@ fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Resul
     Ok(acl)
 }
 
-/// Databases without keys, with the configured notifications and eviction policy. `is_node`: whether the server is a
+/// Databases without keys, with the configured notifications. `is_node`: whether the server is a
 /// node of a cluster. `seed` decides the hashing, unless `hash-seed` does.
 fn empty_keyspace(
     config: &Config,
@@ -393,6 +408,6 @@ fn empty_keyspace(
     };
     keyspace.set_notify(config.observe.notify_keyspace_events);
     keyspace.set_available_policies(policies);
-    keyspace.configure_policy(&config.memory);
+
     keyspace
 }

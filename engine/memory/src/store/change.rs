@@ -8,7 +8,7 @@ use crate::hash::Probe;
 use crate::inner_deadlines::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut};
 use crate::slab::{EntryId, Room};
-use crate::table::AccessBits;
+use crate::table::{AccessBits, Newcomers};
 
 /// The result of looking up a key for writing.
 #[derive(Debug)]
@@ -106,6 +106,22 @@ impl<T> EntryMut<'_, T> {
             record.write_body(&new, body);
             return None;
         }
+        if old.kind() == Kind::Cold {
+            self.store.table.drop_handle(self.record());
+        }
+        self.rewrite(&old, &new, tag, |record| record.write_body(&new, body))
+    }
+
+    /// Changes the layout of the record from `old` to `new`. Key and deadline stay, and `write` writes the body.
+    /// Returns the old body if it was an object.
+    #[inline]
+    pub(super) fn rewrite(
+        &mut self,
+        old: &Plan,
+        new: &Plan,
+        tag: u8,
+        write: impl FnOnce(&mut RecordMut<'_>),
+    ) -> Option<Box<T>> {
         let deadline = self.record().deadline_word();
         let object = self.take_object();
         if self
@@ -115,25 +131,42 @@ impl<T> EntryMut<'_, T> {
             .stays(self.id, old.bytes(), new.bytes())
         {
             let mut record = self.record_mut();
-            record.slide_key(&old, &new);
-            record.write_head(&new, tag, deadline);
-            record.write_body(&new, body);
+            record.slide_key(old, new);
+            record.write_head(new, tag, deadline);
+            write(&mut record);
         } else {
             let (id, at) = self.store.table.allocate_record(new.bytes(), Room::Exact);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
-            record.write_head(&new, tag, deadline);
-            record.write_key(&new, self.record().key());
-            record.write_body(&new, body);
+            record.write_head(new, tag, deadline);
+            record.write_key(new, self.record().key());
+            write(&mut record);
             self.move_to(id, at);
         }
-        self.store.table.count_reshaped(&old, &new);
+        self.count_reshaped(old, new);
         debug_assert_eq!(
             self.record().deadline_word(),
             deadline,
             "the deadline stays"
         );
         object
+    }
+
+    /// Removes the handle of the copy from the record.
+    #[cold]
+    pub(super) fn drop_copy(&mut self) {
+        self.store.table.drop_handle(self.record());
+        let (old, deadline) = (self.record().plan(), self.record().deadline_word());
+        self.reshape(&old, &old.with_copy(false), deadline, Room::Exact);
+    }
+
+    /// Updates the counters and the queue of new entries after the record has changed its layout.
+    #[inline]
+    fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
+        if self.store.table.count_reshaped(old, new) {
+            let locator = self.segment().locator(self.place);
+            self.store.table.note_newcomer(Newcomers::Movable, locator);
+        }
     }
 
     /// Sets or clears the deadline, in unix milliseconds, below 2^63.
@@ -229,7 +262,7 @@ impl<T> EntryMut<'_, T> {
             self.move_to(id, at);
         }
         debug_assert_eq!(self.record().plan(), *new, "the record has the new layout");
-        self.store.table.count_reshaped(old, new);
+        self.count_reshaped(old, new);
     }
 
     /// Takes the object out of a record that is about to be overwritten.

@@ -5,6 +5,7 @@
 //! Units: bytes; deadlines in unix milliseconds.
 
 mod change;
+mod cold;
 mod entry;
 mod indexes;
 

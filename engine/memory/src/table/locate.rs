@@ -15,13 +15,15 @@ const LINE: usize = 64;
 /// A record that starts at this offset in a cache line, or later, often ends in the next line.
 const SECOND_LINE_FROM: usize = 28;
 
-/// A filter for lookups by locator: all entries, or only those with a deadline.
+/// A filter for lookups by locator: all entries, or only some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Among {
     /// All entries.
     All,
     /// Entries with a deadline.
     WithDeadline,
+    /// Entries whose body could be replaced by a stub: an object, or enough bytes.
+    Movable,
 }
 
 impl<T> Table<T> {
@@ -36,6 +38,7 @@ impl<T> Table<T> {
         let place = segment.find(Probe::of_locator(locator), |id| match among {
             Among::All => true,
             Among::WithDeadline => self.record(id).deadline().is_some(),
+            Among::Movable => self.is_movable(id),
         })?;
         Some((segment, place))
     }

@@ -117,6 +117,8 @@ pub enum Newcomers {
     Inserted,
     /// Entries that get their first deadline.
     WithDeadline,
+    /// Entries that become movable: they are inserted, grow, or get their body back.
+    Movable,
 }
 
 impl<T> Table<T> {

@@ -20,6 +20,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use crate::cell_pool::CellPool;
+use crate::cold::{Cold, ColdCounts, Dropped};
 use crate::directory::Directory;
 use crate::entry_ref::EntryRef;
 use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, scale, share};
@@ -53,6 +54,8 @@ pub struct Table<T> {
     cells: CellPool,
     marking: Marking,
     compaction: Compaction,
+    /// `None` unless records may be cold.
+    cold: Option<Cold>,
     len: usize,
     objects: usize,
     requested: usize,
@@ -116,6 +119,7 @@ impl<T> Table<T> {
             marking: Marking::new(Rc::clone(&pages)),
             cells: CellPool::new(pages, ChunkKind::Table, SEGMENT_BYTES),
             compaction: Compaction::default(),
+            cold: None,
             len: 0,
             objects: 0,
             requested: 0,
@@ -147,6 +151,53 @@ impl<T> Table<T> {
 
     pub(crate) fn set_context(&mut self, context: Rc<dyn Any>) {
         self.slab.context = context;
+    }
+
+    pub(crate) fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
+        let counts = ColdCounts::default();
+        self.cold = Some(Cold {
+            min_bytes,
+            dropped,
+            counts,
+        });
+    }
+
+    /// The numbers of cold, copied and movable records. All are 0 without [`Store::allow_cold`](crate::Store::allow_cold).
+    #[must_use]
+    #[inline]
+    pub fn cold_counts(&self) -> ColdCounts {
+        self.cold
+            .as_ref()
+            .map(|cold| cold.counts)
+            .unwrap_or_default()
+    }
+
+    /// Whether a record with the hash `hash` is cold. It may be that of another key with nearly the same hash.
+    #[must_use]
+    #[inline]
+    pub fn may_be_cold(&self, hash: u64) -> bool {
+        let probe = Probe::new(hash);
+        let segment = self.directory.segment(probe);
+        segment.is_some_and(|it| it.find(probe, |id| self.record(id).is_cold()).is_some())
+    }
+
+    #[inline]
+    fn is_movable(&self, id: EntryId) -> bool {
+        let record = self.record(id);
+        !record.is_cold()
+            && self
+                .cold
+                .as_ref()
+                .is_some_and(|it| it.is_movable(&record.plan()))
+    }
+
+    /// Reports the handle of the stub or the copy of `record`, which is about to lose it.
+    #[cold]
+    pub(crate) fn drop_handle(&self, record: Record<'_>) {
+        let handle = record.stub().map(|stub| stub.handle).or(record.copy());
+        if let Some(cold) = &self.cold {
+            cold.dropped.borrow_mut().extend(handle);
+        }
     }
 
     /// Number of records.
@@ -262,6 +313,12 @@ impl<T> Table<T> {
         let position = self.place(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
         self.note_newcomer(Newcomers::Inserted, probe.locator());
+        if let Some(cold) = &mut self.cold {
+            cold.add(&plan);
+            if cold.is_movable(&plan) {
+                self.note_newcomer(Newcomers::Movable, probe.locator());
+            }
+        }
         position
     }
 
@@ -280,13 +337,18 @@ impl<T> Table<T> {
         unsafe { self.slab.free(id) }
     }
 
-    /// Updates the counters after a record has changed its layout.
+    /// Updates the counters after a record has changed its layout. Returns whether it has become movable.
     #[inline]
-    pub(crate) fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
+    pub(crate) fn count_reshaped(&mut self, old: &Plan, new: &Plan) -> bool {
         self.requested += new.bytes();
         self.requested -= old.bytes();
         self.objects += usize::from(new.kind() == Kind::Object);
         self.objects -= usize::from(old.kind() == Kind::Object);
+        self.cold.as_mut().is_some_and(|cold| {
+            cold.subtract(old);
+            cold.add(new);
+            cold.is_movable(new) && !cold.is_movable(old)
+        })
     }
 
     /// Puts a new record into a slot. Splits segments until a slot is free.
@@ -437,6 +499,12 @@ impl<T> Table<T> {
             // SAFETY: it was leaked from a box when the record was written, and the record is freed below.
             unsafe { Box::from_raw(pointer.as_ptr()) }
         });
+        if plan.has_copy() || plan.kind() == Kind::Cold {
+            self.drop_handle(record);
+        }
+        if let Some(cold) = &mut self.cold {
+            cold.subtract(&plan);
+        }
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
         // SAFETY: a slot named the record, and the caller clears the slot.
@@ -449,11 +517,11 @@ impl<T> Table<T> {
     }
 
     /// Frees up to `budget` records, subtracts their number from `budget`, and calls `freed` for each one. When no
-    /// record with an object or its own heap block is left, frees the rest without calling `freed`, and returns
+    /// record with an object, a handle or its own heap block is left, frees the rest without calling `freed`, and returns
     /// true.
     pub(crate) fn drain(&mut self, budget: &mut u32, mut freed: impl FnMut(Freed<T>)) -> bool {
         while let Some((segment, end)) = self.directory.at(self.drained)
-            && self.objects + self.slab.large().0 > 0
+            && self.objects + self.slab.large().0 + self.handles() > 0
         {
             if *budget == 0 {
                 return false;
@@ -476,6 +544,11 @@ impl<T> Table<T> {
         }
         self.reset();
         true
+    }
+
+    /// The number of records with the handle of a stub or of a copy.
+    fn handles(&self) -> usize {
+        self.cold_counts().cold + self.cold_counts().copied
     }
 
     /// Whether a pass of compaction has begun and is not finished.
@@ -504,6 +577,9 @@ impl<T> Table<T> {
         // SAFETY: only the segments referred to records, and they are freed.
         unsafe { self.slab.clear() }
         self.compaction = Compaction::default();
+        if let Some(cold) = &mut self.cold {
+            cold.counts = ColdCounts::default();
+        }
         (self.len, self.requested, self.drained) = (0, 0, 0);
     }
 
@@ -548,6 +624,7 @@ impl<T> Table<T> {
         }
         self.marking.check(marked);
         let (mut len, mut objects, mut requested) = (0, 0, 0);
+        let mut counts = ColdCounts::default();
         self.each_place(|segment, place| {
             let id = segment.slot(place).id();
             let plan = self.record(id).plan();
@@ -555,7 +632,11 @@ impl<T> Table<T> {
             len += 1;
             objects += usize::from(plan.kind() == Kind::Object);
             requested += plan.bytes();
+            counts.cold += usize::from(plan.kind() == Kind::Cold);
+            counts.copied += usize::from(plan.has_copy());
+            counts.movable += usize::from(self.is_movable(id));
         });
+        assert_eq!(counts, self.cold_counts(), "the cold and movable records");
         assert_eq!(
             (len, len),
             (self.len, self.slab.live()),

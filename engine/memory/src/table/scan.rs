@@ -19,6 +19,8 @@ const PREFIX_SHIFT: u32 = 11;
 const HOME_ITEMS_MAX: usize = BUCKET_SLOTS * (2 + BUCKETS - HOME_BUCKETS);
 /// How many random slots `sample` tries. If all are empty, it searches forwards for a used slot.
 const DRAWS: u64 = 64;
+/// `sample_movable` prefetches this many records ahead.
+const RECORDS_AHEAD: usize = 12;
 
 impl<T> Table<T> {
     /// Calls `visit` exactly once for every entry, and stops at the first error. If the caller does not need the
@@ -120,6 +122,36 @@ impl<T> Table<T> {
         let full = places.filter(|&place| !segment.slot(place).is_empty());
         for place in full.take(count) {
             visit(segment.locator(place), self.entry_ref(segment, place));
+        }
+    }
+
+    /// Like [`Self::sample_run`], but only for movable entries, and until `visit` returns false. It must read the
+    /// records, and looks at one segment at most, so it may find none.
+    pub fn sample_movable(
+        &self,
+        random: u64,
+        visit: &mut dyn FnMut(Locator, EntryRef<'_, T>) -> bool,
+    ) {
+        let Some(segment) = self.draw_segment(random) else {
+            return;
+        };
+        let full = || {
+            let places = places_from(drawn_position(random, 1));
+            places.filter(|&place| !segment.slot(place).is_empty())
+        };
+        let mut ahead = full();
+        for place in ahead.by_ref().take(RECORDS_AHEAD) {
+            self.prefetch_at(segment, place);
+        }
+        for place in full() {
+            if let Some(next) = ahead.next() {
+                self.prefetch_at(segment, next);
+            }
+            if self.is_movable(segment.slot(place).id())
+                && !visit(segment.locator(place), self.entry_ref(segment, place))
+            {
+                return;
+            }
         }
     }
 

@@ -59,6 +59,18 @@ impl<S: Sink> Writer<S> {
         self.end_value_payload()
     }
 
+    /// Like [`Self::payload`], in the format that keeps all that this server knows about a stream. The value must have no
+    /// elements with deadlines.
+    pub(in crate::rdb) fn exact_payload(
+        mut self,
+        entry: EntryRef<'_, Value>,
+    ) -> Result<S, S::Error> {
+        self.format = Format::Redis86;
+        self.buffer.push(type_byte(entry, self.format));
+        self.all_parts(entry)?;
+        self.end_value_payload()
+    }
+
     /// Tells the writer that clients are served between the parts of a value. It then does not compress long strings
     /// itself, because compression cannot be interrupted.
     pub(in crate::rdb) fn serve_clients(&mut self) {

@@ -197,15 +197,42 @@ pub fn resize_packed<'e>(entry: &'e mut EntryMut<'_, Value>, len: usize) -> Opti
 /// The name of the type of the value of `entry`; `None` if it is no module value.
 #[must_use]
 pub fn name_of(entry: EntryRef<'_, Value>) -> Option<TypeName> {
+    if entry.tag() != TAG_MODULE {
+        return None;
+    }
+    if let Some(stub) = entry.stub() {
+        let types: &TypeList = entry.context().downcast_ref()?;
+        return Some(types[usize::from(stub.note)].name);
+    }
     match entry.body() {
         Body::Object(Value::Module(value)) => Some(value.id().name()),
         _ => packed_with_type(entry).map(|(found, _)| found.name),
     }
 }
 
+/// The number of the type of the hot value of `entry`, which the record keeps while the value is cold. `None` if it is
+/// no module value, or a carried one.
+pub(crate) fn number_of(entry: EntryRef<'_, Value>) -> Option<u8> {
+    match (entry.tag(), entry.body()) {
+        (TAG_MODULE, Body::Bytes(bytes)) => bytes.first().copied(),
+        (TAG_MODULE, Body::Object(Value::Module(value))) => {
+            let stored = StoredType::of(&**value);
+            let types: &TypeList = entry.context().downcast_ref()?;
+            let number = types.iter().position(|it| it.name == stored.name)?;
+            u8::try_from(number)
+                .ok()
+                .filter(|_| stored.carried_version.is_none())
+        }
+        _ => None,
+    }
+}
+
 /// The keys that the value of `entry` is linked with; see [`ModuleValue::linked_keys`].
 #[must_use]
 pub fn linked_keys(entry: EntryRef<'_, Value>) -> Vec<Box<[u8]>> {
+    if entry.is_cold() {
+        return Vec::new();
+    }
     match entry.body() {
         Body::Object(Value::Module(value)) => value.linked_keys(),
         _ => Vec::new(),

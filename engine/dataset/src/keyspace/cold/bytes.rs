@@ -1,0 +1,96 @@
+//! The bytes of a value in the store.
+//!
+//! Format: `[form, 1 B] [tag of the record, 1 B] [length of the key, 4 B, little-endian] [key] [value]`. The key is
+//! there for snapshots, which read the store from front to end. A value that was in its record is copied as it is,
+//! and so is a long string. Other values are stored as the payload of DUMP. The store detects damage.
+
+use crate::keyspace::Entry;
+use crate::rdb::VerifyChecksum;
+use crate::rdb::dump::{FooterCheck, Restored, dump_exactly, restore};
+use crate::value::Value;
+use crate::value::restore::Limits;
+use bytes::Bytes;
+use dovetail_memory::{Body, NewBody};
+use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
+
+/// The forms of a value: an integer, the bytes of a record, a long string, and the payload of DUMP.
+const INT: u8 = 0;
+const IN_RECORD: u8 = 1;
+const LONG_STRING: u8 = 2;
+const PAYLOAD: u8 = 3;
+
+/// Calls `put` with the pieces of the stored form of `entry`, and with its length. `None` if it is too long.
+pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R) -> Option<R> {
+    let (number, payload);
+    let (form, value): (u8, &[u8]) = match entry.body() {
+        Body::Int(value) => {
+            number = value.to_le_bytes();
+            (INT, &number)
+        }
+        Body::Bytes(bytes) => (IN_RECORD, bytes),
+        Body::Object(Value::String(text)) => (LONG_STRING, text),
+        Body::Object(_) => {
+            payload = dump_exactly(entry);
+            (PAYLOAD, &payload)
+        }
+    };
+    let key = entry.key();
+    let [a, b, c, d] = u32::try_from(key.len()).ok()?.to_le_bytes();
+    let head = [form, entry.tag(), a, b, c, d];
+    let len = head.len() + key.len() + value.len();
+    (len <= VALUE_BYTES_MAX).then(|| put(&[&head, key, value], len))
+}
+
+/// Changes `limits` so that a large hash, set or sorted set stays large when it is decoded, even if it has shrunk.
+pub(super) fn keeping_large(mut limits: Limits) -> Limits {
+    (limits.hash.entries, limits.zset.entries) = (0, 0);
+    (limits.set.entries, limits.set.ints) = (0, 0);
+    limits
+}
+
+/// A value that was read from the store, with its key.
+pub(super) struct Decoded<'b> {
+    pub(super) key: &'b [u8],
+    body: DecodedBody<'b>,
+}
+
+enum DecodedBody<'b> {
+    Plain(u8, NewBody<'b, Value>),
+    Restored(Restored),
+}
+
+impl Decoded<'_> {
+    /// Calls `put` with the tag and the body of a record for the value.
+    pub(super) fn put<R>(self, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
+        match self.body {
+            DecodedBody::Plain(tag, body) => put(tag, body),
+            DecodedBody::Restored(restored) => restored.put(put),
+        }
+    }
+}
+
+/// Reads the bytes that [`encode`] has made.
+pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decoded<'b>> {
+    let damaged =
+        |why: &dyn std::fmt::Display| ColdError(format!("a stored value is damaged: {why}"));
+    let cut = || damaged(&"it is too short");
+    let (&[form, tag, a, b, c, d], rest) = stored.split_first_chunk().ok_or_else(cut)?;
+    let key_len = u32::from_le_bytes([a, b, c, d]) as usize;
+    let (key, value) = rest.split_at_checked(key_len).ok_or_else(cut)?;
+    let body = match form {
+        INT => NewBody::Int(i64::from_le_bytes(*value.first_chunk().ok_or_else(cut)?)),
+        IN_RECORD => NewBody::Bytes(value),
+        LONG_STRING => NewBody::Object(Box::new(Value::String(Bytes::copy_from_slice(value)))),
+        _ => {
+            let check = FooterCheck {
+                checksum: VerifyChecksum::No,
+                ..FooterCheck::STRICT
+            };
+            let restored = restore(value, limits.clone(), check).map_err(|why| damaged(&why))?;
+            let body = DecodedBody::Restored(restored);
+            return Ok(Decoded { key, body });
+        }
+    };
+    let body = DecodedBody::Plain(tag, body);
+    Ok(Decoded { key, body })
+}

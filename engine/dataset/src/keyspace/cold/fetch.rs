@@ -1,0 +1,134 @@
+//! Brings cold values back into memory: in the background while clients wait for them, or at once.
+
+use super::bytes::Decoded;
+use super::{Tier, Tiering};
+use crate::keyspace::{Key, Keyspace};
+use crate::value::Value;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_memory::Store;
+use dovetail_seam::cold::{ColdError, ColdResult, Handle};
+use std::collections::hash_map::Entry as MapEntry;
+
+/// A read that the store has not finished.
+#[derive(Debug)]
+pub(super) struct Read {
+    /// The database in which the key was when the read began.
+    db: DbIndex,
+    /// The first client that waits for the value, and all later ones. Some may have disconnected.
+    first: Option<ConnId>,
+    others: Vec<ConnId>,
+    /// Set if no record has the handle any longer, so the value must be removed after the read.
+    pub(super) is_dropped: bool,
+}
+
+impl Tier {
+    /// Begins to fetch the cold value with `handle` for a key in `db`, unless that has begun already. Returns whether
+    /// it has begun a read.
+    pub fn start_fetch(&self, db: DbIndex, handle: Handle) -> bool {
+        let mut reads = self.reads.borrow_mut();
+        let MapEntry::Vacant(place) = reads.entry(handle) else {
+            return false;
+        };
+        place.insert(Read {
+            db,
+            first: None,
+            others: Vec::new(),
+            is_dropped: false,
+        });
+        self.store().start_read(handle);
+        true
+    }
+
+    /// Makes [`Tiering::finish_fetches`] name `conn` when the running read of `handle` has ended.
+    pub fn wait_for(&self, handle: Handle, conn: ConnId) {
+        let mut reads = self.reads.borrow_mut();
+        let read = reads.get_mut(&handle);
+        debug_assert!(read.is_some(), "the client would wait forever");
+        if let Some(read) = read {
+            match read.first {
+                None => read.first = Some(conn),
+                Some(_) => read.others.push(conn),
+            }
+        }
+    }
+
+    /// The number of running reads.
+    pub fn pending_reads(&self) -> usize {
+        self.reads.borrow().len()
+    }
+
+    /// The clients that wait for a read, in no defined order. Some may have disconnected.
+    pub fn waiting_clients(&self) -> Vec<ConnId> {
+        let reads = self.reads.borrow();
+        let clients = reads
+            .values()
+            .flat_map(|read| read.first.iter().chain(&read.others));
+        clients.copied().collect()
+    }
+}
+
+impl Tiering<'_> {
+    /// Makes the values hot whose reads have ended. Appends the clients that have waited for them to `clients`, and
+    /// the reads that have failed to `failures`.
+    pub fn finish_fetches(
+        &mut self,
+        clients: &mut Vec<ConnId>,
+        failures: &mut Vec<(Handle, ColdError)>,
+    ) {
+        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        tier.store().take_reads(&mut |handle, stored| {
+            let Some(read) = tier.reads.borrow_mut().remove(&handle) else {
+                debug_assert!(false, "the store ends a read that has not begun");
+                return;
+            };
+            clients.extend(read.first.into_iter().chain(read.others));
+            if read.is_dropped {
+                return tier.dropped.borrow_mut().push(handle.0);
+            }
+            match stored.and_then(|stored| tier.decode(stored)) {
+                // After SWAPDB the key is in another database. Its clients then ask for it again.
+                Ok(value) => drop(install(keyspace, tier, read.db, handle, value)),
+                Err(error) => {
+                    tier.stats.borrow_mut().read_errors += 1;
+                    failures.push((handle, error));
+                }
+            }
+        });
+    }
+
+    /// Makes the value of `key` hot if it is cold. All clients wait for the disk.
+    ///
+    /// # Errors
+    /// When the value cannot be read. It stays cold.
+    pub fn fetch_now(&mut self, db: DbIndex, key: &Key<'_>) -> ColdResult<()> {
+        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let Some(handle) = keyspace.peek_db(db).cold_handle(key) else {
+            return Ok(());
+        };
+        match tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
+            true => Ok(()),
+            false => Err(ColdError(
+                "the store has returned the value of another key".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Puts `value` into the record of its key, if that is still cold and has `handle`. Returns whether it did.
+fn install(
+    keyspace: &mut Keyspace,
+    tier: &Tier,
+    db: DbIndex,
+    handle: Handle,
+    value: Decoded<'_>,
+) -> bool {
+    let key = keyspace.key(value.key);
+    let store = keyspace.db(db).store_mut();
+    let is_hot = value.put(|tag, body| store.make_hot((key.hash, key.bytes), handle.0, tag, body));
+    tier.stats.borrow_mut().fetched += u64::from(is_hot);
+    if is_hot && tier.is_stuck.get() {
+        let locator = Store::<Value>::locator(key.hash);
+        tier.borrowed.borrow_mut().push_back((db, locator));
+    }
+    is_hot
+}

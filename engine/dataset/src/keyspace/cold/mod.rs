@@ -1,0 +1,276 @@
+//! Tiering: values that do not fit into memory lie in a [`ColdStore`], and their keys stay in the table.
+//!
+//! To *spill* a value is to move it to the store, which makes it *cold*. To *fetch* it is to make it *hot* again. A
+//! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
+//! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
+//! snapshot, and `bytes` is the form of a value in the store.
+//! Invariants: 1. spilling and fetching are not changes: no client, log or replica learns of them. 2. a value stays
+//! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
+//! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
+//! Not here: when values are spilled, and which requests wait (`executor::memory_keeping`).
+
+mod bytes;
+mod fetch;
+mod snapshot;
+mod spill;
+
+pub use snapshot::ColdSnapshot;
+pub use spill::Spilled;
+pub(super) use spill::may_spill;
+
+use self::bytes::Decoded;
+use super::{Entry, Keyspace};
+use crate::value::Value;
+use crate::value::restore::Limits;
+use dovetail_base::map::{Map, map};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
+use dovetail_seam::cold::{ColdResult, ColdSizes, ColdStore, Handle, Refusal};
+use fetch::Read;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// At most this many dropped values are removed from the store in one turn.
+const REMOVALS_PER_TURN: usize = 4096;
+/// A buffer keeps at most this many bytes between two uses.
+const BUFFER_BYTES_KEPT: usize = 64 << 10;
+
+/// The counters of tiering.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TierStats {
+    /// Values that were spilled by writing them to the store.
+    pub written: u64,
+    /// The bytes of these values.
+    pub written_bytes: u64,
+    /// Values that were spilled without a write, because the store still had their copy.
+    pub unchanged: u64,
+    /// Values that were made hot.
+    pub fetched: u64,
+    /// Reads for which all clients had to wait.
+    pub blocking_reads: u64,
+    /// Reads that have failed.
+    pub read_errors: u64,
+    /// Values that were removed from the store.
+    pub removed: u64,
+}
+
+/// The store for cold values, and the state that all databases share about it.
+pub struct Tier {
+    store: RefCell<Box<dyn ColdStore>>,
+    /// `tiered-min-value-size`.
+    min_bytes: usize,
+    /// The handles that records have lost. Their values are still in the store.
+    dropped: Dropped,
+    /// The reads that have begun and have not been taken.
+    reads: RefCell<Map<Handle, Read>>,
+    /// Set while a [`ColdSnapshot`] scans the store.
+    is_scanning: Cell<bool>,
+    /// Set if the last attempt to spill has failed, so that fetched values are noted in `borrowed`.
+    is_stuck: Cell<bool>,
+    /// The values that were fetched while no other value could be spilled. They need no write, so they go first.
+    borrowed: RefCell<VecDeque<(DbIndex, Locator)>>,
+    /// The steps that the policy has used since it last found a value that could be spilled.
+    vain_steps: Cell<usize>,
+    /// The hashes of keys whose values must not be spilled; see [`Self::pin`].
+    pins: RefCell<Vec<u64>>,
+    /// The rules for decoding values.
+    limits: RefCell<Limits>,
+    /// Holds the one record that [`Self::with_value`] shows.
+    scratch: RefCell<Store<Value>>,
+    buffer: Cell<Vec<u8>>,
+    stats: RefCell<TierStats>,
+}
+
+impl std::fmt::Debug for Tier {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut out = out.debug_struct("Tier");
+        out.field("store", &self.store).finish_non_exhaustive()
+    }
+}
+
+impl Tier {
+    /// Gives `keyspace` a store for values of at least `min_bytes`. The keyspace must be empty, and have its module
+    /// types. `limits` are those of [`Keyspace::limits`].
+    pub fn attach(
+        keyspace: &mut Keyspace,
+        store: Box<dyn ColdStore>,
+        min_bytes: usize,
+        limits: Limits,
+    ) {
+        let mut scratch = Store::new(Rc::new(HeapPages));
+        scratch.set_context(limits.modules.as_context());
+        let tier = Rc::new(Self {
+            store: RefCell::new(store),
+            min_bytes,
+            dropped: Dropped::default(),
+            reads: RefCell::new(map(0)),
+            is_scanning: Cell::default(),
+            is_stuck: Cell::default(),
+            borrowed: RefCell::default(),
+            vain_steps: Cell::default(),
+            pins: RefCell::default(),
+            limits: RefCell::new(bytes::keeping_large(limits)),
+            scratch: RefCell::new(scratch),
+            buffer: Cell::default(),
+            stats: RefCell::default(),
+        });
+        for db in &mut keyspace.dbs {
+            tier.prepare(db.store_mut());
+        }
+        keyspace.tier = Some(Rc::clone(&tier));
+        *keyspace.common.tier.borrow_mut() = Some(tier);
+    }
+
+    /// Lets the records of a new, empty database become cold.
+    pub(super) fn prepare(&self, store: &mut Store<Value>) {
+        store.allow_cold(self.min_bytes, Rc::clone(&self.dropped));
+    }
+
+    /// Applies the configuration: the rules for encodings, and `tiered-max-disk`.
+    pub(super) fn configure(&self, limits: Limits, max_disk: u64) {
+        *self.limits.borrow_mut() = bytes::keeping_large(limits);
+        self.store().set_limit(max_disk);
+    }
+
+    /// The store, for the calls that concern no single value. It must not be kept across another call of the tier.
+    pub fn store(&self) -> RefMut<'_, Box<dyn ColdStore>> {
+        self.store.borrow_mut()
+    }
+
+    /// The counters.
+    pub fn stats(&self) -> TierStats {
+        *self.stats.borrow()
+    }
+
+    /// The sizes of the store.
+    pub fn sizes(&self) -> ColdSizes {
+        self.store.borrow().sizes()
+    }
+
+    /// The reason why the store takes no value now, if there is one.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.store.borrow().refusal()
+    }
+
+    /// The bytes of the store's buffers, which do not count towards `maxmemory`.
+    pub fn buffer_memory(&self) -> usize {
+        self.store.borrow().buffer_memory()
+    }
+
+    /// Whether a snapshot scans the store. Removed values free no space in it until then.
+    pub fn is_scanning(&self) -> bool {
+        self.is_scanning.get()
+    }
+
+    /// Keeps the values of keys with this hash hot until [`Self::unpin`]. For work that reads a value over several
+    /// turns: a value that is spilled and fetched is equal, but its elements may be in another order.
+    pub fn pin(&self, hash: u64) {
+        self.pins.borrow_mut().push(hash);
+    }
+
+    /// Undoes one call of [`Self::pin`].
+    pub fn unpin(&self, hash: u64) {
+        let mut pins = self.pins.borrow_mut();
+        if let Some(at) = pins.iter().position(|it| *it == hash) {
+            pins.swap_remove(at);
+        }
+    }
+
+    /// Removes dropped values from the store, and gives the store its turn. Returns when it is due again.
+    pub fn turn(&self, now: Micros) -> Micros {
+        let has_more = self.remove_dropped(REMOVALS_PER_TURN);
+        let due = self.store().turn(now);
+        if has_more { now } else { due }
+    }
+
+    /// Removes up to `most` values that no record needs from the store. Returns whether more can be removed now.
+    fn remove_dropped(&self, most: usize) -> bool {
+        let dropped = &mut *self.dropped.borrow_mut();
+        if dropped.is_empty() || self.is_scanning() {
+            return false;
+        }
+        let (mut reads, mut store) = (self.reads.borrow_mut(), self.store());
+        let kept = dropped.len().saturating_sub(most);
+        self.stats.borrow_mut().removed += (dropped.len() - kept) as u64;
+        for handle in dropped.drain(kept..).map(Handle) {
+            match reads.get_mut(&handle) {
+                Some(read) => read.is_dropped = true,
+                None => store.remove(handle),
+            }
+        }
+        if kept == 0 {
+            dropped.shrink_to(REMOVALS_PER_TURN);
+        }
+        kept > 0
+    }
+
+    /// Calls `with` with a record that has the key, the deadline and the value of `entry`. A cold value is read for
+    /// this call and stays cold; all clients wait for the disk. Its access clock reads as 0.
+    ///
+    /// # Errors
+    /// When the value is cold and cannot be read.
+    pub fn with_value<R>(
+        &self,
+        entry: Entry<'_>,
+        with: impl FnOnce(Entry<'_>) -> R,
+    ) -> ColdResult<R> {
+        let Some(stub) = entry.stub() else {
+            return Ok(with(entry));
+        };
+        self.read_now(Handle(stub.handle), |value| {
+            self.show(value, entry.deadline(), with)
+        })
+    }
+
+    /// Reads and decodes a value while all clients wait, and calls `with` with it.
+    fn read_now<R>(&self, handle: Handle, with: impl FnOnce(Decoded<'_>) -> R) -> ColdResult<R> {
+        let mut buffer = self.buffer.take();
+        let read = self.store().read_now(handle, &mut buffer);
+        let result = read.and_then(|()| self.decode(&buffer)).map(with);
+        let stats = &mut *self.stats.borrow_mut();
+        stats.blocking_reads += 1;
+        stats.read_errors += u64::from(result.is_err());
+        buffer.clear();
+        buffer.shrink_to(BUFFER_BYTES_KEPT);
+        self.buffer.set(buffer);
+        result
+    }
+
+    fn decode<'b>(&self, stored: &'b [u8]) -> ColdResult<Decoded<'b>> {
+        bytes::decode(stored, &self.limits.borrow())
+    }
+
+    /// Puts `value` into a record that belongs to no database, and calls `with` with that record.
+    fn show<R>(
+        &self,
+        value: Decoded<'_>,
+        deadline: Option<u64>,
+        with: impl FnOnce(Entry<'_>) -> R,
+    ) -> R {
+        let mut scratch = self.scratch.borrow_mut();
+        let key = value.key;
+        let Lookup::Vacant(place) = scratch.entry(0, key) else {
+            unreachable!("each record is removed after its use");
+        };
+        let entry = value.put(|tag, body| place.insert(tag, body, deadline));
+        let result = with(entry.as_ref());
+        drop(entry.remove());
+        result
+    }
+}
+
+/// A keyspace that has a [`Tier`], borrowed for spilling and fetching values.
+#[derive(Debug)]
+pub struct Tiering<'k> {
+    keyspace: &'k mut Keyspace,
+    tier: Rc<Tier>,
+}
+
+impl<'k> Tiering<'k> {
+    /// `None` if the keyspace has no tier.
+    pub fn of(keyspace: &'k mut Keyspace) -> Option<Self> {
+        let tier = keyspace.tier.clone()?;
+        Some(Self { keyspace, tier })
+    }
+}

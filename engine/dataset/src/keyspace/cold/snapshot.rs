@@ -1,0 +1,168 @@
+//! Shows a snapshot the cold values, in the order in which they lie in the store.
+//!
+//! Shape: a snapshot has two passes. The first goes through the records, writes the hot ones, and only notes the
+//! handle, the database and the deadline of each cold one. The second scans the store, and writes the noted values.
+//! Cost: a bit for each cold value; four bytes more where keys are not in database 0, and eight more where they have
+//! deadlines.
+
+use super::Tier;
+use crate::keyspace::{Entry, Keyspace};
+use dovetail_base::DbIndex;
+use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned, Scanner};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The number of items in a block of a [`Sparse`] array.
+const BLOCK_ITEMS: usize = 1024;
+
+/// An array in which blocks of default values take no memory.
+#[derive(Debug, Default)]
+struct Sparse<T>(Vec<Option<Box<[T; BLOCK_ITEMS]>>>);
+
+impl<T: Copy + Default + PartialEq> Sparse<T> {
+    fn get(&self, index: usize) -> T {
+        let block = self.0.get(index / BLOCK_ITEMS).and_then(Option::as_ref);
+        block
+            .map(|block| block[index % BLOCK_ITEMS])
+            .unwrap_or_default()
+    }
+
+    fn set(&mut self, index: usize, item: T) {
+        if self.get(index) != item {
+            let number = index / BLOCK_ITEMS;
+            self.0.resize_with(self.0.len().max(number + 1), || None);
+            let block = self.0[number].get_or_insert_with(|| Box::new([T::default(); BLOCK_ITEMS]));
+            block[index % BLOCK_ITEMS] = item;
+        }
+    }
+}
+
+/// The cold records that the first pass has met and the second has not written yet, by their handles.
+#[derive(Debug, Default)]
+struct Noted {
+    /// A bit for each handle.
+    bits: Sparse<u64>,
+    count: u64,
+    dbs: Sparse<u32>,
+    /// Each deadline plus one; 0 stands for none.
+    deadlines: Sparse<u64>,
+}
+
+impl Noted {
+    fn add(&mut self, handle: Handle, db: DbIndex, deadline: Option<u64>) {
+        let index = handle.0 as usize;
+        self.bits
+            .set(index / 64, self.bits.get(index / 64) | 1 << (index % 64));
+        self.count += 1;
+        self.dbs.set(index, db.0);
+        self.deadlines.set(index, deadline.map_or(0, |at| at + 1));
+    }
+
+    fn take(&mut self, handle: Handle) -> Option<(DbIndex, Option<u64>)> {
+        let index = handle.0 as usize;
+        let (word, bit) = (self.bits.get(index / 64), 1 << (index % 64));
+        if word & bit == 0 {
+            return None;
+        }
+        self.bits.set(index / 64, word & !bit);
+        self.count -= 1;
+        Some((
+            DbIndex(self.dbs.get(index)),
+            self.deadlines.get(index).checked_sub(1),
+        ))
+    }
+}
+
+/// The cold values of the dataset at one moment. The store keeps all of them until this is dropped.
+#[derive(Debug)]
+pub struct ColdSnapshot {
+    tier: Rc<Tier>,
+    /// `None` if another snapshot scans the store. This one then reads each value when it meets its record.
+    noted: Option<RefCell<Noted>>,
+}
+
+impl ColdSnapshot {
+    /// Begins a snapshot of the cold values of `keyspace`; `None` if it has none. While another one exists, the
+    /// dataset must not change until the new one is complete.
+    pub fn begin(keyspace: &Keyspace) -> Option<Self> {
+        let tier = Rc::clone(
+            keyspace
+                .tier()
+                .filter(|_| keyspace.cold_counts().cold > 0)?,
+        );
+        let is_first = !tier.is_scanning.replace(true);
+        if is_first {
+            tier.store().begin_scan();
+        }
+        let noted = is_first.then(RefCell::default);
+        Some(Self { tier, noted })
+    }
+
+    /// Whether a forked child can write this snapshot.
+    pub fn allows_child(&self) -> bool {
+        self.tier.store().allows_child()
+    }
+
+    /// Handles a cold record of the database `db` in the first pass. Calls `write` only if the value cannot be left
+    /// to the second pass.
+    ///
+    /// # Errors
+    /// When the value is needed now and cannot be read.
+    pub fn take(
+        &self,
+        db: DbIndex,
+        entry: Entry<'_>,
+        write: &mut dyn FnMut(Entry<'_>),
+    ) -> ColdResult<()> {
+        match (&self.noted, entry.stub()) {
+            (Some(noted), Some(stub)) => {
+                noted
+                    .borrow_mut()
+                    .add(Handle(stub.handle), db, entry.deadline());
+                Ok(())
+            }
+            _ => self.tier.with_value(entry, write),
+        }
+    }
+
+    /// Does a step of the second pass: calls `write` with some of the records that [`Self::take`] has noted, now with
+    /// their values.
+    ///
+    /// # Errors
+    /// When a value cannot be read. The snapshot is then incomplete.
+    pub fn scan(
+        &self,
+        by: Scanner,
+        write: &mut dyn FnMut(DbIndex, Entry<'_>),
+    ) -> ColdResult<Scanned> {
+        let noted = self.noted.as_ref().map(RefCell::borrow_mut);
+        let Some(mut noted) = noted.filter(|noted| noted.count > 0) else {
+            return Ok(Scanned::End);
+        };
+        let mut failure = None;
+        let scanned = self.tier.store().scan(by, &mut |handle, stored| {
+            if let Some((db, deadline)) = noted.take(handle) {
+                match self.tier.decode(stored) {
+                    Ok(value) => self.tier.show(value, deadline, |entry| write(db, entry)),
+                    Err(error) => failure = Some(error),
+                }
+            }
+        })?;
+        if scanned == Scanned::End && noted.count > 0 {
+            return Err(ColdError(format!(
+                "{} values are missing in the store",
+                noted.count
+            )));
+        }
+        failure.map_or(Ok(scanned), Err)
+    }
+}
+
+impl Drop for ColdSnapshot {
+    fn drop(&mut self) {
+        if self.noted.is_some() {
+            self.tier.store().end_scan();
+            self.tier.is_scanning.set(false);
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! Brings the cold values that a command needs into memory, before the command runs.
+//!
+//! The request of a client waits while the store reads its values, and other clients are served. Then it runs from its
+//! beginning, and may find that another value has become cold. After a few such waits, and for commands that cannot
+//! wait (those of scripts, for example), the values are read at once while all clients wait.
+//! Invariant: nothing is spilled between the last check of a command's keys and its handler.
+
+use super::Eviction;
+use crate::request_info::runs_queue;
+use crate::world::World;
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_context::command::keys::{find_key, resolved_flags};
+use dovetail_context::command::options::db_index;
+use dovetail_context::command::spec::{Spec, Traits};
+use dovetail_context::command::{CmdError, CommandId, Ctx, KeyFlags};
+use dovetail_context::conn::SessionFlags;
+use dovetail_dataset::keyspace::Key;
+use dovetail_dataset::keyspace::cold::{Tier, Tiering};
+use dovetail_resp::Args;
+use dovetail_seam::cold::{ColdError, Handle, Refusal};
+use dovetail_seam::log_event;
+use std::rc::Rc;
+
+/// A request starts reads and waits for them at most this many times.
+const WAITS_MAX: u8 = 3;
+/// No reads are started for later requests of a pipeline while this many are running.
+const READS_AHEAD_MAX: usize = 1024;
+/// The shortest time between two lines in the server's log about failed reads.
+const LOG_PAUSE: Micros = Micros::from_secs(1);
+/// Messages show at most this many bytes of a key.
+const KEY_SHOWN_MAX: usize = 128;
+
+/// Says whether the request of a client can run now.
+#[derive(Debug)]
+pub(crate) enum Values {
+    /// All values that it needs are hot.
+    Hot,
+    /// The request must wait. [`Fetching::take_ready`] names the client when it can run again.
+    Awaited,
+    /// A value cannot be read. This is the reply.
+    Unreadable(CmdError),
+}
+
+/// The clients that wait for the store, apart from those that the tier lists with their reads.
+#[derive(Debug, Default)]
+pub(crate) struct Fetching {
+    /// The clients whose request needs memory, and that wait until the store takes values again.
+    writers: Vec<ConnId>,
+    /// The reads that have failed in this turn.
+    failures: Vec<(Handle, ColdError)>,
+    /// The earliest time for the next line in the server's log about a failed read.
+    next_log: Micros,
+}
+
+impl Fetching {
+    /// Starts to fetch the cold values of a client's request; for EXEC, also those of the queued commands. Call it
+    /// after the check of `maxmemory`, and only if there is a tier.
+    #[inline]
+    pub(crate) fn ask(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        eviction: &mut Eviction,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Values {
+        let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
+        // Most requests have one key, whose hash is known and whose value is hot.
+        if is_plain
+            && ctx.commands.row(command).only_key > 0
+            && let Some((_, hash)) = ctx.first_key_hash
+            && !ctx.keyspace.peek_db(ctx.db).store().may_be_cold(hash)
+        {
+            return Values::Hot;
+        }
+        self.ask_for_all(ctx, eviction, command, args)
+    }
+
+    #[inline(never)]
+    fn ask_for_all(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        eviction: &mut Eviction,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Values {
+        let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
+            return Values::Hot;
+        };
+        if eviction.end_wait_for_store() {
+            self.writers.push(ctx.conn);
+            return Values::Awaited;
+        }
+        let session = ctx.session();
+        let (request, waits) = session.cold_waits;
+        let waits = if request == session.commands {
+            waits
+        } else {
+            0
+        };
+        if ctx.config.tiered.spill_all && waits == 0 {
+            spill_keys(ctx, command, args);
+        }
+        let (mut last, mut has_started, mut failure) = (None, false, None);
+        each_cold_of_request(ctx, command, args, &mut |db, key, handle| {
+            if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
+                failure = Some(unreadable(key.bytes, error));
+            } else if waits < WAITS_MAX {
+                has_started |= tier.start_fetch(db, handle);
+            }
+            last = Some(handle);
+        });
+        let result = match (last, failure) {
+            (None, _) => return Values::Hot,
+            (_, Some(error)) => Err(error),
+            _ if waits >= WAITS_MAX => fetch_now(ctx, eviction, command, args),
+            (Some(handle), None) => {
+                tier.wait_for(handle, ctx.conn);
+                let session = ctx.session();
+                session.cold_waits = (session.commands, (waits + u8::from(has_started)).max(1));
+                return Values::Awaited;
+            }
+        };
+        result.map_or_else(Values::Unreadable, |()| Values::Hot)
+    }
+
+    /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
+    /// disconnected.
+    pub(crate) fn take_ready(world: &mut World) -> Vec<ConnId> {
+        let (this, mut ready) = (&mut world.fetching, Vec::new());
+        this.failures.clear();
+        let Some(mut tiering) = Tiering::of(&mut world.keyspace) else {
+            return ready;
+        };
+        tiering.finish_fetches(&mut ready, &mut this.failures);
+        if this.can_resume_writers(world.keyspace.tier()) {
+            ready.append(&mut this.writers);
+        }
+        if let Some((_, error)) = this.failures.first()
+            && world.now.monotonic >= this.next_log
+        {
+            this.next_log = world.now.monotonic.plus(LOG_PAUSE);
+            let line = format!("Can't read a cold value: {error}. Check the disk. {REMEDY}");
+            world.host.log(log_event::TIERED_READ_FAILED, &line);
+        }
+        ready
+    }
+
+    /// Whether clients wait until the store takes values again, and it no longer asks them to wait.
+    pub(super) fn can_resume_writers(&self, tier: Option<&Rc<Tier>>) -> bool {
+        !self.writers.is_empty() && tier.is_some_and(|it| it.refusal() != Some(Refusal::Busy))
+    }
+
+    /// The number of connected clients that wait for the store.
+    pub(crate) fn waiting_clients(world: &World) -> usize {
+        let readers = world.keyspace.tier().map(|tier| tier.waiting_clients());
+        let all = readers.iter().flatten().chain(&world.fetching.writers);
+        all.filter(|conn| world.clients.has_flag(**conn, SessionFlags::PAUSED))
+            .count()
+    }
+}
+
+const REMEDY: &str =
+    "A restart or a replica has the value again if the server saves or replicates its data";
+
+/// The error for a command that needs the value of `key`.
+fn unreadable(key: &[u8], error: &ColdError) -> CmdError {
+    let key = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
+    CmdError::text(format!(
+        "IOERR the value of the key '{key}' cannot be read from disk: {error}"
+    ))
+}
+
+/// Keeps memory within `maxmemory` by spilling, and makes the values of one command hot while all clients wait. Call
+/// it only if there is a tier.
+///
+/// # Errors
+/// When a value cannot be read.
+#[inline(never)]
+pub(crate) fn fetch_now(
+    ctx: &mut Ctx<'_>,
+    eviction: &mut Eviction,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    eviction.spill_excess(ctx);
+    if ctx.config.tiered.spill_all {
+        spill_keys(ctx, command, args);
+    }
+    let mut cold = Vec::new();
+    each_cold(ctx, ctx.db, command, args, &mut |word, _, _| {
+        cold.push(word)
+    });
+    for word in cold {
+        let key = ctx.keyspace.key(args.get(word));
+        if let Some(mut tiering) = Tiering::of(ctx.keyspace) {
+            let fetched = tiering.fetch_now(ctx.db, &key);
+            fetched.map_err(|error| unreadable(key.bytes, &error))?;
+        }
+    }
+    Ok(())
+}
+
+/// Starts to fetch the cold values of a request that will run soon, so that the reads of a pipeline overlap.
+pub(crate) fn fetch_ahead(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) {
+    if let Some(tier) = ctx.keyspace.tier()
+        && tier.pending_reads() < READS_AHEAD_MAX
+        && ctx.commands.row(command).spec.accepts(args)
+    {
+        each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
+            tier.start_fetch(ctx.db, handle);
+        });
+    }
+}
+
+/// Calls `visit` for each cold value that a request needs, with the database and the key. For EXEC, these include the
+/// values of the queued commands.
+fn each_cold_of_request(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(DbIndex, &Key<'_>, Handle),
+) {
+    let mut db = ctx.db;
+    each_cold(ctx, db, command, args, &mut |_, key, handle| {
+        visit(db, key, handle)
+    });
+    let conn = ctx
+        .clients
+        .get(ctx.conn)
+        .filter(|_| runs_queue(ctx, command));
+    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
+    for queued in multi.iter().flat_map(|multi| &multi.queue) {
+        let (spec, args) = (ctx.commands.row(queued.command).spec, queued.args.args());
+        if spec.traits.intersects(Traits::SELECTS_DATABASE) {
+            db = db_index(ctx, args.get(1)).unwrap_or(db);
+        }
+        each_cold(ctx, db, queued.command, &args, &mut |_, key, handle| {
+            visit(db, key, handle)
+        });
+    }
+}
+
+/// Calls `visit` for each cold value in `db` that one command needs, with the index of its key among the words.
+fn each_cold(
+    ctx: &Ctx<'_>,
+    db: DbIndex,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(usize, &Key<'_>, Handle),
+) {
+    let (spec, db) = (ctx.commands.row(command).spec, ctx.keyspace.peek_db(db));
+    if db.store().cold_counts().cold == 0 || spec.traits.intersects(Traits::IGNORES_VALUES) {
+        return;
+    }
+    // With an invalid number of keys, the command replies with an error before it looks at any value.
+    let _invalid = find_key(spec, args, |word| {
+        let key = ctx.keyspace.key(args.get(word.index));
+        if let Some(handle) = db.cold_handle(&key)
+            && needs_value(spec, word.flags, args)
+        {
+            visit(word.index, &key, handle);
+        }
+        false
+    });
+}
+
+/// Whether a command looks at the value of a key that has these flags, instead of only replacing or removing it.
+fn needs_value(spec: &Spec, flags: KeyFlags, args: &Args<'_>) -> bool {
+    let flags = resolved_flags(spec, flags, args);
+    let discards = KeyFlags::OW.union(KeyFlags::RM).union(KeyFlags::NOT_KEY);
+    !flags.intersects(discards) || flags.intersects(KeyFlags::ACCESS)
+}
+
+/// For `tiered-spill-all`: spills the values of a command's keys, so that it finds them cold. Leaves long values to
+/// the end of the turn, because a test that fills one would take too long.
+#[cold]
+fn spill_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
+    if ctx.clients.computation().is_some() {
+        return;
+    }
+    let _invalid = find_key(ctx.commands.row(command).spec, args, |word| {
+        let key = ctx.keyspace.key(args.get(word.index));
+        let is_long = ctx
+            .keyspace
+            .peek_db(ctx.db)
+            .large(&key)
+            .is_some_and(|value| value.is_long());
+        if let Some(mut tiering) = Tiering::of(ctx.keyspace).filter(|_| !is_long) {
+            tiering.spill_key(ctx.db, &key);
+        }
+        false
+    });
+}

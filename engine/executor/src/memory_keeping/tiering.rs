@@ -1,0 +1,98 @@
+//! The turn of the store for cold values: its reads and writes begin, and its failures are logged.
+
+use crate::world::World;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::cold::Tiering;
+use dovetail_seam::cold::Refusal;
+use dovetail_seam::log_event;
+
+/// With `tiered-spill-all`, each turn looks at this many buckets of the table of each database.
+const BUCKETS_PER_TURN: usize = 256;
+
+/// Gives the store its turn.
+#[derive(Debug, Default)]
+pub(crate) struct StoreTurns {
+    /// When the store wants its next turn; `None` if it only waits for events.
+    due: Option<Micros>,
+    /// Set while the store cannot write, once that is in the server's log.
+    has_failed: bool,
+    /// For `tiered-spill-all`: the cursor at which the search for hot values continues in each database.
+    cursors: Vec<u64>,
+}
+
+impl StoreTurns {
+    /// Runs after all duties that spill or fetch values.
+    pub(crate) fn turn(&mut self, world: &mut World) {
+        if world.keyspace.tier().is_none() {
+            return;
+        }
+        if world.scripts.busy.is_none() {
+            let mut server = world.server();
+            server.eviction.spill_some(&mut server.ctx);
+            drop(server);
+            if world.config.tiered.spill_all {
+                self.spill_all(world);
+            }
+        }
+        let Some(tier) = world.keyspace.tier() else {
+            return;
+        };
+        self.due = Some(tier.turn(world.now.monotonic));
+        match (tier.refusal(), self.has_failed) {
+            (Some(Refusal::Failed(error)), false) => {
+                self.has_failed = true;
+                let line = format!(
+                    "Can't write cold values: {error}. They stay in memory, and writes are refused while \
+                     memory is full. Free some space in tiered-dir, or repair its disk"
+                );
+                world.host.log(log_event::TIERED_WRITE_FAILED, &line);
+            }
+            (None, true) => {
+                self.has_failed = false;
+                world
+                    .host
+                    .log(log_event::TIERED_NOTE, "Cold values can be written again");
+            }
+            _ => {}
+        }
+    }
+
+    /// When the store or the clients that wait for it need the next turn.
+    pub(crate) fn due(&self, world: &World) -> Micros {
+        match world.fetching.can_resume_writers(world.keyspace.tier()) {
+            true => AT_ONCE,
+            false => self.due.unwrap_or(NEVER),
+        }
+    }
+
+    /// Spills the next hot values of all databases, unless requests still wait for some of their values.
+    #[cold]
+    fn spill_all(&mut self, world: &mut World) {
+        let is_reading = world
+            .keyspace
+            .tier()
+            .is_some_and(|it| it.pending_reads() > 0);
+        if is_reading || world.clients.computation().is_some() {
+            return;
+        }
+        self.cursors.resize(world.keyspace.count(), 0);
+        for (index, cursor) in (0..).map(DbIndex).zip(&mut self.cursors) {
+            let (store, mut names) = (world.keyspace.peek_db(index).store(), Vec::new());
+            for _ in 0..BUCKETS_PER_TURN.min(store.cold_counts().movable * BUCKETS_PER_TURN) {
+                *cursor = store.scan(*cursor, &mut |entry| {
+                    names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
+                });
+                if *cursor == 0 {
+                    break;
+                }
+            }
+            for name in names {
+                let key = world.keyspace.key(&name);
+                if let Some(mut tiering) = Tiering::of(&mut world.keyspace) {
+                    tiering.spill_key(index, &key);
+                }
+            }
+        }
+    }
+}

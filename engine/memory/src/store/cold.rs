@@ -1,0 +1,65 @@
+//! Replaces the body of a record by a handle, and gives it back. `crate::cold` explains the terms.
+
+use std::ptr::NonNull;
+
+use super::{EntryMut, Store};
+use crate::cold::Dropped;
+use crate::hash::Probe;
+use crate::radix_queue::Locator;
+use crate::record::{NewBody, Plan, Stub};
+use crate::table::Among;
+
+impl<T> Store<T> {
+    /// Lets the records of this empty store become cold. Bodies of at least `min_bytes` are movable. `dropped`
+    /// receives the handles of removed and changed records.
+    pub fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
+        debug_assert!(self.is_empty(), "these records would not be counted");
+        self.table.allow_cold(min_bytes, dropped);
+    }
+
+    /// Replaces the body of the record that [`Table::find_at`](crate::Table::find_at) finds among the movable ones.
+    /// If it has a copy, `stub` must have the handle of that copy. Returns the body if it was an object.
+    pub fn make_cold(&mut self, locator: Locator, stub: Stub) -> Option<Box<T>> {
+        let (segment, place) = self.table.place_at(locator, Among::Movable)?;
+        self.before_change_at(segment, place);
+        let segment = NonNull::from(segment);
+        // SAFETY: the search just found the item there; showing a record changes nothing.
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
+        debug_assert!(
+            entry.as_ref().copy().is_none_or(|copy| copy == stub.handle),
+            "the handle of the copy would be lost"
+        );
+        let old = entry.record().plan();
+        let new = old.as_cold(stub);
+        let tag = entry.tag();
+        entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub))
+    }
+
+    /// Gives the cold record of `key` its body back, and keeps `handle` as that of a copy. Returns false and does
+    /// nothing unless the record is cold and has this handle.
+    pub fn make_hot(
+        &mut self,
+        (hash, key): (u64, &[u8]),
+        handle: u32,
+        tag: u8,
+        body: NewBody<'_, T>,
+    ) -> bool {
+        let probe = Probe::new(hash);
+        let Some((segment, place)) = self.table.search(probe, key) else {
+            return false;
+        };
+        self.captures.before_change(&self.table, probe);
+        // SAFETY: the search just found the item there; showing a record changes nothing.
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
+        if entry.record().stub().map(|stub| stub.handle) != Some(handle) {
+            return false;
+        }
+        let old = entry.record().plan();
+        let new = Plan::new(old.key_len, old.has_deadline(), &body).with_copy(true);
+        entry.rewrite(&old, &new, tag, |record| {
+            record.write_body(&new, body);
+            record.write_copy(&new, handle);
+        });
+        true
+    }
+}
