@@ -15,7 +15,6 @@ use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::{Heartbeat, Watchdog};
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
-use dovetail_backends::cold::COLD_STORES;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::eviction::POLICIES;
@@ -101,7 +100,7 @@ impl Default for Backends {
             persistence: PERSISTENCE_MODES,
             ack_policies: ACK_POLICIES,
             link: None,
-            cold_stores: COLD_STORES,
+            cold_stores: &cold::STORES,
             modules: MODULES,
         }
     }

@@ -1,10 +1,24 @@
 //! Opens the store for cold values that `tiered-store` names.
 
 use anyhow::{Result, anyhow};
+use dovetail_backends::cold::COLD_STORES;
 use dovetail_config::Tiered;
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
 use dovetail_seam::poller::Wake;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+/// The stores that need a library. Each is built only with the feature of its name.
+const OPTIONAL: [&str; 2] = ["lmdb", "redb"];
+
+/// The stores that this program was built with.
+pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
+    let tables = [
+        COLD_STORES,
+        #[cfg(any(feature = "lmdb", feature = "redb"))]
+        dovetail_libraries::STORES,
+    ];
+    tables.concat()
+});
 
 /// Opens the configured store among `stores`; `None` for `tiered-store none`.
 ///
@@ -20,6 +34,12 @@ pub(crate) fn open(
         return Ok(None);
     }
     let Some(entry) = stores.iter().find(|entry| entry.name == name) else {
+        if OPTIONAL.contains(&name.as_str()) {
+            return Err(anyhow!(
+                "tiered-store {name} needs a library that this program was built without. The packages have it; \
+                 with cargo, build with `--features {name}`"
+            ));
+        }
         let names: Vec<&str> = stores.iter().map(|entry| entry.name).collect();
         let names = names.join(", ");
         return Err(anyhow!(
@@ -31,4 +51,23 @@ pub(crate) fn open(
     opened
         .map(Some)
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_backends::sys::eventfd::Waker;
+
+    #[test]
+    fn a_store_that_was_not_built_names_its_feature() {
+        for name in OPTIONAL {
+            let config = Tiered {
+                store: name.into(),
+                ..Tiered::default()
+            };
+            let error = open(&config, COLD_STORES, Arc::new(Waker::new().unwrap())).unwrap_err();
+            let advice = format!("build with `--features {name}`");
+            assert!(error.to_string().ends_with(&advice), "{error}");
+        }
+    }
 }

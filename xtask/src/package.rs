@@ -41,7 +41,7 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
     crate::docs::write_packaged(workspace)?;
     let mut deb = Command::new(&cargo_deb);
     deb.args(["--package", "dovetail-server", "--profile", profile]);
-    deb.args(["--features", "jetstream"]);
+    deb.args(["--features", "jetstream,lmdb,redb"]);
     // Only what is shipped is built with debug symbols. For other profiles, cargo-deb would build everything again.
     // Their packages are not shipped, so they may be larger.
     if profile != "dist" {

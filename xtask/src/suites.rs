@@ -534,6 +534,32 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup", "setup-programs"])
     .long()
     .waits(),
+    // LMDB and redb take a minute to build. `conformance` checks the code that their stores share.
+    suite(
+        "cold-libraries",
+        400,
+        "do the stores in LMDB and redb keep the contract of their seam?",
+        &[
+            (
+                Program::Cargo,
+                &[
+                    "clippy",
+                    "--package",
+                    "dovetail-libraries",
+                    "--all-features",
+                    "--all-targets",
+                    "--",
+                    "-D",
+                    "warnings",
+                ],
+            ),
+            (
+                Program::Cargo,
+                &["test", "--package", "dovetail-libraries", "--all-features"],
+            ),
+        ],
+    )
+    .long(),
     target!(
         "programs",
         180,

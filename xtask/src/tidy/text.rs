@@ -1,4 +1,5 @@
-//! Rules about the text of a file: length, first line, ASCII, unfinished work, ignored tests, paths of one machine.
+//! Rules about the text of a file: length, first line, ASCII, unfinished work, ignored tests, unsafe code, paths of
+//! one machine.
 
 use super::{CODE, Finding, SourceFile, has_extension};
 use crate::suites::SUITES;
@@ -24,12 +25,21 @@ const PLACES: &[&str] = &[
     concat!("C:", "\\Users\\"),
 ];
 
+/// The places that may lift the lint against unsafe code. The second one does it for `backends/src/sys`, and the third
+/// one for the function that opens LMDB.
+const UNSAFE: &[&str] = &[
+    "engine/memory/",
+    "backends/src/lib.rs",
+    "backends/libraries/src/lmdb.rs",
+];
+
 /// Checks one file.
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     if file.is_rust() {
         length(file, findings);
         first_line(file, findings);
         ignored_tests(file, findings);
+        unsafe_exceptions(file, findings);
     }
     if has_extension(&file.path, CODE) {
         ascii(file, findings);
@@ -90,6 +100,20 @@ fn ignored_tests(file: &SourceFile, findings: &mut Vec<Finding>) {
     }
 }
 
+/// The compiler refuses unsafe code unless an attribute lifts its lint. This finds such attributes.
+fn unsafe_exceptions(file: &SourceFile, findings: &mut Vec<Finding>) {
+    if UNSAFE.iter().any(|place| file.path.starts_with(place)) {
+        return;
+    }
+    let lint = concat!("unsafe", "_code");
+    for (index, line) in file.text.lines().enumerate() {
+        if line.contains(lint) && !line.contains("forbid(") && !line.contains("deny(") {
+            let what = "unsafe code belongs into engine/memory or backends/src/sys";
+            findings.push(file.finding(index + 1, "unsafe", what));
+        }
+    }
+}
+
 fn places(file: &SourceFile, findings: &mut Vec<Finding>) {
     for (index, line) in file.text.lines().enumerate() {
         for place in PLACES {
@@ -123,6 +147,13 @@ mod tests {
             .iter()
             .map(|finding| (finding.line, finding.rule))
             .collect()
+    }
+
+    #[test]
+    fn only_some_files_may_allow_unsafe_blocks() {
+        let text = concat!("//! A.\n#[expect(unsafe", "_code)]\n");
+        assert_eq!(findings("a.rs", text), [(2, "unsafe")]);
+        assert_eq!(findings("backends/libraries/src/lmdb.rs", text), []);
     }
 
     #[test]

@@ -38,11 +38,21 @@ pub(crate) fn memory_is_bounded_however_fast_values_come(member: ColdStoreEntry)
     assert!(rig.store.buffer_memory() <= BUFFERS_MAX);
 }
 
+pub(crate) fn written_values_are_counted(member: ColdStoreEntry) {
+    let mut rig = Rig::new(member);
+    rig.fill(400, 10_000);
+    rig.until_written();
+    let sizes = rig.store.sizes();
+    for bytes in [sizes.written_bytes, sizes.disk_bytes] {
+        assert!(bytes + sizes.waiting_bytes >= 4_000_000, "{sizes:?}");
+    }
+}
+
 pub(crate) fn the_space_of_removed_values_is_used_again(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.store.set_limit(8 * MB as u64);
-    for _ in 0..6 {
-        let handles = rig.fill(100, 40 * KB);
+    for _ in 0..8 {
+        let handles = rig.fill(100, 30 * KB);
         rig.until_written();
         handles[1..].iter().for_each(|&handle| rig.remove(handle));
     }

@@ -55,7 +55,7 @@ macro_rules! conforms {
     ); };
     (@files $member:expr) => {
         conforms!(@together $member =>
-            files::memory_is_bounded_however_fast_values_come,
+            files::written_values_are_counted,
             files::the_space_of_removed_values_is_used_again,
             files::the_files_stay_near_the_limit,
             files::a_damaged_value_gives_an_error,
@@ -64,6 +64,7 @@ macro_rules! conforms {
             files::the_files_of_a_killed_process_are_removed,
         );
         conforms!(@alone $member =>
+            files::memory_is_bounded_however_fast_values_come,
             files::the_folder_is_locked_while_the_store_lives,
             files::failed_writes_lose_nothing_and_are_tried_again,
         );
@@ -103,7 +104,7 @@ pub(crate) fn member(table: &[ColdStoreEntry], name: &str) -> ColdStoreEntry {
     *table.iter().find(|row| row.name == name).unwrap()
 }
 
-/// Runs the test at `path` in a process of its own. That is for cases that fork or limit the size of files, and for
+/// Runs the test at `path` in a process of its own. That is for cases that fork, count memory or limit the size of files, and for
 /// those that lock a folder again: a child of another test could hold the old lock for a moment.
 pub(crate) fn alone(path: &str, case: fn()) {
     if std::env::var_os(ALONE).is_some() {

@@ -174,9 +174,6 @@ pub(crate) fn sizes_follow_the_values(member: ColdStoreEntry) {
     rig.until_written();
     let written = rig.store.sizes();
     assert_eq!(written.live_bytes, sizes.live_bytes);
-    for bytes in [written.written_bytes, written.disk_bytes] {
-        assert!(bytes + written.waiting_bytes >= 4_000_000, "{written:?}");
-    }
     handles.into_iter().for_each(|handle| rig.remove(handle));
     let empty = rig.store.sizes();
     assert_eq!([empty.values, empty.live_bytes], [0, 0]);

@@ -1,0 +1,95 @@
+//! Stores for cold values that use an embedded database: `tiered-store lmdb` and `tiered-store redb`.
+//!
+//! Such a library waits for the disk in each call, so [`open`] runs it on threads and makes a `ColdStore` of it. To add
+//! a library, implement [`Library`] and describe it in a [`Kind`].
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `store` | the `ColdStore`, which runs on the event loop |
+//! | `table` | the key of each handle |
+//! | `records` | the format of a value in the library, with its checksum |
+//! | `writes` | the values and removals that the library does not have yet |
+//! | `scan` | the position of a scan |
+//! | `threads` | the threads that call the library |
+//! | `lmdb`, `redb` | the libraries, each behind the feature of its name |
+//!
+//! Keys are numbers that only grow, because B-trees append several times faster than they insert at random. Nothing is
+//! synced. Neither library checks what it reads, so each value has a checksum. That does not cover the pages of the
+//! tree: damage there can crash the process. For this reason a store never opens the files of an earlier process, and
+//! keeps no values across a restart. A forked child cannot use a library either, so snapshots are written in slices.
+
+#![deny(unsafe_code)]
+
+#[cfg(feature = "lmdb")]
+pub mod lmdb;
+mod records;
+#[cfg(feature = "redb")]
+pub mod redb;
+mod scan;
+mod store;
+mod table;
+mod threads;
+mod writes;
+
+pub use store::open;
+
+use dovetail_seam::cold::ColdStoreEntry;
+use std::ops::{ControlFlow, Range};
+use std::path::Path;
+
+/// The stores whose features are on.
+pub static STORES: &[ColdStoreEntry] = &[
+    #[cfg(feature = "lmdb")]
+    lmdb::STORE,
+    #[cfg(feature = "redb")]
+    redb::STORE,
+];
+
+/// The result of a call to a library. The store adds the name of the file to an error.
+pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+/// Receives a key and its record, and says whether it wants the next one.
+pub type RecordVisitor<'a> = dyn FnMut(u64, &[u8]) -> ControlFlow<()> + 'a;
+
+/// An ordered map from numbers to byte strings, which are called records. All methods may wait for the disk.
+///
+/// One thread writes while several others read. A failed write must leave the earlier records readable. It is repeated
+/// later with the same arguments, so it does no harm if it took effect in part.
+pub trait Library: Send + Sync {
+    /// Adds records. Their keys ascend, and are above those of all earlier successful calls.
+    ///
+    /// # Errors
+    /// When the records are not all in the file.
+    fn append(&self, records: &mut dyn Iterator<Item = (u64, &[u8])>) -> Outcome;
+
+    /// Removes the records with these ascending keys, as far as they exist.
+    ///
+    /// # Errors
+    /// When the file cannot be changed.
+    fn remove(&self, keys: &[u64]) -> Outcome;
+
+    /// Calls `visit` with the record of `key`, if there is one.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    fn get(&self, key: u64, visit: &mut dyn FnMut(&[u8])) -> Outcome;
+
+    /// Calls `visit` with the records in a range of keys, in ascending order.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    fn range(&self, keys: Range<u64>, visit: &mut RecordVisitor<'_>) -> Outcome;
+}
+
+/// Describes a library.
+#[derive(Clone, Copy, Debug)]
+pub struct Kind {
+    /// The name of the file with the records, in the folder of the store.
+    pub file: &'static str,
+    /// The names of the other files that the library makes there.
+    pub other_files: &'static [&'static str],
+    /// Makes an empty database. The folder is locked, and has none of the library's files.
+    pub create: fn(file: &Path) -> Outcome<Box<dyn Library>>,
+    /// The bytes that a record of this length takes in the file, if its page is full.
+    pub space: fn(len: u64) -> u64,
+}
