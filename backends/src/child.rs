@@ -4,8 +4,8 @@
 //! message that finds the pipe full is dropped; the next one replaces it. If the job fails, the last
 //! message has the reason. Data for a replica ([`Output::Piped`]) goes through a second pipe, which a
 //! thread of the parent reads, so that the event loop never blocks on it.
-//! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes and
-//! the standard descriptors open. The kernel kills it when its parent ends, unless the job asks to finish.
+//! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes, the standard
+//! descriptors and the files of cold values open. The kernel kills it when its parent ends, unless the job asks to finish.
 
 use crate::disk::SystemDisk;
 use crate::sys::alloc::Account;

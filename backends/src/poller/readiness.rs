@@ -583,12 +583,14 @@ impl<S: ReadySource> Poller for Readiness<S> {
             if self.ready.len() >= options.min_events as usize {
                 return Ok(());
             }
+            // The kernel reports a signal on the waker's eventfd only once, and it must end this wait.
+            let had_events = !self.ready.is_empty();
             clock::sleep_for(
                 timeout.map_or(options.max_delay, |timeout| timeout.min(options.max_delay)),
             );
             self.ready.clear();
             self.wait_for_ready(Some(Micros(0)))?;
-            if !self.ready.is_empty() {
+            if had_events || !self.ready.is_empty() {
                 return Ok(());
             }
         }

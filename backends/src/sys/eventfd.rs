@@ -95,6 +95,10 @@ impl Wake for Waker {
             self.nudge();
         }
     }
+
+    fn eventfd(&self) -> Option<i32> {
+        Some(self.fd.as_raw_fd())
+    }
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ pub fn read_at(fd: BorrowedFd<'_>, from: u64, into: &mut [u8]) -> Result<usize, 
     })
 }
 
-fn offset(op: &'static str, at: u64) -> Result<libc::off_t, SystemError> {
+pub(super) fn offset(op: &'static str, at: u64) -> Result<libc::off_t, SystemError> {
     libc::off_t::try_from(at).map_err(|_| SystemError {
         op,
         errno: libc::EINVAL,

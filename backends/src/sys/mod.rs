@@ -6,10 +6,13 @@
 pub mod alloc;
 pub mod clock;
 pub mod cpus;
+pub mod direct;
 pub mod entropy;
 pub mod epoll;
 pub mod eventfd;
 pub mod file;
+pub mod file_ring;
+pub mod inherited;
 pub mod lua;
 pub mod mallctl;
 pub mod memory;

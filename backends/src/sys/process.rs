@@ -273,12 +273,13 @@ fn set_signal_at_end_of_parent(signal: libc::c_int) {
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal) };
 }
 
-/// Closes all descriptors except `kept` and the standard ones, for a forked child: it must not keep the
-/// parent's listeners and connections open. Kernels before 5.9 cannot do this, so nothing is closed.
+/// Closes all descriptors except `kept`, the standard ones and the [`super::inherited`] ones, for a forked child: it
+/// must not keep the parent's listeners and connections open. Kernels before 5.9 cannot do this, so nothing is closed.
 pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     let mut kept: Vec<u32> = kept
         .iter()
         .map(|fd| fd.as_raw_fd().unsigned_abs())
+        .chain(super::inherited::all())
         .collect();
     kept.sort_unstable();
     let mut from = libc::STDERR_FILENO.unsigned_abs() + 1;

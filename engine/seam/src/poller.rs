@@ -283,6 +283,12 @@ pub struct ThreadLoad {
 pub trait Wake: Send + Sync {
     /// Causes an [`Event::Woken`]. Several calls may cause one event only.
     fn wake(&self);
+
+    /// The descriptor of an eventfd that the kernel may signal instead, if there is one. That causes a turn of the
+    /// event loop, but no event. The descriptor is open as long as this value exists.
+    fn eventfd(&self) -> Option<i32> {
+        None
+    }
 }
 
 /// Waits for events on sockets. The poller owns every socket; the engine knows only [`ConnId`]s.

@@ -6,8 +6,21 @@
 mod suite;
 
 use dovetail_backends::cold::COLD_STORES;
+use dovetail_backends::cold::log::{LogSizes, LogStore, ReadsBy, SystemIo};
+use dovetail_seam::cold::ColdStoreEntry;
+
+/// The log as it runs where the system refuses `io_uring`.
+const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry {
+    name: "log",
+    open: |settings| {
+        let io = SystemIo::new(settings, ReadsBy::Threads)?;
+        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
+    },
+};
 
 conforms! {
+    log: suite::member(COLD_STORES, "log") => values, scans, files, child, keep;
+    log_with_threads: LOG_WITH_THREADS => values, scans, files, child, keep;
     memory: suite::member(COLD_STORES, "memory") => values, scans, child, no_keep;
 }
 
@@ -15,5 +28,5 @@ conforms! {
 fn no_store_is_left_out() {
     let mut rows: Vec<&str> = COLD_STORES.iter().map(|row| row.name).collect();
     rows.sort_unstable();
-    assert_eq!(rows, ["memory"]);
+    assert_eq!(rows, ["log", "memory"]);
 }

@@ -1,0 +1,324 @@
+//! Collects records in buffers, and writes the buffers to the ends of files.
+//!
+//! Shape: each [`Stream`] has a file that it appends to, and an open buffer. A full or old buffer is *sealed*: it is
+//! padded to whole blocks, and queued. Invariants: a record lies in one buffer. A buffer stays readable in the queue
+//! until it and all earlier ones are written, however often its write fails.
+
+use super::buffer::Buffer;
+use super::device::{Device, RETRY_AFTER};
+use super::files::{Creation, Files};
+use super::io::{BLOCK_BYTES, FileId, IoResult, Operation};
+use super::places::Place;
+use super::sizes::LogSizes;
+use dovetail_base::Micros;
+use dovetail_seam::cold::ColdError;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The age at which a buffer is sealed although it is not full.
+const SEAL_AFTER: Micros = Micros::from_millis(250);
+/// The number of writes in flight. More would make reads wait longer for the disk.
+const WRITES_MAX: usize = 2;
+
+/// The source of records. Values that have outlived a file tend to live on, so they get files of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stream {
+    /// Values from the engine.
+    Puts,
+    /// Records that compaction moves.
+    Copies,
+}
+
+const STREAMS: [Stream; 2] = [Stream::Puts, Stream::Copies];
+
+/// The end of a stream.
+#[derive(Debug, Default)]
+struct Head {
+    file: Option<FileId>,
+    /// The last records of `file`. It is never empty.
+    open: Option<Buffer>,
+    /// When `open` is sealed at the latest. It is set in the first turn that sees the buffer.
+    seal_at: Option<Micros>,
+    /// The capacity of this stream's sealed buffers.
+    sealed_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Queued,
+    Writing,
+    Done,
+}
+
+/// A buffer that takes no more records.
+#[derive(Debug)]
+struct Sealed {
+    stream: Stream,
+    file: FileId,
+    offset: usize,
+    buffer: Arc<Buffer>,
+    progress: Progress,
+    /// Why the last attempt to write it has failed, until one succeeds.
+    failure: Option<ColdError>,
+}
+
+/// The bytes that are not on the disk yet.
+#[derive(Debug)]
+pub(super) struct Appender {
+    sizes: LogSizes,
+    /// The length at which a file is closed at present.
+    file_bytes: usize,
+    heads: [Head; 2],
+    queue: VecDeque<Sealed>,
+    writes_in_flight: usize,
+    /// The first failure in `queue`.
+    failure: Option<ColdError>,
+    /// The earliest time for the next write, after one has failed.
+    write_from: Micros,
+    waiting_bytes: u64,
+    written_bytes: u64,
+}
+
+impl Appender {
+    pub(super) fn new(sizes: LogSizes) -> Self {
+        Self {
+            sizes,
+            file_bytes: sizes.file_bytes,
+            heads: Default::default(),
+            queue: VecDeque::new(),
+            writes_in_flight: 0,
+            failure: None,
+            write_from: Micros(0),
+            waiting_bytes: 0,
+            written_bytes: 0,
+        }
+    }
+
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes
+    }
+
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
+    pub(super) fn file_bytes(&self) -> usize {
+        self.file_bytes
+    }
+
+    /// Why a buffer could not be written, if one still waits for its next attempt.
+    pub(super) fn failure(&self) -> Option<&ColdError> {
+        self.failure.as_ref()
+    }
+
+    /// The number of sealed buffers.
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether `stream` must wait for the disk. Each stream has its own share of the memory, so neither starves.
+    pub(super) fn is_busy(&self, stream: Stream) -> bool {
+        let quarter = self.sizes.waiting_bytes_max / 4;
+        let share = match stream {
+            Stream::Puts => 3 * quarter,
+            Stream::Copies => quarter,
+        };
+        self.heads[stream as usize].sealed_bytes + self.sizes.buffer_bytes > share
+    }
+
+    /// Appends a record of `size` bytes, which `write` pushes to a buffer. An id for a new file must be free.
+    pub(super) fn append(
+        &mut self,
+        stream: Stream,
+        size: usize,
+        (files, device): (&mut Files, &mut Device),
+        write: impl FnOnce(&mut Buffer),
+    ) -> Place {
+        let open = self.heads[stream as usize].open.as_ref();
+        if open.is_some_and(|open| open.len() + size > open.capacity()) {
+            self.seal(stream, files);
+        }
+        let (head, usual) = (&mut self.heads[stream as usize], self.sizes.buffer_bytes);
+        let file = *head.file.get_or_insert_with(|| files.add());
+        let open = (head.open).get_or_insert_with(|| device.pool.empty(size.max(usual)));
+        write(open);
+        let place = files.add_record(file, size);
+        self.waiting_bytes += size as u64;
+        if open.len() >= usual || files[file].len >= self.file_bytes {
+            self.seal(stream, files);
+        }
+        place
+    }
+
+    /// Queues the open buffer of `stream`, and closes its file if that is long enough.
+    fn seal(&mut self, stream: Stream, files: &mut Files) {
+        let head = &mut self.heads[stream as usize];
+        let Some(file) = head.file else { return };
+        if let Some(mut buffer) = head.open.take() {
+            let records_len = buffer.len();
+            let offset = files[file].len - records_len;
+            buffer.pad_to(BLOCK_BYTES);
+            files.lengthen(file, buffer.len() - records_len);
+            files[file].users += 1;
+            self.waiting_bytes += (buffer.len() - records_len) as u64;
+            head.sealed_bytes += buffer.capacity();
+            head.seal_at = None;
+            self.queue.push_back(Sealed {
+                stream,
+                file,
+                offset,
+                buffer: Arc::new(buffer),
+                progress: Progress::Queued,
+                failure: None,
+            });
+        }
+        if files[file].len >= self.file_bytes {
+            head.file = None;
+            files.close(file);
+        }
+    }
+
+    /// Queues all open buffers.
+    pub(super) fn seal_all(&mut self, files: &mut Files) {
+        for stream in STREAMS {
+            self.seal(stream, files);
+        }
+    }
+
+    /// Sets the length at which files are closed, and closes those that have it already.
+    pub(super) fn set_file_bytes(&mut self, file_bytes: usize, files: &mut Files) {
+        self.file_bytes = file_bytes;
+        for stream in STREAMS {
+            let file = self.heads[stream as usize].file;
+            if file.is_some_and(|file| files[file].len >= file_bytes) {
+                self.seal(stream, files);
+            }
+        }
+    }
+
+    /// Queues the open buffers that are old. Returns when the next one will be.
+    pub(super) fn seal_old(&mut self, files: &mut Files, now: Micros) -> Micros {
+        let mut due = Micros::NEVER;
+        for stream in STREAMS {
+            let head = &mut self.heads[stream as usize];
+            // While the disk is behind, the buffer may as well go on filling.
+            if head.open.is_none() || head.sealed_bytes > 0 {
+                continue;
+            }
+            match *head.seal_at.get_or_insert(now.plus(SEAL_AFTER)) {
+                seal_at if seal_at <= now => self.seal(stream, files),
+                seal_at => due = due.min(seal_at),
+            }
+        }
+        due
+    }
+
+    /// The bytes from `place` to the end of its buffer, if the record is not on the disk yet.
+    pub(super) fn unwritten(&self, place: Place, files: &Files) -> Option<&[u8]> {
+        let (file, offset) = (place.file(), place.offset());
+        if offset < files[file].written() {
+            return None;
+        }
+        if let Some((start, buffer)) = self.sealed_at(file, offset) {
+            return Some(&buffer[offset - start..]);
+        }
+        let head = self.heads.iter().find(|head| head.file == Some(file))?;
+        let open = head.open.as_ref()?;
+        Some(&open[open.len() - (files[file].len - offset)..])
+    }
+
+    /// The sealed buffer that contains `offset` of `file`, with the offset at which it starts.
+    pub(super) fn sealed_at(&self, file: FileId, offset: usize) -> Option<(usize, &Arc<Buffer>)> {
+        let sealed = self.queue.iter().find(|it| {
+            it.file == file && (it.offset..it.offset + it.buffer.len()).contains(&offset)
+        })?;
+        Some((sealed.offset, &sealed.buffer))
+    }
+
+    /// Starts the next writes, and creates their files. Returns when to call this again if no request ends before.
+    pub(super) fn start_writes(&mut self, files: &mut Files, device: &mut Device) -> Micros {
+        if self.queue.is_empty() {
+            return Micros::NEVER;
+        }
+        let is_paused = device.now < self.write_from;
+        for sealed in &mut self.queue {
+            let file = &mut files[sealed.file];
+            if sealed.progress != Progress::Queued {
+                continue;
+            }
+            if file.is_obsolete() {
+                (sealed.progress, sealed.failure) = (Progress::Done, None);
+            } else if is_paused {
+                continue;
+            } else if file.creation == Creation::Needed {
+                file.creation = Creation::Running;
+                file.users += 1;
+                device.start(sealed.file, Operation::Create);
+            } else if file.creation == Creation::Done && self.writes_in_flight < WRITES_MAX {
+                sealed.progress = Progress::Writing;
+                self.writes_in_flight += 1;
+                let write = Operation::Write(sealed.offset as u64, Arc::clone(&sealed.buffer));
+                device.start(sealed.file, write);
+            }
+        }
+        self.release_written(files, device);
+        match is_paused {
+            true => self.write_from,
+            false => Micros::NEVER,
+        }
+    }
+
+    /// Lets failed writes be tried again at once.
+    pub(super) fn end_pause(&mut self) {
+        self.write_from = Micros(0);
+    }
+
+    pub(super) fn on_created(
+        &mut self,
+        file: FileId,
+        result: IoResult,
+        (files, device): (&mut Files, &Device),
+    ) {
+        files[file].users -= 1;
+        files[file].creation = result.map_or(Creation::Needed, |()| Creation::Done);
+        let mut waiting = self.queue.iter();
+        let first = waiting.position(|it| it.file == file && it.progress == Progress::Queued);
+        if let (Some(first), Err(fault)) = (first, result) {
+            self.fail(first, device.error(file, fault), device.now);
+        }
+    }
+
+    pub(super) fn on_written(&mut self, file: FileId, at: u64, result: IoResult, device: &Device) {
+        self.writes_in_flight -= 1;
+        let index = (self.queue.iter()).position(|it| it.file == file && it.offset as u64 == at);
+        let index = index.expect("a buffer stays in the queue while it is being written");
+        if let Err(fault) = result {
+            return self.fail(index, device.error(file, fault), device.now);
+        }
+        let sealed = &mut self.queue[index];
+        (sealed.progress, sealed.failure) = (Progress::Done, None);
+        self.written_bytes += sealed.buffer.len() as u64;
+    }
+
+    fn fail(&mut self, index: usize, error: ColdError, now: Micros) {
+        self.queue[index].progress = Progress::Queued;
+        self.queue[index].failure = Some(error.clone());
+        self.failure = Some(error);
+        self.write_from = now.plus(RETRY_AFTER);
+    }
+
+    /// Frees the written buffers at the front of the queue. Their records are read from the disk from now on.
+    fn release_written(&mut self, files: &mut Files, device: &mut Device) {
+        while let Some(sealed) = self.queue.pop_front_if(|it| it.progress == Progress::Done) {
+            let file = &mut files[sealed.file];
+            file.set_written(sealed.offset + sealed.buffer.len(), self.sizes.buffer_bytes);
+            file.users -= 1;
+            self.waiting_bytes -= sealed.buffer.len() as u64;
+            self.heads[sealed.stream as usize].sealed_bytes -= sealed.buffer.capacity();
+            device.pool.recycle_shared(sealed.buffer);
+        }
+        if self.failure.is_some() {
+            self.failure = self.queue.iter().find_map(|it| it.failure.clone());
+        }
+    }
+}

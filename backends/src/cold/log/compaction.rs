@@ -1,0 +1,157 @@
+//! Reclaims the space of dead records: copies the live ones out of the emptiest file, a part at a time.
+//!
+//! The file is then obsolete, and `files` removes it. A file with records that cannot be read stays, and is tried
+//! again after a pause that doubles each time.
+
+use super::appender::Stream;
+use super::device::Device;
+use super::files::{DataFile, FILES_MAX, Files};
+use super::io::{BLOCK_BYTES, FileId};
+use super::reads::Contents;
+use super::record::ALIGNMENT;
+use super::walk::{Step, Walk};
+use dovetail_base::Micros;
+
+/// A file is not compacted if more than this share of it is live, in percent.
+const LIVE_PERCENT_MAX: u64 = 90;
+/// The bytes that one step passes.
+const STEP_BYTES: usize = 128 << 10;
+/// The number of chunks that are read ahead.
+const CHUNKS_MAX: usize = 3;
+/// The bytes that compaction must pass for each byte that is put meanwhile. That frees more than the puts take as
+/// long as the files are less than three quarters live.
+const DEBT_PER_BYTE: usize = 4;
+/// The pause after the first failure with a file, and how often it is doubled at most.
+const FIRST_PAUSE: Micros = Micros::from_secs(1);
+const DOUBLINGS_MAX: u32 = 10;
+
+/// The state of compaction.
+#[derive(Debug, Default)]
+pub(super) struct Compaction {
+    /// The file that is being compacted. It counts as a user of that file.
+    running: Option<(FileId, Walk)>,
+    /// The bytes by which compaction is behind the puts.
+    debt: usize,
+    /// After a search without a result: the next one waits for this value of [`Files::changed_bytes`], or this time.
+    search_from: (u64, Micros),
+    copied_bytes: u64,
+}
+
+impl Compaction {
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
+    }
+
+    pub(super) fn walk(&mut self) -> Option<&mut Walk> {
+        self.running.as_mut().map(|(_, walk)| walk)
+    }
+
+    pub(super) fn on_put(&mut self, size: usize) {
+        if self.is_running() {
+            self.debt = self.debt.saturating_add(size * DEBT_PER_BYTE);
+        }
+    }
+
+    /// Whether compaction is behind by more than `put_bytes` of puts.
+    pub(super) fn is_behind(&self, put_bytes: usize) -> bool {
+        self.is_running() && self.debt / DEBT_PER_BYTE > put_bytes
+    }
+
+    /// Forgets the debt, because there is no space to reclaim.
+    pub(super) fn rest(&mut self) {
+        self.debt = 0;
+    }
+
+    /// Begins with the emptiest file, if one is worth it. Otherwise returns when a file's pause ends.
+    pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
+        let files = &mut contents.files;
+        if files.changed_bytes() < self.search_from.0 && now < self.search_from.1 {
+            return self.search_from.1;
+        }
+        let ready = candidates(files).filter(|(_, file)| file.compact_from <= now);
+        let emptiest = ready.min_by_key(|(_, file)| (file.live_bytes() << 20) / file.len as u64);
+        if let Some((id, file)) = emptiest {
+            self.running = Some((id, Walk::new(token, [(id, file.len)], CHUNKS_MAX)));
+            self.search_from = (0, Micros(0));
+            files[id].users += 1;
+            return Micros::NEVER;
+        }
+        // A search looks at all files, so it is not repeated for each removed value.
+        let changed_bytes = files.changed_bytes() + files.count() as u64 * 256;
+        let due = candidates(files).map(|(_, file)| file.compact_from).min();
+        self.search_from = (changed_bytes, due.unwrap_or(Micros::NEVER));
+        self.rest();
+        self.search_from.1
+    }
+
+    /// Copies the next records, as far as they are read and the write buffers have room. Returns false if it had to
+    /// wait at once.
+    pub(super) fn step(&mut self, contents: &mut Contents, device: &mut Device) -> bool {
+        let Some((id, walk)) = &mut self.running else {
+            return false;
+        };
+        let (id, begun) = (*id, walk.walked());
+        walk.read_ahead(contents, device);
+        let (mut has_moved, mut is_over) = (false, false);
+        while walk.walked() - begun < STEP_BYTES && !is_over {
+            if contents.files[id].values == 0 || contents.files.count() == FILES_MAX {
+                is_over = true;
+                break;
+            }
+            if contents.appender.is_busy(Stream::Copies) {
+                break;
+            }
+            match walk.step(contents, device) {
+                Step::Live(record, old) => {
+                    let disk = (&mut contents.files, &mut *device);
+                    let new =
+                        (contents.appender).append(Stream::Copies, record.size(), disk, |to| {
+                            to.push(record.bytes);
+                            to.pad_to(ALIGNMENT);
+                        });
+                    contents.places.set(record.handle, new);
+                    contents.files.remove_record(old);
+                    self.copied_bytes += record.size() as u64;
+                }
+                Step::Skipped => {}
+                Step::FileEnd(..) | Step::End => is_over = true,
+                Step::Waiting => break,
+            }
+            has_moved = true;
+        }
+        self.debt = self.debt.saturating_sub(walk.walked() - begun);
+        match is_over {
+            true => self.end(&mut contents.files, device.now),
+            false => walk.read_ahead(contents, device),
+        }
+        has_moved || is_over
+    }
+
+    /// Stops with the current file. If values are left in it, it gets a pause.
+    pub(super) fn end(&mut self, files: &mut Files, now: Micros) {
+        let Some((id, _)) = self.running.take() else {
+            return;
+        };
+        let file = &mut files[id];
+        file.users -= 1;
+        if file.values > 0 {
+            let doublings = file.failed_compactions.min(DOUBLINGS_MAX);
+            file.compact_from = now.plus(Micros(FIRST_PAUSE.0 << doublings));
+            file.failed_compactions = doublings + 1;
+        }
+    }
+}
+
+/// The files that are worth compacting.
+fn candidates(files: &Files) -> impl Iterator<Item = (FileId, &DataFile)> {
+    files.iter().filter(|(_, file)| {
+        // A little padding is no reason: the copy might need as much of it, and be copied again and again.
+        let has_dead_bytes = file.live_bytes() * 100 <= file.record_bytes * LIVE_PERCENT_MAX;
+        let is_mostly_padding = file.record_bytes * 2 < file.len as u64 && file.len > BLOCK_BYTES;
+        file.is_closed && file.values > 0 && (has_dead_bytes || is_mostly_padding)
+    })
+}

@@ -1,0 +1,204 @@
+//! Reads single values, each with one request to the disk.
+
+use super::appender::Appender;
+use super::buffer::Buffer;
+use super::device::Device;
+use super::files::Files;
+use super::io::{FileId, IoResult, Operation, Request};
+use super::places::Places;
+use super::record;
+use dovetail_seam::cold::{ColdError, ColdResult, Handle, ReadVisitor};
+use std::collections::VecDeque;
+
+/// The number of reads in flight.
+const READS_MAX: usize = 256;
+/// Marks the tokens of these reads. Below it are the record's start in the buffer, and 32 bits for the handle.
+const VALUE_TOKEN: u64 = 1 << 63;
+
+/// The parts of the log that say where the bytes of a value are.
+#[derive(Debug)]
+pub(super) struct Contents {
+    pub(super) places: Places,
+    pub(super) files: Files,
+    pub(super) appender: Appender,
+}
+
+/// A buffer for the bytes around a record.
+#[derive(Debug)]
+struct Window {
+    file: FileId,
+    /// The offset of the buffer in the file.
+    offset: usize,
+    /// The start of the record in the buffer.
+    start: usize,
+    buffer: Buffer,
+}
+
+impl Window {
+    /// The window for a value, and whether it is filled already because the record is still in memory.
+    fn of(handle: Handle, contents: &Contents, device: &mut Device) -> ColdResult<(Self, bool)> {
+        let place = contents.places.get(handle);
+        let place = place.ok_or_else(|| ColdError(format!("there is no value {}", handle.0)))?;
+        let (file, at, size) = (place.file(), place.offset(), place.rounded_size());
+        let unwritten = contents.appender.unwritten(place, &contents.files);
+        let (offset, buffer) = if let Some(bytes) = unwritten {
+            let bytes = &bytes[..size.min(bytes.len())];
+            let mut buffer = device.pool.empty(bytes.len());
+            buffer.push(bytes);
+            (at, buffer)
+        } else {
+            let unit = device.io.read_alignment();
+            let offset = at / unit * unit;
+            let end = (at + size).next_multiple_of(unit);
+            let end = end.min(contents.files[file].written());
+            (offset, device.pool.of_len(end - offset))
+        };
+        let window = Self {
+            file,
+            offset,
+            start: at - offset,
+            buffer,
+        };
+        Ok((window, unwritten.is_some()))
+    }
+
+    /// The value, after its record was checked.
+    fn value(&self, handle: Handle, device: &Device) -> ColdResult<&[u8]> {
+        let range = record::find_value(&self.buffer, self.start, handle);
+        let range = range.ok_or_else(|| device.damage(self.file, self.offset + self.start))?;
+        Ok(&self.buffer[range])
+    }
+}
+
+/// Replaces the contents of `into` by a value, and waits for the disk.
+pub(super) fn read_now(
+    handle: Handle,
+    into: &mut Vec<u8>,
+    contents: &Contents,
+    device: &mut Device,
+) -> ColdResult<()> {
+    let (mut window, is_filled) = Window::of(handle, contents, device)?;
+    if !is_filled {
+        let read = (device.io).read_now(window.file, window.offset as u64, &mut window.buffer);
+        read.map_err(|fault| device.error(window.file, fault))?;
+    }
+    window.value(handle, device)?.clone_into(into);
+    device.pool.recycle(window.buffer);
+    Ok(())
+}
+
+/// The reads that the engine has asked for.
+#[derive(Debug)]
+pub(super) struct Reads {
+    queued: VecDeque<Handle>,
+    in_flight: usize,
+    ended: Vec<(Handle, ColdResult<Window>)>,
+    /// The capacity of the buffers of all reads that are in flight or have ended.
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Reads {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            queued: VecDeque::new(),
+            in_flight: 0,
+            ended: Vec::new(),
+            bytes: 0,
+            bytes_max,
+        }
+    }
+
+    /// Whether `token` belongs to the read of a single value.
+    pub(super) fn owns(token: u64) -> bool {
+        token & VALUE_TOKEN != 0
+    }
+
+    pub(super) fn ask(&mut self, handle: Handle) {
+        self.queued.push_back(handle);
+    }
+
+    pub(super) fn has_results(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    /// Starts queued reads, as far as the limits allow.
+    pub(super) fn start_queued(&mut self, contents: &mut Contents, device: &mut Device) {
+        while self.in_flight < READS_MAX
+            && self.bytes < self.bytes_max
+            && let Some(handle) = self.queued.pop_front()
+        {
+            let window = Window::of(handle, contents, device);
+            self.bytes += window.as_ref().map_or(0, |(it, _)| it.buffer.capacity());
+            let Ok((window, false)) = window else {
+                self.ended.push((handle, window.map(|(window, _)| window)));
+                continue;
+            };
+            self.in_flight += 1;
+            contents.files[window.file].users += 1;
+            device.start_request(Request {
+                token: VALUE_TOKEN | (window.start as u64) << 32 | u64::from(handle.0),
+                file: window.file,
+                operation: Operation::Read(window.offset as u64, window.buffer),
+            });
+        }
+    }
+
+    pub(super) fn on_read(&mut self, read: EndedRead, device: &Device) {
+        self.in_flight -= 1;
+        let handle = Handle((read.token & 0xFFFF_FFFF) as u32);
+        let window = match read.result {
+            Ok(()) => Ok(Window {
+                file: read.file,
+                offset: read.offset,
+                start: ((read.token >> 32) & 0xFFFF) as usize,
+                buffer: read.buffer,
+            }),
+            Err(fault) => {
+                self.bytes -= read.buffer.capacity();
+                Err(device.error(read.file, fault))
+            }
+        };
+        self.ended.push((handle, window));
+    }
+
+    /// Calls `visit` for each read that has ended.
+    pub(super) fn take(&mut self, visit: &mut ReadVisitor<'_>, device: &mut Device) {
+        for (handle, window) in self.ended.drain(..) {
+            match window {
+                Ok(window) => {
+                    visit(handle, window.value(handle, device));
+                    self.bytes -= window.buffer.capacity();
+                    device.pool.recycle(window.buffer);
+                }
+                Err(error) => visit(handle, Err(error)),
+            }
+        }
+    }
+}
+
+/// A completion of [`Operation::Read`], taken apart.
+#[derive(Debug)]
+pub(super) struct EndedRead {
+    pub(super) token: u64,
+    pub(super) file: FileId,
+    pub(super) offset: usize,
+    pub(super) buffer: Buffer,
+    pub(super) result: IoResult,
+}
+
+impl EndedRead {
+    /// Takes `request` apart. Returns `None` if it is no read.
+    pub(super) fn of(request: Request, result: IoResult) -> Option<Self> {
+        let Operation::Read(offset, buffer) = request.operation else {
+            return None;
+        };
+        Some(Self {
+            token: request.token,
+            file: request.file,
+            offset: usize::try_from(offset).ok()?,
+            buffer,
+            result,
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! A file without contents that occupies space, so that compaction has room when the disk is full.
+//!
+//! When a write finds the disk full, the file is removed, and the store refuses values until it has the file again.
+
+use super::device::{Device, is_out_of_space};
+use super::io::{FileId, IoResult, Operation};
+use dovetail_base::Micros;
+use dovetail_seam::cold::ColdError;
+
+/// The pause after a request for the file has failed.
+const PAUSE: Micros = Micros::from_secs(1);
+
+/// The state of the reserve file.
+#[derive(Debug, Default)]
+pub(super) struct Reserve {
+    /// The space that the file occupies.
+    bytes: u64,
+    has_request: bool,
+    /// The error that has shown that the disk is full.
+    shortage: Option<ColdError>,
+    /// The earliest time for the next request.
+    ask_from: Micros,
+}
+
+impl Reserve {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Why the store must take no values, if the disk is full.
+    pub(super) fn shortage(&self) -> Option<&ColdError> {
+        self.shortage.as_ref()
+    }
+
+    /// Notes that a write has found the disk full.
+    pub(super) fn on_full_disk(&mut self, error: ColdError) {
+        self.shortage = Some(error);
+    }
+
+    /// Lets the next request start at once, because space was freed.
+    pub(super) fn end_pause(&mut self) {
+        self.ask_from = Micros(0);
+    }
+
+    /// Starts a request if the file is not about `wanted` bytes long, or must make room for writes that fail. Returns
+    /// when to call this again if no request ends before.
+    pub(super) fn adjust(
+        &mut self,
+        wanted: u64,
+        are_writes_failing: bool,
+        device: &mut Device,
+    ) -> Micros {
+        if self.has_request {
+            return Micros::NEVER;
+        }
+        let must_go = wanted == 0 || self.shortage.is_some();
+        let is_right = (wanted - wanted / 4..=wanted * 2).contains(&self.bytes);
+        let operation = if must_go && self.bytes > 0 {
+            Operation::Remove
+        } else if are_writes_failing {
+            return Micros::NEVER;
+        } else if is_right {
+            self.shortage = None;
+            return Micros::NEVER;
+        } else {
+            Operation::Allocate(wanted)
+        };
+        if device.now < self.ask_from {
+            return self.ask_from;
+        }
+        self.has_request = true;
+        device.start(FileId::RESERVE, operation);
+        Micros::NEVER
+    }
+
+    pub(super) fn on_ended(&mut self, operation: &Operation, result: IoResult, device: &Device) {
+        self.has_request = false;
+        if result.is_err() {
+            self.ask_from = device.now.plus(PAUSE);
+        }
+        if let Operation::Allocate(bytes) = *operation {
+            self.bytes = result.map_or(0, |()| bytes);
+            let fault = result.err().filter(|&fault| is_out_of_space(fault));
+            self.shortage = fault.map(|fault| device.error(FileId::RESERVE, fault));
+        } else if result.is_ok() {
+            self.bytes = 0;
+        }
+    }
+}

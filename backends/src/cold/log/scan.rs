@@ -1,0 +1,86 @@
+//! A scan: a walk over all files, which fails if it does not find each of their values.
+
+use super::device::Device;
+use super::io::{BlockIo, Operation};
+use super::reads::{Contents, EndedRead};
+use super::walk::{Step, Walk};
+use dovetail_seam::cold::{ColdResult, Handle, Scanned};
+use std::collections::VecDeque;
+
+/// The bytes that one step passes.
+const STEP_BYTES: usize = 60 << 10;
+/// The number of chunks that are read ahead.
+const CHUNKS_MAX: usize = 8;
+
+/// A running scan.
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) walk: Walk,
+    /// The number of values that each remaining file had when the scan began.
+    expected: VecDeque<u32>,
+    /// The reader of a forked child, once the child has asked for one.
+    child_reader: Option<Option<Box<dyn BlockIo>>>,
+}
+
+impl Scan {
+    /// Begins a scan, but starts no read: a child may run it.
+    pub(super) fn begin(token: u64, contents: &mut Contents) -> Self {
+        contents.appender.seal_all(&mut contents.files);
+        let files = || contents.files.iter().filter(|(_, file)| file.values > 0);
+        Self {
+            walk: Walk::new(token, files().map(|(id, file)| (id, file.len)), CHUNKS_MAX),
+            expected: files().map(|(_, file)| file.values).collect(),
+            child_reader: None,
+        }
+    }
+
+    /// Reads ahead in a forked child, which cannot use the parent's requests, and waits for the next chunk.
+    pub(super) fn read_in_child(&mut self, contents: &Contents, device: &mut Device) {
+        let reader = (self.child_reader).get_or_insert_with(|| device.io.reader_for_child());
+        while let Some(mut request) = self.walk.next_read(contents, device) {
+            if let Some(reader) = reader {
+                reader.start(request);
+            } else if let Operation::Read(offset, buffer) = &mut request.operation {
+                let result = device.io.read_now(request.file, *offset, buffer);
+                if let Some(read) = EndedRead::of(request, result) {
+                    self.walk.on_read(read, device);
+                }
+            }
+        }
+        let Some(reader) = reader else { return };
+        reader.submit();
+        while self.walk.is_waiting() {
+            let done = reader.wait();
+            if let Some(read) = EndedRead::of(done.request, done.result) {
+                self.walk.on_read(read, device);
+            }
+        }
+    }
+
+    /// Shows the next values, as far as they are read.
+    pub(super) fn step(
+        &mut self,
+        contents: &Contents,
+        device: &mut Device,
+        visit: &mut dyn FnMut(Handle, &[u8]),
+    ) -> ColdResult<Scanned> {
+        if self.walk.is_waiting() {
+            return Ok(Scanned::Waiting);
+        }
+        let end = self.walk.walked() + STEP_BYTES;
+        while self.walk.walked() < end {
+            match self.walk.step(contents, device) {
+                Step::Live(record, _) => visit(record.handle, record.value()),
+                Step::Skipped => {}
+                Step::FileEnd(file, found) => {
+                    let expected = self.expected.pop_front().unwrap_or(0);
+                    let expected = expected.min(contents.files[file].values);
+                    (self.walk).check_file(file, expected.saturating_sub(found), device)?;
+                }
+                Step::Waiting => break,
+                Step::End => return Ok(Scanned::End),
+            }
+        }
+        Ok(Scanned::More)
+    }
+}

@@ -1,0 +1,171 @@
+//! The folder of the log: its lock, the names of its files, and the operations on them, which wait for the disk.
+
+use super::super::buffer::Pool;
+use super::super::device::is_out_of_space;
+use super::super::io::{BLOCK_BYTES, FileId, IoResult, Operation, Request};
+use crate::sys::Fd;
+use crate::sys::direct::{self, DirectFile};
+use crate::sys::file::{self, Purpose};
+use dovetail_seam::cold::{ColdError, ColdResult};
+use dovetail_seam::poller::SystemError;
+use std::fmt::Display;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The size of a sector of most disks.
+const SECTOR_BYTES: usize = 512;
+
+/// The error for an operation on a file that is not open.
+pub(super) const NOT_OPEN: SystemError = SystemError::described("the file is not open");
+
+/// The name of a file in the folder.
+pub(super) fn name_of(file: FileId) -> String {
+    match file {
+        FileId::INDEX => "cold-log.index".to_owned(),
+        FileId::RESERVE => "cold-log.reserve".to_owned(),
+        FileId(number) => format!("cold-log.{number:05}"),
+    }
+}
+
+/// The file that has exactly this name, if the log uses that name.
+fn file_named(name: &str) -> Option<FileId> {
+    let number = name.strip_prefix("cold-log.")?.parse().map(FileId);
+    let mut files = number.into_iter().chain([FileId::INDEX, FileId::RESERVE]);
+    files.find(|&file| name_of(file) == name)
+}
+
+fn error_at(path: &Path, why: impl Display) -> ColdError {
+    ColdError(format!("{}: {why}", path.display()))
+}
+
+/// A folder that this process has locked.
+#[derive(Debug)]
+pub(super) struct Folder {
+    /// It is absolute, because the server may change its working directory.
+    path: PathBuf,
+    /// The open folder, which holds the lock. A forked child closes its copy at once, so it holds no lock.
+    fd: Fd,
+    /// Whether this process has created the folder.
+    is_new: bool,
+}
+
+impl Folder {
+    /// Creates the folder if it does not exist, and locks it.
+    pub(super) fn lock(path: &Path) -> ColdResult<Self> {
+        let is_new = !path.exists();
+        std::fs::create_dir_all(path).map_err(|error| error_at(path, error))?;
+        let path = path.canonicalize().map_err(|error| error_at(path, error))?;
+        let fd = file::open(&path, Purpose::Folder).map_err(|fault| error_at(&path, fault))?;
+        if !file::try_lock(fd.as_fd()) {
+            let why =
+                "another process keeps its cold values here; give each server its own tiered-dir";
+            return Err(error_at(&path, why));
+        }
+        Ok(Self { path, fd, is_new })
+    }
+
+    pub(super) fn path_of(&self, file: FileId) -> PathBuf {
+        self.path.join(name_of(file))
+    }
+
+    /// Opens the files of an earlier log, and returns them with their lengths.
+    pub(super) fn open_files(&self) -> ColdResult<Vec<(FileId, DirectFile, u64)>> {
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(&self.path).map_err(|error| error_at(&self.path, error))? {
+            let entry = entry.map_err(|error| error_at(&self.path, error))?;
+            if let Some(id) = entry.file_name().to_str().and_then(file_named) {
+                let failed = |fault| error_at(&entry.path(), fault);
+                let file = DirectFile::open(&entry.path()).map_err(failed)?;
+                let len = file::length(file.as_fd()).map_err(failed)?;
+                files.push((id, file, len));
+            }
+        }
+        Ok(files)
+    }
+
+    /// Checks that files can be written here, and returns the smallest unit in which they can be read. It removes the
+    /// reserve file of an earlier log.
+    pub(super) fn probe(&self) -> ColdResult<usize> {
+        let path = self.path_of(FileId::RESERVE);
+        let mut block = Pool::new(BLOCK_BYTES).of_len(BLOCK_BYTES);
+        let reads_sectors = DirectFile::create(&path).and_then(|file| {
+            file.write_all_at(0, &block)?;
+            let sector = &mut block[..SECTOR_BYTES];
+            Ok(file.read_all_at(SECTOR_BYTES as u64, sector).is_ok())
+        });
+        let removed = remove(&path);
+        match reads_sectors.and_then(|answer| removed.map(|()| answer)) {
+            Ok(true) => Ok(SECTOR_BYTES),
+            // The files of a killed server may fill the disk. They are removed next.
+            Err(fault) if !is_out_of_space(fault) => Err(error_at(&path, fault)),
+            _ => Ok(BLOCK_BYTES),
+        }
+    }
+
+    /// Runs a request. `file` is its open file, if there is one; the request may open or close it.
+    pub(super) fn run(
+        &self,
+        request: &mut Request,
+        file: &mut Option<Arc<DirectFile>>,
+    ) -> IoResult {
+        let open = file.as_deref().ok_or(NOT_OPEN);
+        match &mut request.operation {
+            Operation::Read(offset, buffer) => open?.read_all_at(*offset, buffer),
+            Operation::Write(offset, buffer) => open?.write_all_at(*offset, buffer),
+            Operation::Sync => file::sync_data(open?.as_fd()),
+            Operation::SyncFolder => file::sync_all(self.fd.as_fd()),
+            Operation::Create => {
+                *file = Some(Arc::new(DirectFile::create(&self.path_of(request.file))?));
+                Ok(())
+            }
+            Operation::Allocate(bytes) => {
+                let path = self.path_of(request.file);
+                let allocated = direct::allocate(&path, *bytes);
+                allocated.or_else(|fault| remove(&path).and(Err(fault)))
+            }
+            Operation::Remove => {
+                // Freeing the blocks takes long. It happens here, when the name and the descriptor are both gone.
+                *file = None;
+                remove(&self.path_of(request.file))
+            }
+        }
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if self.is_new {
+            // This fails if files are left, and then the folder must stay.
+            let _ignored = std::fs::remove_dir(&self.path);
+        }
+    }
+}
+
+fn remove(path: &Path) -> IoResult {
+    match file::unlink(path) {
+        Err(fault) if fault.errno == libc::ENOENT => Ok(()),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_names_belong_to_the_log() {
+        for file in [FileId(0), FileId(65_533), FileId::INDEX, FileId::RESERVE] {
+            assert_eq!(file_named(&name_of(file)), Some(file));
+        }
+        for name in [
+            "cold-log.7",
+            "cold-log.+0007",
+            "cold-log.65535",
+            "cold-log.00007.bak",
+            "dump.rdb",
+        ] {
+            assert_eq!(file_named(name), None);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! [`BlockIo`] on real files: reads and writes go through `io_uring` or to threads, all other operations to threads.
+//!
+//! The kernel signals completions of the ring directly on the event loop's eventfd, which every poller watches. They are
+//! then taken from shared memory, without a system call. A transfer that the ring does not complete in full is repeated
+//! by a thread, which finishes it or learns the reason.
+
+mod child_reader;
+mod folder;
+mod workers;
+
+use super::buffer::Buffer;
+use super::io::{BLOCK_BYTES, BlockIo, Completion, FileId, IoResult, Operation, Request};
+use crate::sys::direct::{self, DirectFile};
+use crate::sys::epoll::Interest;
+use crate::sys::eventfd::Waker;
+use crate::sys::file_ring::FileRing;
+use crate::sys::poll;
+use child_reader::ChildReader;
+use dovetail_seam::cold::{ColdError, ColdResult, ColdSettings};
+use dovetail_seam::poller::{SystemError, Wake};
+use folder::{Folder, NOT_OPEN};
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, AsRawFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use workers::{Job, Workers, Workplace};
+
+/// The number of transfers in the ring. The log has fewer in flight.
+const RING_ENTRIES: u32 = 512;
+/// The number of threads for all operations but reads. One of them may be busy with a removal for long.
+const FILE_THREADS: usize = 3;
+/// The number of threads that read, if there is no ring.
+const READ_THREADS: usize = 16;
+
+/// How the log reads and writes its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadsBy {
+    /// The event loop submits all transfers of a turn with one system call.
+    IoUring,
+    /// Threads call pread(2) and pwrite(2).
+    Threads,
+}
+
+/// The open files, by their ids.
+type OpenFiles = BTreeMap<FileId, Arc<DirectFile>>;
+
+/// The files of the log in a real folder.
+#[derive(Debug)]
+pub struct SystemIo {
+    settings: ColdSettings,
+    ring: Option<FileRing<Job>>,
+    _relay: Option<Relay>,
+    /// The threads wake this, too, for [`BlockIo::wait`].
+    waker: Arc<Waker>,
+    files: OpenFiles,
+    read_alignment: usize,
+    /// `None` until the folder is open.
+    threads: Option<Threads>,
+}
+
+#[derive(Debug)]
+struct Threads {
+    for_files: Workers,
+    for_reads: Option<Workers>,
+    results: Receiver<(Job, IoResult)>,
+    folder: Arc<Folder>,
+}
+
+impl SystemIo {
+    /// Prepares the access to the folder in `settings`, but does not touch it yet.
+    ///
+    /// # Errors
+    /// When the system refuses `io_uring` and `reads_by` asks for it, or when descriptors or threads have run out.
+    pub fn new(settings: ColdSettings, reads_by: ReadsBy) -> ColdResult<Self> {
+        let failed = |fault: SystemError| ColdError(fault.to_string());
+        let (mut ring, mut relay) = (None, None);
+        if reads_by == ReadsBy::IoUring {
+            let ring = ring.insert(FileRing::open(RING_ENTRIES).map_err(failed)?);
+            let eventfd = match settings.wake.eventfd() {
+                Some(eventfd) => eventfd,
+                None => (relay.insert(Relay::start(&settings.wake)?).waker.as_fd()).as_raw_fd(),
+            };
+            ring.signal_on(eventfd).map_err(failed)?;
+        }
+        Ok(Self {
+            settings,
+            ring,
+            _relay: relay,
+            waker: Arc::new(Waker::new().map_err(failed)?),
+            files: OpenFiles::new(),
+            read_alignment: BLOCK_BYTES,
+            threads: None,
+        })
+    }
+
+    fn start_threads(&self, folder: Folder) -> std::io::Result<Threads> {
+        let (sender, results) = channel();
+        let workplace = Workplace {
+            folder: Arc::new(folder),
+            results: sender,
+            wakes: [self.waker.clone(), Arc::clone(&self.settings.wake)],
+        };
+        let for_reads = (self.ring.is_none())
+            .then(|| Workers::start("cold-read", READ_THREADS, &workplace))
+            .transpose()?;
+        Ok(Threads {
+            for_files: Workers::start("cold-file", FILE_THREADS, &workplace)?,
+            for_reads,
+            results,
+            folder: workplace.folder,
+        })
+    }
+
+    fn give_to_thread(&self, job: Job) {
+        let threads = self.threads.as_ref().expect("the folder is opened first");
+        match (&job.request.operation, &threads.for_reads) {
+            (Operation::Read(..), Some(readers)) => readers.give(job),
+            _ => threads.for_files.give(job),
+        }
+    }
+}
+
+impl BlockIo for SystemIo {
+    fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>> {
+        let folder = Folder::lock(&self.settings.folder)?;
+        direct::make_room_for_descriptors();
+        self.read_alignment = folder.probe()?;
+        let mut found = Vec::new();
+        for (id, file, len) in folder.open_files()? {
+            self.files.insert(id, Arc::new(file));
+            found.push((id, len));
+        }
+        self.threads = Some(self.start_threads(folder).map_err(no_thread)?);
+        Ok(found)
+    }
+
+    fn start(&mut self, request: Request) {
+        // Closing a file may take long, so the thread that replaces or removes it gets the only reference.
+        let file = match request.operation {
+            Operation::Create | Operation::Remove => self.files.remove(&request.file),
+            _ => self.files.get(&request.file).cloned(),
+        };
+        let job = Job { request, file };
+        let refused = match &mut self.ring {
+            Some(ring) => ring.push(job).err(),
+            None => Some(job),
+        };
+        if let Some(job) = refused {
+            self.give_to_thread(job);
+        }
+    }
+
+    fn submit(&mut self) {
+        // If the kernel lacks memory now, the transfers stay queued, and the next turn submits them.
+        if self.ring.as_mut().is_some_and(|ring| !ring.submit()) {
+            self.settings.wake.wake();
+        }
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        while let Some((job, is_complete)) = self.ring.as_mut().and_then(FileRing::pop) {
+            if is_complete {
+                let (request, result) = (job.request, Ok(()));
+                return Some(Completion { request, result });
+            }
+            self.give_to_thread(job);
+        }
+        let (Job { request, file }, result) = self.threads.as_ref()?.results.try_recv().ok()?;
+        if let (Operation::Create, Some(file)) = (&request.operation, file) {
+            self.files.insert(request.file, file);
+        }
+        Some(Completion { request, result })
+    }
+
+    fn wait(&mut self) -> Completion {
+        loop {
+            let is_submitted = self.ring.as_mut().is_none_or(FileRing::submit);
+            if let Some(completion) = self.poll() {
+                return completion;
+            }
+            let ring = self
+                .ring
+                .as_ref()
+                .map_or(-1, |ring| ring.as_fd().as_raw_fd());
+            let mut watched = [ring, self.waker.as_fd().as_raw_fd()]
+                .map(|fd| poll::Entry::new(fd, Interest::READ));
+            let timeout = (!is_submitted).then_some(dovetail_base::Micros::from_millis(1));
+            // Only a signal can make this fail.
+            let _ignored = poll::wait(&mut watched, timeout);
+            if watched[1].is_ready() {
+                self.waker.reset();
+            }
+        }
+    }
+
+    fn read_now(&mut self, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
+        self.files
+            .get(&file)
+            .ok_or(NOT_OPEN)?
+            .read_all_at(offset, into)
+    }
+
+    fn read_alignment(&self) -> usize {
+        self.read_alignment
+    }
+
+    fn reader_for_child(&self) -> Option<Box<dyn BlockIo>> {
+        self.ring.as_ref()?;
+        Some(Box::new(ChildReader::new(self.files.clone()).ok()?))
+    }
+
+    fn name(&self, file: FileId) -> String {
+        let path = match &self.threads {
+            Some(threads) => threads.folder.path_of(file),
+            None => self.settings.folder.join(folder::name_of(file)),
+        };
+        path.display().to_string()
+    }
+}
+
+fn no_thread(error: std::io::Error) -> ColdError {
+    ColdError(format!("cannot start a thread for cold values: {error}"))
+}
+
+/// A thread that passes the signals of the ring on to a [`Wake`] that has no eventfd.
+#[derive(Debug)]
+struct Relay {
+    waker: Arc<Waker>,
+    must_end: Arc<AtomicBool>,
+}
+
+impl Relay {
+    fn start(wake: &Arc<dyn Wake>) -> ColdResult<Self> {
+        let waker = Arc::new(Waker::new().map_err(|fault| ColdError(fault.to_string()))?);
+        let must_end = Arc::new(AtomicBool::new(false));
+        let (signal, ends, wake) = (waker.clone(), must_end.clone(), Arc::clone(wake));
+        let relay = move || {
+            while !ends.load(Ordering::SeqCst) {
+                signal.sleep();
+                wake.wake();
+            }
+        };
+        workers::spawn("cold-relay", relay).map_err(no_thread)?;
+        Ok(Self { waker, must_end })
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.must_end.store(true, Ordering::SeqCst);
+        self.waker.nudge();
+    }
+}

@@ -1,0 +1,124 @@
+//! Threads that run requests with ordinary system calls.
+
+use super::super::io::{IoResult, Operation, Request};
+use super::folder::Folder;
+use crate::sys::alloc::Account;
+use crate::sys::cpus::{self, Part};
+use crate::sys::direct::DirectFile;
+use crate::sys::file_ring::{Transfer, Transferable};
+use dovetail_seam::poller::Wake;
+use std::collections::VecDeque;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+
+/// A request with its open file, if it has one.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) request: Request,
+    pub(super) file: Option<Arc<DirectFile>>,
+}
+
+impl Transferable for Job {
+    fn transfer(&mut self) -> Option<(BorrowedFd<'_>, u64, Transfer<'_>)> {
+        let (offset, transfer) = match &mut self.request.operation {
+            Operation::Read(offset, buffer) => (*offset, Transfer::Read(buffer)),
+            Operation::Write(offset, buffer) => (*offset, Transfer::Write(buffer)),
+            _ => return None,
+        };
+        Some((self.file.as_ref()?.as_fd(), offset, transfer))
+    }
+}
+
+/// What the threads work with.
+#[derive(Clone)]
+pub(super) struct Workplace {
+    pub(super) folder: Arc<Folder>,
+    pub(super) results: Sender<(Job, IoResult)>,
+    /// These are woken after each result.
+    pub(super) wakes: [Arc<dyn Wake>; 2],
+}
+
+/// The jobs that no thread has taken yet.
+#[derive(Debug, Default)]
+struct Queue {
+    /// The jobs, and whether the threads must end when none is left.
+    state: Mutex<(VecDeque<Job>, bool)>,
+    changed: Condvar,
+}
+
+impl Queue {
+    fn lock(&self) -> MutexGuard<'_, (VecDeque<Job>, bool)> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a job. Returns `None` when the thread must end.
+    fn next(&self) -> Option<Job> {
+        let state =
+            (self.changed).wait_while(self.lock(), |(jobs, ends)| jobs.is_empty() && !*ends);
+        state.unwrap_or_else(PoisonError::into_inner).0.pop_front()
+    }
+}
+
+/// Some threads with one queue. Dropping them waits for all jobs.
+#[derive(Debug)]
+pub(super) struct Workers {
+    queue: Arc<Queue>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Workers {
+    pub(super) fn start(name: &str, count: usize, workplace: &Workplace) -> std::io::Result<Self> {
+        let mut workers = Self {
+            queue: Arc::default(),
+            threads: Vec::new(),
+        };
+        for _ in 0..count {
+            let (queue, workplace) = (Arc::clone(&workers.queue), workplace.clone());
+            workers
+                .threads
+                .push(spawn(name, move || work(&queue, &workplace))?);
+        }
+        Ok(workers)
+    }
+
+    pub(super) fn give(&self, job: Job) {
+        self.queue.lock().0.push_back(job);
+        self.queue.changed.notify_one();
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        self.queue.lock().1 = true;
+        self.queue.changed.notify_all();
+        for thread in self.threads.drain(..) {
+            let _ignored = thread.join();
+        }
+    }
+}
+
+/// Starts a background thread whose memory counts like that of the caller.
+pub(super) fn spawn(
+    name: &str,
+    run: impl FnOnce() + Send + 'static,
+) -> std::io::Result<JoinHandle<()>> {
+    let account = Account::current();
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || {
+            let _entered = account.enter();
+            cpus::enter(Part::Background);
+            run();
+        })
+}
+
+fn work(queue: &Queue, workplace: &Workplace) {
+    while let Some(mut job) = queue.next() {
+        let result = workplace.folder.run(&mut job.request, &mut job.file);
+        // If the receiver is gone, nothing waits for the result.
+        let _ignored = workplace.results.send((job, result));
+        workplace.wakes.iter().for_each(|wake| wake.wake());
+    }
+}

@@ -1,0 +1,239 @@
+//! Reads files from front to back, and finds their live records. Scans and compaction use it.
+//!
+//! A record is live if the table has its place. A dead record is skipped by its length only if its checksum is right.
+//! After anything else (padding or damage), the walk tries each aligned offset until the table confirms a record
+//! there. So damage hides no other record, and bytes inside a value are never taken for a record.
+
+use super::buffer::Buffer;
+use super::device::Device;
+use super::io::{FileId, Operation, Request};
+use super::places::Place;
+use super::reads::{Contents, EndedRead};
+use super::record::{ALIGNMENT, Record};
+use dovetail_seam::cold::{ColdError, ColdResult};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// What a walk has found in one step.
+#[derive(Debug)]
+pub(super) enum Step<'b> {
+    /// A live and intact record, with its place.
+    Live(Record<'b>, Place),
+    /// Bytes that belong to no live and intact record.
+    Skipped,
+    /// The end of a file, with the number of its records that were found.
+    FileEnd(FileId, u32),
+    /// The next chunk is not read yet.
+    Waiting,
+    /// The end of the last file.
+    End,
+}
+
+/// A part of a file that no record crosses.
+#[derive(Debug)]
+struct Chunk {
+    file: FileId,
+    range: Range<usize>,
+    is_last_of_file: bool,
+    /// `None` while the read is in flight.
+    bytes: Option<ColdResult<Arc<Buffer>>>,
+}
+
+/// A pass over some files.
+#[derive(Debug)]
+pub(super) struct Walk {
+    /// The token of this walk's reads. No other walk has it.
+    token: u64,
+    /// The parts of files for which no read was started yet.
+    unread: VecDeque<(FileId, Range<usize>)>,
+    /// The chunk that is being walked, and those that are read ahead.
+    chunks: VecDeque<Chunk>,
+    chunks_max: usize,
+    cursor: Cursor,
+    /// The last failed read or damaged live record in the current file.
+    trouble: Option<Trouble>,
+}
+
+#[derive(Debug, Default)]
+struct Cursor {
+    /// The position in the first chunk.
+    at: usize,
+    /// Whether `at` may be in the middle of a record.
+    is_searching: bool,
+    /// The number of live records that were found in the current file.
+    found: u32,
+    /// The bytes that the walk has passed in all files.
+    walked: usize,
+}
+
+#[derive(Debug)]
+enum Trouble {
+    Unreadable(ColdError),
+    DamagedAt(usize),
+}
+
+impl Walk {
+    /// A walk over `files`, each up to a length that is sealed. It has `chunks_max` chunks in memory at most.
+    pub(super) fn new(
+        token: u64,
+        files: impl IntoIterator<Item = (FileId, usize)>,
+        chunks_max: usize,
+    ) -> Self {
+        Self {
+            token,
+            unread: files.into_iter().map(|(id, len)| (id, 0..len)).collect(),
+            chunks: VecDeque::new(),
+            chunks_max,
+            cursor: Cursor::default(),
+            trouble: None,
+        }
+    }
+
+    /// The bytes that the walk has passed so far.
+    pub(super) fn walked(&self) -> usize {
+        self.cursor.walked
+    }
+
+    /// The next read that the caller should start, if the walk has room for another chunk.
+    pub(super) fn next_read(
+        &mut self,
+        contents: &Contents,
+        device: &mut Device,
+    ) -> Option<Request> {
+        while self.chunks.len() < self.chunks_max {
+            let (file, Range { start, end }) = self.unread.pop_front()?;
+            let sealed = contents.appender.sealed_at(file, start);
+            let ends = &contents.files[file].chunk_ends;
+            let chunk_end = match sealed {
+                Some((_, buffer)) => start + buffer.len(),
+                None => ends[ends.partition_point(|&it| it <= start)].min(end),
+            };
+            if chunk_end < end {
+                self.unread.push_front((file, chunk_end..end));
+            }
+            self.chunks.push_back(Chunk {
+                file,
+                range: start..chunk_end,
+                is_last_of_file: chunk_end == end,
+                bytes: sealed.map(|(_, buffer)| Ok(Arc::clone(buffer))),
+            });
+            if sealed.is_none() {
+                return Some(Request {
+                    token: self.token,
+                    file,
+                    operation: Operation::Read(start as u64, device.pool.of_len(chunk_end - start)),
+                });
+            }
+        }
+        None
+    }
+
+    /// Starts all reads that the walk has room for.
+    pub(super) fn read_ahead(&mut self, contents: &mut Contents, device: &mut Device) {
+        while let Some(request) = self.next_read(contents, device) {
+            contents.files[request.file].users += 1;
+            device.start_request(request);
+        }
+    }
+
+    pub(super) fn owns(&self, token: u64) -> bool {
+        token == self.token
+    }
+
+    pub(super) fn on_read(&mut self, read: EndedRead, device: &Device) {
+        let mut chunks = self.chunks.iter_mut();
+        if let Some(chunk) = chunks.find(|it| (it.file, it.range.start) == (read.file, read.offset))
+        {
+            chunk.bytes = Some(match read.result {
+                Ok(()) => Ok(Arc::new(read.buffer)),
+                Err(fault) => Err(device.error(read.file, fault)),
+            });
+        }
+    }
+
+    /// Whether the next step would be [`Step::Waiting`] although all possible reads were started.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.chunks.front().is_some_and(|it| it.bytes.is_none())
+    }
+
+    /// Goes on by one record, or by a few bytes.
+    pub(super) fn step(&mut self, contents: &Contents, device: &mut Device) -> Step<'_> {
+        let Some(chunk) = self.chunks.front() else {
+            return match self.unread.is_empty() {
+                true => Step::End,
+                false => Step::Waiting,
+            };
+        };
+        match &chunk.bytes {
+            None => Step::Waiting,
+            Some(Ok(bytes)) if self.cursor.at < bytes.len() => self.step_in_chunk(contents),
+            Some(_) => self.leave_chunk(device),
+        }
+    }
+
+    fn step_in_chunk(&mut self, contents: &Contents) -> Step<'_> {
+        let (chunk, cursor) = (&self.chunks[0], &mut self.cursor);
+        let Some(Ok(bytes)) = &chunk.bytes else {
+            return Step::Waiting;
+        };
+        let offset = chunk.range.start + cursor.at;
+        if let Some(record) = Record::parse(&bytes[cursor.at..]) {
+            let place = contents.places.get(record.handle);
+            let place = place.filter(|it| (it.file(), it.offset()) == (chunk.file, offset));
+            let is_live = place.is_some();
+            if (is_live || !cursor.is_searching) && record.is_intact() {
+                cursor.advance(record.size(), false);
+                cursor.found += u32::from(is_live);
+                return place.map_or(Step::Skipped, |place| Step::Live(record, place));
+            }
+            if is_live {
+                self.trouble = Some(Trouble::DamagedAt(offset));
+            }
+        }
+        cursor.advance(ALIGNMENT, true);
+        Step::Skipped
+    }
+
+    fn leave_chunk(&mut self, device: &mut Device) -> Step<'static> {
+        let Some(chunk) = self.chunks.pop_front() else {
+            return Step::Waiting;
+        };
+        match chunk.bytes {
+            Some(Ok(bytes)) => device.pool.recycle_shared(bytes),
+            Some(Err(error)) => self.trouble = Some(Trouble::Unreadable(error)),
+            None => {}
+        }
+        (self.cursor.at, self.cursor.is_searching) = (0, false);
+        match chunk.is_last_of_file {
+            true => Step::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found)),
+            false => Step::Skipped,
+        }
+    }
+
+    /// Checks after [`Step::FileEnd`] that no record is `missing` from `file`.
+    pub(super) fn check_file(
+        &mut self,
+        file: FileId,
+        missing: u32,
+        device: &Device,
+    ) -> ColdResult<()> {
+        match self.trouble.take() {
+            _ if missing == 0 => Ok(()),
+            Some(Trouble::Unreadable(error)) => Err(error),
+            Some(Trouble::DamagedAt(offset)) => Err(device.damage(file, offset)),
+            None => Err(ColdError(format!(
+                "{}: the headers of {missing} records are damaged",
+                device.io.name(file)
+            ))),
+        }
+    }
+}
+
+impl Cursor {
+    fn advance(&mut self, bytes: usize, is_searching: bool) {
+        self.at += bytes;
+        self.walked += bytes;
+        self.is_searching = is_searching;
+    }
+}
