@@ -28,6 +28,7 @@ pub mod scores;
 pub mod server_pair;
 pub mod setup;
 pub mod sim;
+pub mod tiered;
 pub mod value;
 pub mod writes;
 

@@ -85,7 +85,8 @@ pub struct Launch {
 
 impl Launch {
     /// A server on 127.0.0.1 that saves nothing and allows DEBUG. If `DOVETAIL_IO_THREADS` is set, so many threads of
-    /// Dovetail serve the clients, all the time. `DOVETAIL_POLLER` names its poller.
+    /// Dovetail serve the clients, all the time. `DOVETAIL_POLLER` names its poller, and `DOVETAIL_TIERED` the store to
+    /// which it spills all values.
     #[must_use]
     pub fn new(program: &Path) -> Self {
         let mut launch = Self::bare(program)
@@ -103,6 +104,9 @@ impl Launch {
             launch = launch
                 .option("io-threads", &threads)
                 .option("io-threads-always-active", "yes");
+        }
+        for (name, value) in crate::tiered::options() {
+            launch = launch.option(name, &value);
         }
         launch
     }

@@ -119,7 +119,8 @@ fn run(seed: u64, scripts: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<u8>> {
         .map(|(requests, expected)| (requests.clone(), expected.len()))
         .collect();
     let mut host = ScriptedHost::new(seed, lens);
-    let mut engine = Engine::new(parts(seed)).expect("the default configuration is valid");
+    let parts = dovetail_tests::tiered::apply(parts(seed));
+    let mut engine = Engine::new(parts).expect("the default configuration is valid");
     let start = LoopStart::Adopted(SimSockets::over(&host.net), LoopCounters::default());
     let ended =
         run_event_loop::<SimPoller>(start, 16, &mut engine, &mut host).expect("nothing fails");

@@ -18,6 +18,7 @@ mod suites;
 mod surface;
 mod test;
 mod tidy;
+mod tiered;
 mod workspace;
 
 use std::path::PathBuf;
@@ -92,6 +93,9 @@ pub(crate) struct TestArgs {
     /// Let each server in the tests wait for its sockets with this poller.
     #[arg(long, value_name = "NAME")]
     poller: Option<String>,
+    /// Make each server in the tests move all its values to this store for cold values, after each request.
+    #[arg(long, value_name = "STORE")]
+    tiered: Option<String>,
     /// Print the suites with their time budgets.
     #[arg(long)]
     list: bool,

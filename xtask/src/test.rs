@@ -19,6 +19,7 @@ use anyhow::{Context, Result, bail};
 use crate::TestArgs;
 use crate::setup;
 use crate::suites::{Lane, Line, Program, SUITES, Suite, TOTAL_S, When, find};
+use crate::tiered;
 use crate::workspace::{Workspace, cargo, is_installed, output_of};
 
 /// A suite that runs for longer than its budget times this number, and for longer than `PATIENCE`,
@@ -181,6 +182,7 @@ struct Runner<'a> {
     is_long: bool,
     io_threads: Option<u32>,
     poller: Option<String>,
+    tiered: Option<String>,
     /// This program. Its path is asked for at the start, because the suite `build` replaces the file.
     program: PathBuf,
 }
@@ -199,6 +201,7 @@ impl<'a> Runner<'a> {
             is_long: args.long,
             io_threads: args.io_threads,
             poller: args.poller.clone(),
+            tiered: args.tiered.clone(),
             program: std::env::current_exe()?,
         })
     }
@@ -224,6 +227,9 @@ impl<'a> Runner<'a> {
                 return Ok(Outcome::NotRun(missing));
             }
             let mut command = self.command(line)?;
+            if let Some(store) = &self.tiered {
+                tiered::apply(store, &mut command, line.1, &out)?;
+            }
             command
                 .stdin(Stdio::null())
                 .stdout(out.try_clone()?)
@@ -490,6 +496,7 @@ mod tests {
             long,
             io_threads: None,
             poller: None,
+            tiered: None,
             only,
             list: false,
         };
@@ -529,6 +536,7 @@ mod tests {
             long: false,
             io_threads: None,
             poller: None,
+            tiered: None,
             only: vec!["nosuch".to_string()],
             list: false,
         };

@@ -55,6 +55,7 @@ impl SimServer {
             policies: POLICIES,
             ..parts(u64::from(pid))
         };
+        let parts = dovetail_tests::tiered::apply(parts);
         let mut engine = Engine::new(parts).expect("nothing is renamed");
         let mut out = Outbox::default();
         engine.start(now, "none", &mut out);

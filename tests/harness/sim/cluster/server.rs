@@ -114,7 +114,7 @@ impl Program for ServerProgram {
             ..parts(seed)
         };
         self.process = Some(process);
-        let engine = Engine::new(parts).expect("nothing is renamed");
+        let engine = Engine::new(crate::tiered::apply(parts)).expect("nothing is renamed");
         match &self.bus {
             None => Box::new(engine),
             Some((_, process)) => Box::new(WatchedNode {

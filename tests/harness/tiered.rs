@@ -1,0 +1,38 @@
+//! The switch `cargo x test --tiered STORE`, with which each Dovetail of the tests spills all its values.
+//!
+//! A server then moves a value to the store as soon as no command uses it, so each command finds its values cold. The
+//! tests stay as they are: clients must notice nothing. `xtask/src/tiered.rs` lists the tests that are left out.
+
+use std::env;
+
+use dovetail_backends::cold::InMemory;
+use dovetail_engine::Parts;
+
+/// The variable with the store of all servers.
+const STORE: &str = "DOVETAIL_TIERED";
+
+/// The options that make a server program spill all values; none if the switch is off. The files of the store are in
+/// the folder of the server.
+#[must_use]
+pub fn options() -> Vec<(&'static str, String)> {
+    let Ok(store) = env::var(STORE) else {
+        return Vec::new();
+    };
+    vec![
+        ("tiered-store", store),
+        ("tiered-spill-all", "yes".to_owned()),
+        ("tiered-min-value-size", "0".to_owned()),
+    ]
+}
+
+/// If the switch is on, makes an engine inside the test's process spill all values to the store `memory`. An engine
+/// that has a store already stays as it is.
+#[must_use]
+pub fn apply(mut parts: Parts) -> Parts {
+    if env::var_os(STORE).is_some() && parts.cold.is_none() {
+        let tiered = &mut parts.config.tiered;
+        (tiered.store, tiered.spill_all, tiered.min_value_size) = ("memory".into(), true, 0);
+        parts.cold = Some(Box::new(InMemory::default()));
+    }
+    parts
+}
