@@ -18,6 +18,8 @@ pub type Dropped = Rc<RefCell<Vec<u32>>>;
 pub struct ColdCounts {
     /// Records that have a handle instead of a body.
     pub cold: usize,
+    /// The bytes of the cold records.
+    pub cold_bytes: usize,
     /// Records that have a body, and the handle of an equal copy.
     pub copied: usize,
     /// Records whose body is an object, or has enough bytes to be moved out.
@@ -45,14 +47,20 @@ impl Cold {
 
     /// Counts a new record with this layout.
     pub(crate) fn add(&mut self, plan: &Plan) {
-        self.counts.cold += usize::from(plan.kind() == Kind::Cold);
+        if plan.kind() == Kind::Cold {
+            self.counts.cold += 1;
+            self.counts.cold_bytes += plan.bytes();
+        }
         self.counts.copied += usize::from(plan.has_copy());
         self.counts.movable += usize::from(self.is_movable(plan));
     }
 
     /// Stops counting a record with this layout.
     pub(crate) fn subtract(&mut self, plan: &Plan) {
-        self.counts.cold -= usize::from(plan.kind() == Kind::Cold);
+        if plan.kind() == Kind::Cold {
+            self.counts.cold -= 1;
+            self.counts.cold_bytes -= plan.bytes();
+        }
         self.counts.copied -= usize::from(plan.has_copy());
         self.counts.movable -= usize::from(self.is_movable(plan));
     }

@@ -144,6 +144,10 @@ fn flags_of(row: &Directive) -> String {
 fn resetstat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     super::info::collect_lookup_counts(ctx);
     ctx.observed.reset();
+    ctx.observed.tiered.reset(ctx.now.monotonic);
+    if let Some(tier) = ctx.keyspace.tier() {
+        tier.reset_stats();
+    }
     ctx.replication.resyncs = ResyncCounts::default();
     let stats = &mut ctx.keyspace.stats;
     (stats.hits, stats.misses) = (0, 0);

@@ -86,6 +86,15 @@ fn advice(event: &str) -> &'static str {
         "eviction-cycle" => {
             "Commands wait while keys are evicted: raise maxmemory, or lower maxmemory-eviction-tenacity."
         }
+        "tiered-spill" => {
+            "Moving a large value to disk takes time: store large values as several keys."
+        }
+        "tiered-blocking-read" => {
+            "All clients wait while a cold value is read: pass all keys of scripts as KEYS, or raise maxmemory."
+        }
+        "tiered-blocking-write" => {
+            "All clients wait while the disk catches up with the spilled values: use a faster disk for tiered-dir."
+        }
         "fork" => {
             "A fork takes longer the more memory the server uses: save less often, or set snapshot-by slices."
         }

@@ -60,6 +60,19 @@ impl Ctx<'_> {
         beyond.saturating_sub(self.keyspace.idle_memory())
     }
 
+    /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by expire time,
+    /// the records of the cold keys, and the store's index.
+    #[must_use]
+    pub fn memory_of_keys(&self) -> u64 {
+        let stores = self.keyspace.iter().map(|db| db.store());
+        let bytes = stores.map(|it| {
+            let tables = it.table_memory() + it.groups_memory() + it.deadlines_memory();
+            (tables + it.cold_counts().cold_bytes) as u64
+        });
+        let tier = self.keyspace.tier();
+        bytes.sum::<u64>() + tier.map_or(0, |tier| tier.sizes().index_memory)
+    }
+
     /// Whether `maxmemory` evicts no keys and refuses no writes: on a replica with `replica-ignore-maxmemory`, and in
     /// `import-mode`. Values are still spilled.
     #[must_use]

@@ -34,6 +34,9 @@ pub struct LateReplies {
     limit: u64,
     /// How long the requests that run now were postponed by a pause, in microseconds. It counts as their queue time.
     pub paused: u64,
+    /// How long the requests that run now have waited for the store for cold values, in microseconds. It counts as
+    /// their disk time.
+    pub for_store: u64,
 }
 
 impl Default for LateReplies {
@@ -43,6 +46,7 @@ impl Default for LateReplies {
             watched: Vec::new(),
             limit: u64::MAX,
             paused: 0,
+            for_store: 0,
         }
     }
 }

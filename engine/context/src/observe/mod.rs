@@ -9,6 +9,7 @@ pub mod latency;
 pub mod slot_usage;
 pub mod slowlog;
 pub mod stats;
+pub mod tiering;
 pub mod top_keys;
 
 use conditions::Conditions;
@@ -20,6 +21,7 @@ use latency::LatencyMonitor;
 use slot_usage::SlotUsages;
 use slowlog::{LoggedRun, RequestTimes, RunCost, SlowEntry, SlowLog};
 use stats::{CommandStats, ServerStats};
+use tiering::TieredRequests;
 
 /// All statistics and logs.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct Observed {
     pub stats: ServerStats,
     /// Counters of each command, indexed like the command table.
     pub commands: Vec<CommandStats>,
+    /// Counters of the requests that need cold values.
+    pub tiered: TieredRequests,
     /// The current problems that an operator should look at.
     pub conditions: Conditions,
     /// The slow log.
@@ -61,6 +65,7 @@ impl Observed {
         Self {
             stats: ServerStats::default(),
             commands: (0..commands).map(|_| CommandStats::default()).collect(),
+            tiered: TieredRequests::default(),
             conditions: Conditions::default(),
             slowlog: SlowLog::default(),
             late: LateReplies::default(),
@@ -210,6 +215,7 @@ impl Observed {
                 let times = RequestTimes {
                     queue: self.queue_micros(request),
                     execution: micros,
+                    disk: self.late.for_store,
                     ..RequestTimes::default()
                 };
                 self.late.watch(client, Some(entry.clone()), times);

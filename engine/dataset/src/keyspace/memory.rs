@@ -42,6 +42,7 @@ impl Keyspace {
         let mut sum = ColdCounts::default();
         for counts in self.dbs.iter().map(|db| db.store().cold_counts()) {
             sum.cold += counts.cold;
+            sum.cold_bytes += counts.cold_bytes;
             sum.copied += counts.copied;
             sum.movable += counts.movable;
         }
@@ -59,6 +60,12 @@ impl Keyspace {
     pub fn set_policy(&mut self, policy: Option<Policy>) {
         self.eviction
             .change_policy(policy, self.dbs.iter_mut().chain(&mut self.async_load));
+    }
+
+    /// The name of the policy in force, such as `lru`. With a tier, it chooses the values to spill.
+    #[must_use]
+    pub fn policy_name(&self) -> Option<&'static str> {
+        self.eviction.policy().map(|policy| policy.entry.name)
     }
 
     /// Whether an eviction policy is in force.

@@ -275,9 +275,10 @@ pub(super) fn run_batch(
                 args.get(0).escape_ascii()
             ),
             Flow::Postponed => {
-                for later in frames.filter(|_| runner.ctx.keyspace.tier().is_some()) {
+                let has_tier = runner.ctx.keyspace.tier().is_some();
+                for later in frames.filter(|_| has_tier) {
                     if let Ok(command) = later.command {
-                        fetch_ahead(&runner.ctx, command, &later.args_in(parser, bytes));
+                        fetch_ahead(&mut runner.ctx, command, &later.args_in(parser, bytes));
                     }
                 }
                 let (words, start, end) = (frame.words.clone(), frame.start, frame.end);

@@ -8,7 +8,7 @@ use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_bat
 use super::coalesce::CoalescedRequests;
 use super::limits::{check_input_limit, keep_input, store_partial};
 use crate::memory_keeping::Fetching;
-use crate::monitoring::{begin_late_requests, end_late_requests};
+use crate::monitoring::{begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::waiting::drop_unused_result;
 use crate::world::{Shutdown, World};
 use bytes::Bytes;
@@ -185,6 +185,7 @@ impl Requests {
         let computation = world.clients.computation();
         let served = computation.filter(|it| it.is_complete).map(|it| it.client);
         for conn in world.clients.postponed.take() {
+            begin_late_requests(world, conn);
             self.retry(world, conn);
             drop_unused_result(world, conn);
         }
@@ -198,6 +199,7 @@ impl Requests {
     pub(crate) fn resume_fetched(&mut self, world: &mut World) {
         for conn in Fetching::take_ready(world) {
             if world.clients.has_flag(conn, SessionFlags::PAUSED) {
+                begin_fetched_requests(world, conn);
                 self.retry(world, conn);
             }
         }
@@ -205,7 +207,6 @@ impl Requests {
 
     /// Ends the wait of a client whose request was postponed, and runs its requests.
     fn retry(&mut self, world: &mut World, conn: ConnId) {
-        begin_late_requests(world, conn);
         world.clients.unblock(conn, world.now.monotonic);
         self.resume_client(world, conn);
         end_late_requests(world, conn);

@@ -142,7 +142,9 @@ impl Eviction {
     pub(super) fn spill_some(&mut self, ctx: &mut Ctx<'_>) {
         let excess = ctx.excess_memory();
         if excess > 0 {
+            let begun = (ctx.stopwatch)();
             self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling);
+            note_time(ctx, Job::Spilling, "tiered-spill", begun);
         }
     }
 
@@ -156,7 +158,9 @@ impl Eviction {
             && self.limit == limit
             && let Some(tier) = ctx.keyspace.tier()
         {
+            let begun = (ctx.stopwatch)();
             tier.store().wait_until_ready();
+            note_time(ctx, Job::Spilling, "tiered-blocking-write", begun);
         }
     }
 
@@ -345,6 +349,14 @@ fn free_one(ctx: &mut Ctx<'_>, steps: &mut u32, may_remove: bool, means: Means) 
         Evicted::Nothing => return Some(Room::NothingToEvict),
     }
     None
+}
+
+/// Adds the time since the stopwatch showed `begun` to that of `job`, and reports it to the latency monitor as `event`.
+pub(super) fn note_time(ctx: &mut Ctx<'_>, job: Job, event: &'static str, begun: u64) {
+    let nanos = (ctx.stopwatch)().saturating_sub(begun);
+    ctx.observed.stats.jobs.add(job, nanos);
+    let now = ctx.now.unix_secs();
+    ctx.observed.latency.note(event, nanos / 1000, now);
 }
 
 /// The OOM error. It names the cause if that is the store for cold values.

@@ -6,6 +6,7 @@
 //! Invariant: nothing is spilled between the last check of a command's keys and its handler.
 
 use super::Eviction;
+use super::eviction::note_time;
 use crate::request_info::runs_queue;
 use crate::world::World;
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -14,6 +15,7 @@ use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::{Spec, Traits};
 use dovetail_context::command::{CmdError, CommandId, Ctx, KeyFlags};
 use dovetail_context::conn::SessionFlags;
+use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::keyspace::cold::{Tier, Tiering};
 use dovetail_resp::Args;
@@ -70,6 +72,7 @@ impl Fetching {
             && let Some((_, hash)) = ctx.first_key_hash
             && !ctx.keyspace.peek_db(ctx.db).store().may_be_cold(hash)
         {
+            ctx.observed.tiered.all += 1;
             return Values::Hot;
         }
         self.ask_for_all(ctx, eviction, command, args)
@@ -88,6 +91,7 @@ impl Fetching {
         };
         if eviction.end_wait_for_store() {
             self.writers.push(ctx.conn);
+            ctx.observed.tiered.writers.begin(ctx.now.monotonic);
             return Values::Awaited;
         }
         let session = ctx.session();
@@ -109,17 +113,21 @@ impl Fetching {
             }
             last = Some(handle);
         });
+        ctx.observed.tiered.misses += u64::from(has_started && waits == 0);
         let result = match (last, failure) {
-            (None, _) => return Values::Hot,
+            (None, _) => Ok(()),
             (_, Some(error)) => Err(error),
             _ if waits >= WAITS_MAX => fetch_now(ctx, eviction, command, args),
             (Some(handle), None) => {
                 tier.wait_for(handle, ctx.conn);
+                ctx.observed.tiered.readers.begin(ctx.now.monotonic);
                 let session = ctx.session();
                 session.cold_waits = (session.commands, (waits + u8::from(has_started)).max(1));
                 return Values::Awaited;
             }
         };
+        let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
+        ctx.observed.tiered.all += u64::from(has_keys);
         result.map_or_else(Values::Unreadable, |()| Values::Hot)
     }
 
@@ -132,7 +140,10 @@ impl Fetching {
             return ready;
         };
         tiering.finish_fetches(&mut ready, &mut this.failures);
+        let (counts, now) = (&mut world.observed.tiered, world.now.monotonic);
+        counts.readers.end(ready.len(), now);
         if this.can_resume_writers(world.keyspace.tier()) {
+            counts.writers.end(this.writers.len(), now);
             ready.append(&mut this.writers);
         }
         if let Some((_, error)) = this.failures.first()
@@ -193,7 +204,9 @@ pub(crate) fn fetch_now(
     for word in cold {
         let key = ctx.keyspace.key(args.get(word));
         if let Some(mut tiering) = Tiering::of(ctx.keyspace) {
+            let begun = (ctx.stopwatch)();
             let fetched = tiering.fetch_now(ctx.db, &key);
+            note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
             fetched.map_err(|error| unreadable(key.bytes, &error))?;
         }
     }
@@ -201,14 +214,16 @@ pub(crate) fn fetch_now(
 }
 
 /// Starts to fetch the cold values of a request that will run soon, so that the reads of a pipeline overlap.
-pub(crate) fn fetch_ahead(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) {
+pub(crate) fn fetch_ahead(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     if let Some(tier) = ctx.keyspace.tier()
         && tier.pending_reads() < READS_AHEAD_MAX
         && ctx.commands.row(command).spec.accepts(args)
     {
+        let mut has_started = false;
         each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
-            tier.start_fetch(ctx.db, handle);
+            has_started |= tier.start_fetch(ctx.db, handle);
         });
+        ctx.observed.tiered.misses += u64::from(has_started);
     }
 }
 

@@ -42,6 +42,7 @@ impl StoreTurns {
         match (tier.refusal(), self.has_failed) {
             (Some(Refusal::Failed(error)), false) => {
                 self.has_failed = true;
+                world.observed.tiered.write_failures += 1;
                 let line = format!(
                     "Can't write cold values: {error}. They stay in memory, and writes are refused while \
                      memory is full. Free some space in tiered-dir, or repair its disk"

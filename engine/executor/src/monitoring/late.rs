@@ -16,14 +16,24 @@ pub(crate) fn begin_late_requests(world: &mut World, client: ConnId) {
     world.observed.late.paused = world.now.monotonic.minus(since).0;
 }
 
+/// Like [`begin_late_requests`], for a client that has waited for the store for cold values.
+pub(crate) fn begin_fetched_requests(world: &mut World, client: ConnId) {
+    begin_late_requests(world, client);
+    let late = &mut world.observed.late;
+    late.for_store = std::mem::take(&mut late.paused);
+}
+
 /// Records a late reply for a client whose postponed requests have now run, if they had waited too long.
 pub(crate) fn end_late_requests(world: &mut World, client: ConnId) {
     let queue = std::mem::take(&mut world.observed.late.paused);
+    let disk = std::mem::take(&mut world.observed.late.for_store);
     let conn = world.clients.get(client);
     let has_run = conn.is_some_and(|it| !it.session.flags.intersects(SessionFlags::PAUSED));
-    if has_run && world.observed.late.is_late(queue) {
+    // In a pipeline of cold reads, the next request is waiting already when the last one has run.
+    if (has_run || disk > 0) && world.observed.late.is_late(queue + disk) {
         let times = RequestTimes {
             queue,
+            disk,
             ..RequestTimes::default()
         };
         world.observed.late.sample(client, times);

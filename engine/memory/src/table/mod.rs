@@ -633,6 +633,7 @@ impl<T> Table<T> {
             objects += usize::from(plan.kind() == Kind::Object);
             requested += plan.bytes();
             counts.cold += usize::from(plan.kind() == Kind::Cold);
+            counts.cold_bytes += usize::from(plan.kind() == Kind::Cold) * plan.bytes();
             counts.copied += usize::from(plan.has_copy());
             counts.movable += usize::from(self.is_movable(id));
         });

@@ -10,6 +10,7 @@ mod persistence;
 mod replication;
 mod server;
 mod stats;
+pub(super) mod tiered;
 
 use crate::common::db_indexes;
 use crate::rows::{ANY_STATE, PER_SHARD};
@@ -83,6 +84,8 @@ enum Shown {
     WithAll,
     /// The section is included only if INFO names it.
     ByName,
+    /// Like `ByDefault` if the server has a store for cold values, and like `ByName` otherwise.
+    WithTiering,
 }
 
 struct Section {
@@ -107,6 +110,7 @@ const SECTIONS: &[Section] = &[
     section("Clients", Shown::ByDefault, clients::clients),
     section("Memory", Shown::ByDefault, memory::memory),
     section("Persistence", Shown::ByDefault, persistence::persistence),
+    section("Tiered", Shown::WithTiering, tiered::tiered),
     section("Threads", Shown::ByDefault, server::threads),
     section("Stats", Shown::ByDefault, stats::stats),
     section("Replication", Shown::ByDefault, replication::replication),
@@ -132,9 +136,10 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
 pub fn sections(ctx: &mut Ctx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
+    let has_tier = ctx.keyspace.tier().is_some();
     let wanted: Vec<&Section> = SECTIONS
         .iter()
-        .filter(|section| is_offered(section.title) && is_wanted(section, args))
+        .filter(|section| is_offered(section.title) && is_wanted(section, args, has_tier))
         .collect();
     let view = View::of(ctx);
     let mut text = String::new();
@@ -201,15 +206,16 @@ fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-fn is_wanted(section: &Section, args: &Args<'_>) -> bool {
-    let by_default = section.shown == Shown::ByDefault;
+fn is_wanted(section: &Section, args: &Args<'_>, has_tier: bool) -> bool {
+    let by_default =
+        section.shown == Shown::ByDefault || (section.shown == Shown::WithTiering && has_tier);
     if args.len() == 1 {
         return by_default;
     }
     args.iter_from(1)
         .any(|word| match word.to_ascii_lowercase().as_slice() {
             b"default" => by_default,
-            b"all" | b"everything" => section.shown != Shown::ByName,
+            b"all" | b"everything" => by_default || section.shown == Shown::WithAll,
             name => name.eq_ignore_ascii_case(section.title.as_bytes()),
         })
 }

@@ -80,6 +80,8 @@ pub struct Tier {
     scratch: RefCell<Store<Value>>,
     buffer: Cell<Vec<u8>>,
     stats: RefCell<TierStats>,
+    /// The counters of the store at the last [`Self::reset_stats`].
+    sizes_at_reset: Cell<ColdSizes>,
 }
 
 impl std::fmt::Debug for Tier {
@@ -114,6 +116,7 @@ impl Tier {
             scratch: RefCell::new(scratch),
             buffer: Cell::default(),
             stats: RefCell::default(),
+            sizes_at_reset: Cell::default(),
         });
         for db in &mut keyspace.dbs {
             tier.prepare(db.store_mut());
@@ -141,6 +144,22 @@ impl Tier {
     /// The counters.
     pub fn stats(&self) -> TierStats {
         *self.stats.borrow()
+    }
+
+    /// The bytes that the store has written since [`Self::reset_stats`], and how many of them it has copied to reclaim
+    /// space.
+    pub fn disk_traffic(&self) -> (u64, u64) {
+        let (now, before) = (self.sizes(), self.sizes_at_reset.get());
+        (
+            now.written_bytes.saturating_sub(before.written_bytes),
+            now.copied_bytes.saturating_sub(before.copied_bytes),
+        )
+    }
+
+    /// Resets what CONFIG RESETSTAT resets.
+    pub fn reset_stats(&self) {
+        self.stats.take();
+        self.sizes_at_reset.set(self.sizes());
     }
 
     /// The sizes of the store.

@@ -1,0 +1,87 @@
+//! Counts the requests that need the store for cold values, and the time that they wait for it.
+
+use dovetail_base::Micros;
+
+/// The waits of clients for one reason.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Waits {
+    /// The number of waits that have begun.
+    pub begun: u64,
+    /// The number of waits that have not ended. The wait of a client that disconnects ends as if it had stayed.
+    pub running: u64,
+    /// The sum of the durations of all waits up to the time `counted`, in microseconds.
+    micros: u64,
+    counted: Micros,
+}
+
+impl Waits {
+    /// Counts a client that begins to wait.
+    pub fn begin(&mut self, now: Micros) {
+        (self.micros, self.counted) = (self.micros(now), now);
+        self.begun += 1;
+        self.running += 1;
+    }
+
+    /// Notes that `count` clients have stopped waiting.
+    pub fn end(&mut self, count: usize, now: Micros) {
+        debug_assert!(
+            count as u64 <= self.running,
+            "a wait ends that has not begun"
+        );
+        (self.micros, self.counted) = (self.micros(now), now);
+        self.running = self.running.saturating_sub(count as u64);
+    }
+
+    /// The sum of the durations of all waits in microseconds. It includes the running ones, so it also grows while the
+    /// disk does not answer at all.
+    #[must_use]
+    pub fn micros(&self, now: Micros) -> u64 {
+        self.micros + self.running * now.minus(self.counted).0
+    }
+
+    fn reset(&mut self, now: Micros) {
+        (self.begun, self.micros, self.counted) = (0, 0, now);
+    }
+}
+
+/// How tiering affects the requests of clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TieredRequests {
+    /// The requests with keys that have run.
+    pub all: u64,
+    /// The requests for which the store has begun to read a value. Each is part of `all` once it has run.
+    pub misses: u64,
+    /// The waits for a cold value.
+    pub readers: Waits,
+    /// The waits for memory, while the disk is behind with the values that were spilled.
+    pub writers: Waits,
+    /// How often the store has changed from working to being unable to write.
+    pub write_failures: u64,
+}
+
+impl TieredRequests {
+    /// Resets what CONFIG RESETSTAT resets.
+    pub fn reset(&mut self, now: Micros) {
+        (self.all, self.misses, self.write_failures) = (0, 0, 0);
+        self.readers.reset(now);
+        self.writers.reset(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_and_running_waits_add_up_also_across_a_reset() {
+        let mut waits = Waits::default();
+        waits.begin(Micros(100));
+        waits.begin(Micros(110));
+        waits.end(1, Micros(130));
+        assert_eq!(waits.micros(Micros(150)), 30 + 40);
+        waits.reset(Micros(150));
+        waits.end(1, Micros(155));
+        let figures = (waits.begun, waits.running, waits.micros(Micros(900)));
+        assert_eq!(figures, (0, 0, 5));
+    }
+}
