@@ -24,6 +24,10 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("policy", &["eviction trace=web12,orm-busy,zipf,scan,shift cache=0.1,0.3,1,3,10,30"]),
     ("replica", &["sync", "steady", "cuts", "acknowledgement clients=1,50 seconds=1", "loss", "failover"]),
+    ("tiering", &["tiering cold=none,log server=dovetail"]),
+    ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
+        part=fill,hot,cold,copy,snapshot,restart,replace"]),
+    ("tiering-hour", &["tiering cold=log server=dovetail keys=10M maxmemory=1073741824 part=soak duration=3600"]),
     ("types", &[
         "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
             json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",
@@ -35,6 +39,7 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
 /// Chooses the benchmark if the user names none. Each row has parameter names and a benchmark; the first row wins
 /// whose parameters are all on the command line.
 const SELECTED_BY: &[(&[&str], &str)] = &[
+    (&["cold"], "tiering"),
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
     (&["policy"], "eviction"),
@@ -295,6 +300,7 @@ mod tests {
                 "snapshot=fork,slices size=1G,2G",
                 "snapshots server=dovetail",
             ),
+            ("cold=none,log part=hot", "tiering server=dovetail"),
             ("link=none", "requests workload=set server=dovetail"),
             ("threads=1,2", "requests server=dovetail"),
             ("server=dovetail,redis", "requests"),

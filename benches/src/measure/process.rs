@@ -121,6 +121,17 @@ impl Process {
         Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
     }
 
+    /// The largest resident set since the start or since [`Self::reset_peak`], in bytes.
+    pub(crate) fn peak_resident_bytes(self) -> Result<u64> {
+        Ok(1024 * self.fields_of("status")?.integer("VmHWM")?)
+    }
+
+    /// Makes the kernel forget the largest resident set so far.
+    pub(crate) fn reset_peak(self) -> Result<()> {
+        let path = format!("/proc/{}/clear_refs", self.0);
+        fs::write(&path, "5").with_context(|| format!("writing {path}"))
+    }
+
     /// The resident set of the process plus the private pages of its children (copied on write, or newly allocated).
     /// Counting private pages makes the kernel walk all pages. That is done only for the children: in the server it
     /// would stall the clients.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -141,11 +142,24 @@ impl Server {
         size_of_path(path).saturating_sub(size_of_path(&path.join(LOG)))
     }
 
-    /// Stops the server with SHUTDOWN NOSAVE: the append-only file is complete on disk, but no snapshot is made. Returns
-    /// the directory with its files.
-    pub(crate) fn shut_down(mut self) -> Result<ScratchDir> {
+    /// The bytes that a folder in the server's directory takes on the disk. Holes in its files take none.
+    pub(crate) fn space_of(&self, folder: &str) -> u64 {
+        sum_over_files(&self.directory.path.join(folder), |file| {
+            512 * file.blocks()
+        })
+    }
+
+    /// Kills the server, and waits until it has ended. Returns the directory with its files.
+    pub(crate) fn crash(self) -> ScratchDir {
+        drop(self.child);
+        self.directory
+    }
+
+    /// Stops the server with SHUTDOWN and `option`, which is SAVE or NOSAVE. With both, the append-only file is
+    /// complete on disk. Returns the directory with its files.
+    pub(crate) fn shut_down(mut self, option: &str) -> Result<ScratchDir> {
         // The server closes the connection, or replies with an error if it refuses to stop.
-        let reply = self.client()?.ask(&["SHUTDOWN", "NOSAVE"]).ok();
+        let reply = self.client()?.ask(&["SHUTDOWN", option]).ok();
         let otherwise = format!("the server replied {reply:?} to SHUTDOWN and does not exit");
         wait_until(STOP_TIMEOUT, &otherwise, || {
             Ok(self.child.0.try_wait()?.is_some())
@@ -192,14 +206,20 @@ impl Server {
 
 /// The size of a file, or of all files below a directory, in bytes; 0 if the path does not exist.
 fn size_of_path(path: &Path) -> u64 {
+    sum_over_files(path, fs::Metadata::len)
+}
+
+fn sum_over_files(path: &Path, bytes_of: fn(&fs::Metadata) -> u64) -> u64 {
     let Ok(described) = fs::metadata(path) else {
         return 0;
     };
     if described.is_file() {
-        return described.len();
+        return bytes_of(&described);
     }
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.map(|entry| size_of_path(&entry.path())).sum()
+    entries
+        .map(|entry| sum_over_files(&entry.path(), bytes_of))
+        .sum()
 }
 
 /// A port on which nothing listens now.

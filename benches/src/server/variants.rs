@@ -9,12 +9,13 @@ use crate::own::{self, NO_LINK};
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
 /// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
-pub(crate) const WORDS: [&str; 6] = [
+pub(crate) const WORDS: [&str; 7] = [
     SERVER,
     "poller",
     "link",
     "persistence",
     "snapshot",
+    "cold",
     "threads",
 ];
 
@@ -136,6 +137,7 @@ impl Value {
                 [Self::own(NO_LINK, &[])].into_iter().chain(links).collect()
             }
             "snapshot" => return Self::of_directive("snapshot-by", text),
+            "cold" => return Self::of_directive("tiered-store", text),
             "threads" => return Self::of_directive("io-threads", text),
             _ => return Self::of_directive(word, text),
         };

@@ -17,6 +17,7 @@ pub(crate) mod requests;
 mod scale;
 mod snapshots;
 mod suite;
+mod tiering;
 mod tls;
 
 use crate::round::Subject;
@@ -37,6 +38,7 @@ pub(crate) static SUBJECTS: &[&Subject] = &[
     &eviction::SUBJECT,
     &eviction::check::SUBJECT,
     &cache::SUBJECT,
+    &tiering::SUBJECT,
     &persistence::WRITES,
     &snapshots::SUBJECT,
     &persistence::RESTART,

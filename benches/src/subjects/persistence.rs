@@ -215,7 +215,7 @@ fn restart(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     if kind == "hybrid" {
         fill_strings(trial, &server, keys / REWRITTEN_PART)?;
     }
-    let directory = server.shut_down()?;
+    let directory = server.shut_down("NOSAVE")?;
     trial.stage.flush_page_cache();
     let system = trial.system.with_options(log_options(kind));
     let server = trial

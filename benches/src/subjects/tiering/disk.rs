@@ -1,0 +1,157 @@
+//! What the disk can do without a server: a plain reader with direct I/O, on a file as large as all values.
+
+use std::fs::File;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, RngCore as _, SeedableRng as _};
+
+use crate::load::worker::Worker;
+use crate::measure::latency::Latencies;
+use crate::round::Trial;
+use crate::server::process::ScratchDir;
+
+/// Direct I/O needs addresses, offsets and lengths that are multiples of this.
+const PAGE: usize = 4096;
+/// The bytes of each write, and of each read from front to end.
+const BLOCK: usize = 4 << 20;
+
+/// The plain reader, and what it has found in this round.
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    file: Option<PlainFile>,
+    /// The bytes per second when the file was last read from front to end.
+    sequential: Option<f64>,
+    /// The first result of [`Self::reads_per_second`].
+    random: Option<f64>,
+}
+
+#[derive(Debug)]
+struct PlainFile {
+    file: Arc<File>,
+    bytes: u64,
+    /// Dropping it removes the file.
+    _directory: ScratchDir,
+}
+
+/// The result of reading at random places.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reads {
+    /// Reads per second.
+    pub(super) per_second: f64,
+    /// The median time of a read, in microseconds.
+    pub(super) median: f64,
+}
+
+impl Disk {
+    /// Frees the space of the file. It is written again if it is needed.
+    pub(super) fn remove_file(&mut self) {
+        self.file = None;
+    }
+
+    /// Reads the pages of one value at a time at random places, with `depth` reads in flight.
+    pub(super) fn read_at_random(&mut self, trial: Trial<'_>, depth: usize) -> Result<Reads> {
+        let length = trial.load.size_of("bytes").next_multiple_of(PAGE);
+        let plain = self.file(trial)?;
+        let places = plain.bytes / length as u64;
+        let mut seeds = SmallRng::seed_from_u64(trial.seed ^ depth as u64);
+        let reader = |_| {
+            let (file, mut rng) = (Arc::clone(&plain.file), SmallRng::from_rng(&mut seeds));
+            Worker::start(move |stop| {
+                let (mut latencies, mut memory) = (Latencies::new(), Vec::new());
+                let buffer = aligned(&mut memory, length);
+                while !stop.load(Ordering::Relaxed) {
+                    let begin = Instant::now();
+                    file.read_exact_at(buffer, rng.random_range(0..places) * length as u64)?;
+                    latencies.record(begin.elapsed(), 1);
+                }
+                Ok(latencies)
+            })
+        };
+        let begin = Instant::now();
+        let readers: Vec<_> = (0..depth).map(reader).collect();
+        thread::sleep(trial.load.time_of("seconds"));
+        readers.iter().for_each(Worker::ask_to_stop);
+        let (seconds, mut all) = (begin.elapsed().as_secs_f64(), Latencies::new());
+        for reader in readers {
+            all.add(&reader.finish()?)?;
+        }
+        Ok(Reads {
+            per_second: all.at_least(Duration::ZERO) as f64 / seconds,
+            median: all.percentiles().p50,
+        })
+    }
+
+    /// The reads per second at the parameter `depth`. They are measured once, so all servers get the same load.
+    pub(super) fn reads_per_second(&mut self, trial: Trial<'_>) -> Result<f64> {
+        if let Some(known) = self.random {
+            return Ok(known);
+        }
+        let reads = self.read_at_random(trial, trial.load.size_of("depth"))?;
+        Ok(*self.random.insert(reads.per_second))
+    }
+
+    /// The bytes per second at which the file is read from front to end.
+    pub(super) fn sequential_speed(&mut self, trial: Trial<'_>) -> Result<f64> {
+        if self.sequential.is_none() {
+            self.file(trial)?;
+            self.remove_file();
+        }
+        self.sequential.context("the disk was not measured")
+    }
+
+    /// Returns the file. If it is missing, it is written, and read once from front to end.
+    fn file(&mut self, trial: Trial<'_>) -> Result<&PlainFile> {
+        if let Some(plain) = self.file.take() {
+            return Ok(self.file.insert(plain));
+        }
+        let directory = trial.stage.scratch()?;
+        let path = directory.path.join("plain");
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true);
+        let file = options
+            .custom_flags(libc::O_DIRECT)
+            .open(&path)
+            .with_context(|| {
+                format!(
+                    "opening {} for direct I/O; --dir chooses another disk",
+                    path.display()
+                )
+            })?;
+        let bytes =
+            u64::from(trial.load.whole_of("keys")) * u64::from(trial.load.whole_of("bytes"));
+        let (mut rng, mut memory) = (SmallRng::seed_from_u64(trial.seed), Vec::new());
+        let (buffer, bytes) = (
+            aligned(&mut memory, BLOCK),
+            bytes.next_multiple_of(BLOCK as u64),
+        );
+        for offset in (0..bytes).step_by(BLOCK) {
+            rng.fill_bytes(buffer);
+            file.write_all_at(buffer, offset)
+                .context("writing the plain reader's file")?;
+        }
+        file.sync_all()?;
+        let begin = Instant::now();
+        for offset in (0..bytes).step_by(BLOCK) {
+            file.read_exact_at(buffer, offset)?;
+        }
+        self.sequential = Some(bytes as f64 / begin.elapsed().as_secs_f64());
+        Ok(self.file.insert(PlainFile {
+            file: Arc::new(file),
+            bytes,
+            _directory: directory,
+        }))
+    }
+}
+
+/// Makes `memory` large enough, and returns `length` of its bytes that begin at a page.
+fn aligned(memory: &mut Vec<u8>, length: usize) -> &mut [u8] {
+    memory.resize(length + PAGE, 0);
+    let start = memory.as_ptr().addr().wrapping_neg() % PAGE;
+    &mut memory[start..start + length]
+}

@@ -1,0 +1,142 @@
+//! More data than memory: what it costs to keep cold values in a store, for each store.
+//!
+//! The measurement has parts. Each server is filled once, and then goes through all chosen parts. A server without a
+//! store keeps everything in memory; it is the reference for the reads.
+
+mod dataset;
+mod disk;
+mod reads;
+mod soak;
+mod transfers;
+mod writes;
+
+use anyhow::Result;
+
+use self::dataset::Filled;
+use self::disk::Disk;
+use super::common::{BYTES, CORES, KEYS, SECONDS};
+use crate::measure::stats::{Stats, ratio};
+use crate::record::row::Row;
+use crate::round::{Round, Subject, Trial};
+use crate::words::{Role, Word, number, values_of};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "tiering",
+    title: "More data than memory",
+    text: "Strings that cannot be compressed, under keys of 16 bytes. A server with a store for cold values gets \
+        maxmemory; one without keeps everything in memory. The disk is measured by a plain reader with direct I/O.",
+    words: &[
+        Word::text("part", "all", "what is measured").one_of(|| PARTS.to_vec()),
+        KEYS.usually("500k").within(2e3, 4e9),
+        BYTES.usually("1k").within(64.0, 1e6),
+        Word::whole(
+            "maxmemory",
+            "50M",
+            "bytes of memory for a server with a store",
+        )
+        .within(1e6, 1e13)
+        .with_role(Role::Data),
+        SECONDS.usually("0.5").with_role(Role::Setting),
+        setting("passes", "3", "how often hot and cold are measured").within(1.0, 1e3),
+        setting("depth", "16", "cold reads in flight").within(1.0, 1e3),
+        setting("replacements", "2", "SETs for each key in the part replace").within(1.0, 1e3),
+        setting("rate", "20k", "requests per second in the soak"),
+        Word::text("duration", "5", "seconds of the soak")
+            .within(0.1, 1e7)
+            .with_role(Role::Setting),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure,
+};
+
+/// The parts, in the order in which they run. It needs the least space on the disk, and only the last part changes
+/// what the keys hold.
+const PARTS: [&str; 8] = [
+    "fill", "hot", "cold", "copy", "snapshot", "restart", "replace", "soak",
+];
+
+const fn setting(name: &'static str, usual: &'static str, help: &'static str) -> Word {
+    Word::whole(name, usual, help).with_role(Role::Setting)
+}
+
+fn measure(round: &mut Round) -> Result<()> {
+    order_parts(round);
+    let mut disk = Disk::default();
+    round.measure_prepared(
+        |trial, earlier| earlier.map_or_else(|| Filled::start(trial), Ok),
+        |trial, filled, row| measure_part(trial, filled, &mut disk, row),
+    )?;
+    for (detail, what) in [
+        ("CPU / none", reads::HOT_CPU),
+        ("p99.9 / none", reads::TAIL),
+    ] {
+        round.derive_detail(detail, |row, all| {
+            let median = |system: &str| {
+                let rows = all
+                    .iter()
+                    .filter(|one| one.system == system && one.load == row.load);
+                let values: Vec<f64> = rows.filter_map(|one| one.value_of(what)).collect();
+                (!values.is_empty()).then(|| Stats::of(values).median)
+            };
+            let none = all.iter().find(|one| one.system.ends_with("-none"))?;
+            ratio(median(&row.system)?, median(&none.system)?)
+        });
+    }
+    Ok(())
+}
+
+/// Sorts the chosen parts, and repeats the short ones. The servers take turns in each pass, so that a change of the
+/// machine's speed affects all of them. The tables show passes like rounds.
+fn order_parts(round: &mut Round) {
+    let passes = values_of(&round.words, "passes").first();
+    let passes = passes.and_then(|text| number(text)).unwrap_or(1.0);
+    for (_, chosen) in round.words.iter_mut().filter(|(word, _)| word == "part") {
+        let mut ordered = Vec::new();
+        for part in PARTS
+            .map(str::to_owned)
+            .iter()
+            .filter(|part| chosen.contains(part))
+        {
+            let times = if part == "hot" || part == "cold" {
+                passes
+            } else {
+                1.0
+            };
+            let counted = (0..).take_while(|&pass| f64::from(pass) < times);
+            ordered.extend(counted.map(|_| part.clone()));
+        }
+        *chosen = ordered;
+    }
+}
+
+fn measure_part(
+    trial: Trial<'_>,
+    filled: &mut Filled,
+    disk: &mut Disk,
+    row: &mut Row,
+) -> Result<()> {
+    let part = trial.load.text_of("part");
+    // Each pass needs other random keys than those before it, which have made theirs hot.
+    filled.parts += 1;
+    let seed = trial.seed.wrapping_add(filled.parts << 40);
+    let trial = Trial { seed, ..trial };
+    if part != "cold" {
+        disk.remove_file();
+    }
+    if part == "restart" && filled.has_store {
+        return transfers::restart(trial, filled, row);
+    }
+    let (has_store, fill) = (filled.has_store, filled.fill);
+    filled.server()?.watched(|server| match part {
+        "hot" => reads::hot(trial, server, row),
+        "cold" => reads::cold(trial, server, has_store, disk, row),
+        "soak" => soak::run(trial, server, row),
+        _ if !has_store => Ok(()),
+        "fill" => writes::fill(trial, server, fill, row),
+        "copy" => transfers::copy(trial, server, row),
+        "snapshot" => transfers::snapshot(trial, server, disk, row),
+        _ => writes::replace(trial, server, row),
+    })
+}

@@ -1,0 +1,197 @@
+//! The parts `hot` and `cold`: GETs of values that are in memory, and of values that must be fetched.
+
+use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
+
+use super::dataset::{name, tiered};
+use super::disk::Disk;
+use crate::load::client::{Client, encode};
+use crate::load::generator::{Generator, Limit, Outcome};
+use crate::load::open_loop::OpenLoop;
+use crate::load::paced::{Overdue, Pace, Waits};
+use crate::load::replies::ReplyCounts;
+use crate::load::request::Requests;
+use crate::load::worker::Worker;
+use crate::measure::latency::Percentiles;
+use crate::record::row::{Row, Shown};
+use crate::round::Trial;
+use crate::server::process::Server;
+
+/// The names of the figures that are also compared with the server without a store.
+pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
+pub(super) const TAIL: &str = "p99.9 of hot GETs beside cold GETs, us";
+
+/// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
+pub(super) const HOT_PART: u32 = 50;
+/// The reader whose waits are measured asks only for this many keys: so often for each that it stays hot.
+pub(super) const WATCHED_KEYS: u32 = 200;
+/// The time from one request of that reader to the next.
+const INTERVAL: Duration = Duration::from_micros(250);
+/// Keys that are to be hot are read at least the first number of times, and at most the second.
+const WARMING: (u32, u32) = (4, 30);
+/// The connections and the pipeline of the hot GETs whose CPU time is measured.
+const HOT_CLIENTS: usize = 16;
+const HOT_PIPELINE: usize = 16;
+/// The pause of the thread that sends cold GETs at a fixed rate. After a long one it would send a burst, and hot GETs
+/// would wait for that.
+const PAUSE: Duration = Duration::from_micros(50);
+
+/// Measures the CPU time of GETs of hot values.
+pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let (keys, mut client) = (trial.load.whole_of("keys") / HOT_PART, server.client()?);
+    make_hot(&mut client, keys)?;
+    let run = read(
+        trial,
+        server,
+        gets(keys, HOT_PIPELINE, trial.seed)?,
+        HOT_CLIENTS,
+    )?;
+    row.less(HOT_CPU, run.cpu_us);
+    row.detail("fetched %", 100.0 * run.fetched);
+    Ok(())
+}
+
+/// Measures GETs of random keys beside the plain reader, and the waits of hot GETs without and with them.
+pub(super) fn cold(
+    trial: Trial<'_>,
+    server: &Server,
+    has_store: bool,
+    disk: &mut Disk,
+    row: &mut Row,
+) -> Result<()> {
+    let (keys, depth) = (trial.load.whole_of("keys"), trial.load.size_of("depth"));
+    let mut seeds = SmallRng::seed_from_u64(trial.seed);
+    let mut gets = || gets(keys, 1, seeds.next_u64());
+    let half = disk.reads_per_second(trial)? / 2.0;
+    if has_store {
+        let (plain, run) = (
+            disk.read_at_random(trial, 1)?,
+            read(trial, server, gets()?, 1)?,
+        );
+        row.less(
+            "median of single cold GETs, us",
+            run.outcome.latencies.percentiles().p50,
+        );
+        row.detail("disk single p50 us", plain.median);
+        let plain = disk.read_at_random(trial, depth)?;
+        let run = read(trial, server, gets()?, depth)?;
+        let per_second = run.fetched * run.outcome.per_second();
+        row.more(
+            "cold GETs per second / reads of the plain reader",
+            per_second / plain.per_second,
+        );
+        row.detail("cold GETs/s", per_second);
+        row.detail("disk reads/s", plain.per_second);
+        row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
+        row.detail("disk p50 us", plain.median);
+        row.detail("cold CPU us", run.cpu_us);
+        row.detail("fetched %", 100.0 * run.fetched);
+        row.detail("read B/fetch", run.read_bytes / run.fetched);
+    }
+    make_hot(&mut server.client()?, WATCHED_KEYS)?;
+    let alone = hot_waits(trial, server.addr)?;
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a rate is positive, and far below the limit"
+    )]
+    let load = OpenLoop {
+        rate: half as u32,
+        connections: depth,
+        pause: PAUSE,
+    };
+    let load = load.send_to(server.addr, gets()?)?;
+    let beside = hot_waits(trial, server.addr);
+    ensure_found(&load.finish()?)?;
+    let beside = beside?;
+    row.less(TAIL, beside.p999);
+    row.put(Shown::Highest, "beside max ms", beside.max / 1e3);
+    row.detail("beside GETs/s", half);
+    row.detail("alone p99.9 us", alone.p999);
+    row.put(Shown::Highest, "alone max ms", alone.max / 1e3);
+    Ok(())
+}
+
+/// Reads the first `keys` keys again and again, until none of them has to be fetched.
+pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
+    for pass in 1..=WARMING.1 {
+        let before = fetches(client);
+        client.send_each(keys, |key, out| encode(&["GET", &name(key)], out))?;
+        if pass >= WARMING.0 && fetches(client) == before {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Starts the reader of hot keys whose waits are measured.
+pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
+    let pace = Pace {
+        interval: INTERVAL,
+        first: Duration::ZERO,
+        overdue: Overdue::Queued,
+    };
+    pace.send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
+}
+
+/// Fails if a GET got an error, or found no value.
+pub(super) fn ensure_found(counts: &ReplyCounts) -> Result<()> {
+    counts.ensure_accepted()?;
+    ensure!(
+        counts.nils == 0,
+        "{} GETs of existing keys found nothing",
+        counts.nils
+    );
+    Ok(())
+}
+
+fn hot_waits(trial: Trial<'_>, addr: SocketAddr) -> Result<Percentiles> {
+    let reader = start_hot_reader(addr, trial.seed)?;
+    thread::sleep(trial.load.time_of("seconds"));
+    let waits = reader.finish()?;
+    ensure_found(&waits.counts)?;
+    Ok(waits.latencies.percentiles())
+}
+
+/// GETs of random keys among the first `keys`.
+fn gets(keys: u32, pipeline: usize, seed: u64) -> Result<Requests> {
+    Requests::of_command("GET key:__key__", 0, pipeline, keys, seed)
+}
+
+/// The number of values that the server has fetched; 0 if it does not report any.
+fn fetches(client: &mut Client) -> u64 {
+    tiered(client, "total_fetches").unwrap_or(0)
+}
+
+/// The result of a load of GETs. The numbers are averages for one GET.
+struct Run {
+    outcome: Outcome,
+    cpu_us: f64,
+    /// The values that were fetched.
+    fetched: f64,
+    /// The bytes that the kernel has read from the disk.
+    read_bytes: f64,
+}
+
+/// Sends GETs as fast as the server answers them.
+fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Result<Run> {
+    let (process, mut client) = (server.process(), server.client()?);
+    let read_bytes = || process.fields_of("io")?.integer("read_bytes");
+    let mut generator = Generator::connect(server.addr, clients, gets)?;
+    let before = (fetches(&mut client), read_bytes()?);
+    let limit = Limit::Time(trial.load.time_of("seconds"));
+    let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
+    ensure_found(&outcome.counts)?;
+    let requests = outcome.requests as f64;
+    Ok(Run {
+        outcome,
+        cpu_us: 1e6 * usage.cpu / requests,
+        fetched: fetches(&mut client).saturating_sub(before.0) as f64 / requests,
+        read_bytes: (read_bytes()? - before.1) as f64 / requests,
+    })
+}

@@ -1,0 +1,215 @@
+//! The part `soak`: a long mix of reads, writes and deletions whose replies are all checked, beside a reader of hot keys.
+//!
+//! A second reader asks a null responder on the server's core, the *probe*. It stores nothing, so its waits show the
+//! stalls of the machine itself.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::dataset::{FOLDER, ensure_reply, name, of_maxmemory, value_reply, write_set};
+use super::reads::{HOT_PART, WATCHED_KEYS, ensure_found, make_hot, start_hot_reader};
+use crate::load::client::{Client, Reply, encode};
+use crate::load::worker::Worker;
+use crate::measure::latency::Latencies;
+use crate::record::row::{Plot, Row, Shown};
+use crate::report::print_text;
+use crate::round::Trial;
+use crate::server::process::Server;
+use crate::server::systems::{Kind, System};
+
+/// The connections of the mix, and the requests that each sends together.
+const CONNECTIONS: u32 = 8;
+const PIPELINE: u32 = 4;
+/// The soak is divided into this many periods. Each is a point in the charts.
+const PERIODS: u32 = 60;
+/// Periods of at least this length are also printed when they end.
+const PRINTED: Duration = Duration::from_secs(5);
+/// No reader of hot keys should wait longer.
+const WAIT_GOAL: Duration = Duration::from_millis(20);
+
+/// The charts: the title, the vertical axis, and the goal.
+const CHARTS: [(&str, &str, Option<f64>); 4] = [
+    (
+        "longest wait of a hot GET",
+        "ms",
+        Some(1e3 * WAIT_GOAL.as_secs_f64()),
+    ),
+    ("longest wait of the probe", "ms", None),
+    ("peak memory", "RSS / maxmemory", Some(1.1)),
+    ("space on disk", "GB", None),
+];
+
+/// Runs the soak for the parameter `duration`. Fails at the first wrong reply.
+pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let lab = std::env::current_exe()?;
+    let null = Kind::Null("epoll".to_owned());
+    let null = System::new("probe", null, [&lab.to_string_lossy(), "null"]);
+    let probe = Server::start(&null, trial.stage.scratch()?, trial.stage.pinning.server)?;
+    make_hot(&mut server.client()?, WATCHED_KEYS)?;
+    let mixes = (0..CONNECTIONS).map(|index| Mix::start(trial, server.addr, index));
+    let (mixes, begin) = (mixes.collect::<Result<Vec<_>>>()?, Instant::now());
+    let watched = watch(trial, server, &probe, &mixes, row);
+    mixes.iter().for_each(Worker::ask_to_stop);
+    let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
+    row.put(Shown::Sum, "checked replies", checked as f64);
+    row.detail(
+        "soak requests/s",
+        checked as f64 / begin.elapsed().as_secs_f64(),
+    );
+    watched
+}
+
+/// Records the waits, the memory and the space of each period, until the time is over or the mix has failed.
+fn watch(
+    trial: Trial<'_>,
+    server: &Server,
+    probe: &Server,
+    mixes: &[Worker<u64>],
+    row: &mut Row,
+) -> Result<()> {
+    let (process, period) = (server.process(), trial.load.time_of("duration") / PERIODS);
+    let start_readers = || {
+        let reader = start_hot_reader(server.addr, trial.seed)?;
+        anyhow::Ok([reader, start_hot_reader(probe.addr, trial.seed)?])
+    };
+    let (mut readers, begin) = (start_readers()?, Instant::now());
+    let (mut all, mut points) = ([Latencies::new(), Latencies::new()], Vec::new());
+    for end in (1..=PERIODS).map(|number| period * number) {
+        process.reset_peak()?;
+        thread::sleep(end.saturating_sub(begin.elapsed()));
+        // The next readers start first, so that no stall falls between two periods.
+        let ended = std::mem::replace(&mut readers, start_readers()?).map(Worker::finish);
+        let peak = of_maxmemory(trial, process.peak_resident_bytes()?);
+        let mut point = [0.0, 0.0, peak, server.space_of(FOLDER) as f64 / 1e9];
+        for (index, waits) in ended.into_iter().enumerate() {
+            let waits = waits?;
+            ensure_found(&waits.counts)?;
+            point[index] = waits.latencies.percentiles().max / 1e3;
+            all[index].add(&waits.latencies)?;
+        }
+        if period >= PRINTED {
+            let [wait, stall, peak, space] = point;
+            print_text(&format!(
+                "{} s: longest wait {wait:.1} ms, of the probe {stall:.1} ms; {peak:.2} of maxmemory; {space:.2} GB on disk",
+                end.as_secs()
+            ));
+        }
+        points.push((end.as_secs_f64(), point));
+        if mixes.iter().any(Worker::is_finished) {
+            break;
+        }
+    }
+    readers
+        .into_iter()
+        .try_for_each(|reader| reader.finish().map(drop))?;
+    report(&points, &all, row);
+    Ok(())
+}
+
+/// Adds the figures and the charts. `points` has the end of each period, and its value for each of [`CHARTS`].
+fn report(points: &[(f64, [f64; 4])], [hot, probe]: &[Latencies; 2], row: &mut Row) {
+    let values = |chart: usize| points.iter().map(move |(at, values)| (*at, values[chart]));
+    let most = |chart| values(chart).map(|point| point.1).fold(0.0, f64::max);
+    row.less("longest wait of a hot GET in the soak, ms", most(0));
+    row.put(Shown::Highest, "probe max ms", most(1));
+    row.less("peak memory in the soak / maxmemory", most(2));
+    row.put(Shown::Highest, "most GB on disk", most(3));
+    for (name, waits) in [("soak", hot), ("probe", probe)] {
+        row.detail(&format!("{name} p99.9 us"), waits.percentiles().p999);
+        row.put(
+            Shown::Sum,
+            &format!("{name} 20 ms+"),
+            waits.at_least(WAIT_GOAL) as f64,
+        );
+    }
+    for (chart, (title, y, goal)) in CHARTS.into_iter().enumerate() {
+        let plot = Plot {
+            title: title.to_owned(),
+            x: "seconds".to_owned(),
+            y: y.to_owned(),
+            goal,
+            ..Plot::default()
+        };
+        row.draw_curve(&plot, false, values(chart).collect());
+    }
+}
+
+/// One connection of the mix. No other one uses its keys, so it knows what each reply must be.
+struct Mix {
+    /// Its keys are this one and every [`CONNECTIONS`]th after it.
+    first_key: u32,
+    /// For each of its keys: the version that was written last, and whether the key exists.
+    keys: Vec<(u32, bool)>,
+    bytes: usize,
+    rng: SmallRng,
+}
+
+impl Mix {
+    /// Starts the connection with this index. Its result is the number of checked replies.
+    fn start(trial: Trial<'_>, addr: SocketAddr, index: u32) -> Result<Worker<u64>> {
+        let count = (trial.load.whole_of("keys") - WATCHED_KEYS) / CONNECTIONS;
+        let mix = Self {
+            first_key: WATCHED_KEYS + index,
+            keys: vec![(0, true); count as usize],
+            bytes: trial.load.size_of("bytes"),
+            rng: SmallRng::seed_from_u64(trial.seed ^ u64::from(index) << 32),
+        };
+        let interval =
+            Duration::from_secs(1) * CONNECTIONS * PIPELINE / trial.load.whole_of("rate");
+        let client = Client::connect(addr)?;
+        Ok(Worker::start(move |stop| mix.run(client, interval, stop)))
+    }
+
+    fn run(mut self, mut client: Client, interval: Duration, stop: &AtomicBool) -> Result<u64> {
+        let (mut due, mut checked, mut requests) = (Instant::now(), 0, Vec::new());
+        while !stop.load(Ordering::Relaxed) {
+            requests.clear();
+            let expected = (0..PIPELINE).map(|_| self.write_request(&mut requests));
+            let expected = expected.collect::<Result<Vec<_>>>()?;
+            client.send_requests(&requests)?;
+            for (key, reply) in expected {
+                ensure_reply(key, &client.answer()?, &reply)?;
+                checked += 1;
+            }
+            due += interval;
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
+        Ok(checked)
+    }
+
+    /// Appends a request: 60 % are GETs, 35 % SETs and 5 % DELs. Half of them go to a fiftieth of the keys. Returns
+    /// the key and the expected reply.
+    fn write_request(&mut self, out: &mut Vec<u8>) -> Result<(u32, Reply)> {
+        let part = if self.rng.random() { HOT_PART } else { 1 };
+        let place = self
+            .rng
+            .random_range(0..u32::try_from(self.keys.len())?.div_ceil(part));
+        let key = self.first_key + place * CONNECTIONS;
+        let (version, exists) = &mut self.keys[place as usize];
+        let reply = match self.rng.random_range(0..100) {
+            0..60 => {
+                encode(&["GET", &name(key)], out);
+                match exists {
+                    true => value_reply(key, *version, self.bytes),
+                    false => Reply::Text(None),
+                }
+            }
+            60..95 => {
+                (*version, *exists) = (version.wrapping_add(1), true);
+                write_set(key, *version, self.bytes, out);
+                Reply::Text(Some(b"OK".to_vec()))
+            }
+            _ => {
+                encode(&["DEL", &name(key)], out);
+                Reply::Number(std::mem::take(exists).into())
+            }
+        };
+        Ok((key, reply))
+    }
+}

@@ -1,0 +1,104 @@
+//! The parts `copy`, `snapshot` and `restart`, which move the whole dataset: their time and their memory.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use super::dataset::{Filled, check, of_maxmemory, peak_during, system, value_bytes};
+use super::disk::Disk;
+use crate::load::worker::wait_until;
+use crate::record::row::Row;
+use crate::round::Trial;
+use crate::server::process::Server;
+use crate::server::saves::PendingSave;
+
+/// How long a full copy may take.
+const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Measures a full copy to a new replica with the same store and the same limit.
+pub(super) fn copy(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<()> {
+    let stage = trial.stage;
+    let mut replica = stage.start_in(&system(trial), stage.scratch()?, stage.pinning.client)?;
+    replica.watched(|replica| {
+        let (mut client, begin) = (replica.client()?, Instant::now());
+        let (host, port) = (
+            primary.addr.ip().to_string(),
+            primary.addr.port().to_string(),
+        );
+        let ((), peak) = peak_during(primary.process(), || {
+            client.call(&["REPLICAOF", &host, &port])?;
+            wait_until(COPY_TIMEOUT, "the replica does not have all keys", || {
+                Ok(client.info("replication")?.field("master_link_status") == Some("up"))
+            })
+        })?;
+        row.less("time of a full copy, s", begin.elapsed().as_secs_f64());
+        row.less(
+            "peak memory of the primary in a full copy / maxmemory",
+            of_maxmemory(trial, peak),
+        );
+        let peak = replica.process().peak_resident_bytes()?;
+        row.less(
+            "peak memory of the replica in a full copy / maxmemory",
+            of_maxmemory(trial, peak),
+        );
+        check(trial, replica).context("in the replica")
+    })
+}
+
+/// Measures a BGSAVE, beside the speed at which the disk is read from front to end.
+pub(super) fn snapshot(
+    trial: Trial<'_>,
+    server: &Server,
+    disk: &mut Disk,
+    row: &mut Row,
+) -> Result<()> {
+    let (sequential, mut client) = (disk.sequential_speed(trial)?, server.client()?);
+    trial.stage.flush_page_cache();
+    let begin = Instant::now();
+    let (took, peak) = peak_during(server.process(), || {
+        PendingSave::begin(&mut client, "BGSAVE")?.await_end(&mut client)?;
+        Ok(begin.elapsed().as_secs_f64())
+    })?;
+    let speed = value_bytes(trial) / took;
+    row.more(
+        "speed of a snapshot / sequential speed of the disk",
+        speed / sequential,
+    );
+    row.less(
+        "peak memory in a snapshot / maxmemory",
+        of_maxmemory(trial, peak),
+    );
+    row.detail("snapshot s", took);
+    row.detail("disk MB/s", sequential / 1e6);
+    Ok(())
+}
+
+/// Measures a start after SHUTDOWN SAVE, and then one after SIGKILL, which has only the snapshot.
+pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
+    let mut start = |directory, after: &str| {
+        trial.stage.flush_page_cache();
+        let core = trial.stage.pinning.server;
+        let server = trial.stage.start_in(&system(trial), directory, core)?;
+        let peak = of_maxmemory(trial, server.process().peak_resident_bytes()?);
+        let seconds = server.ready_after.as_secs_f64();
+        row.less(
+            &format!("time to the first answer after {after}, s"),
+            seconds,
+        );
+        row.less(
+            &format!("peak memory of a start after {after} / maxmemory"),
+            peak,
+        );
+        check(trial, &server).with_context(|| format!("after {after}"))?;
+        anyhow::Ok(server)
+    };
+    let (server, begin) = (filled.server.take(), Instant::now());
+    let directory = server
+        .context("the server is not running")?
+        .shut_down("SAVE")?;
+    let shutdown = begin.elapsed();
+    let directory = start(directory, "a shutdown")?.crash();
+    filled.server = Some(start(directory, "kill -9")?);
+    row.detail("shutdown s", shutdown.as_secs_f64());
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! The parts `fill` and `replace`: the memory that cold keys need, and the writes and the space that a store needs.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use super::dataset::{
+    FOLDER, Fill, check, maxmemory, of_maxmemory, peak_during, tiered, write_set,
+};
+use crate::load::client::Client;
+use crate::load::keys::{Distribution, KeyStream};
+use crate::load::worker::wait_until;
+use crate::record::row::{Plot, Row};
+use crate::round::Trial;
+use crate::server::process::Server;
+use crate::subjects::common::growth_of_each;
+
+/// How long a server may take to spill all its values.
+const SPILL_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The space on the disk is read this many times during as many SETs as there are keys.
+const READINGS: u32 = 20;
+
+/// Reports how the server was filled. Then makes all values cold, and measures the memory that is still in use.
+pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row) -> Result<()> {
+    let (keys, mut client) = (trial.load.whole_of("keys"), server.client()?);
+    row.less(
+        "peak memory while filling / maxmemory",
+        of_maxmemory(trial, fill.peak),
+    );
+    row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
+    client.configure("maxmemory", "1")?;
+    wait_until(SPILL_TIMEOUT, "some values are still hot", || {
+        Ok(tiered(&mut client, "entries")? == u64::from(keys))
+    })?;
+    let used = client.used_memory()?;
+    row.less(
+        "memory of a cold key, bytes",
+        growth_of_each(fill.empty, used, keys),
+    );
+    client.configure("maxmemory", &maxmemory(trial))
+}
+
+/// Replaces random values. The first half of the SETs brings the store into a steady state, and the second is measured.
+pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
+    let half = trial.load.whole_of("replacements") * READINGS / 2;
+    let (process, mut client) = (server.process(), server.client()?);
+    let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
+    let mut space = Vec::new();
+    let mut run_half = |client: &mut Client| {
+        for _ in 0..half {
+            client.send_each(keys / READINGS, |_, out| {
+                write_set(stream.draw_key(), 0, bytes, out)
+            })?;
+            let stored = tiered(client, "entries")? + tiered(client, "hot_entries_with_copy")?;
+            let live = stored as f64 * bytes as f64;
+            let done = (space.len() + 1) as f64 / f64::from(READINGS);
+            space.push((done, server.space_of(FOLDER) as f64 / live.max(1.0)));
+            // The kernel counts a page of its cache again only after it was written. With more data than memory
+            // that would happen all the time.
+            trial.stage.flush_page_cache();
+        }
+        let written = process.fields_of("io")?.integer("write_bytes")?;
+        Ok((
+            written as f64,
+            tiered(client, "total_stashed_bytes")? as f64,
+        ))
+    };
+    let (before, begin) = (run_half(&mut client)?, Instant::now());
+    let (after, peak) = peak_during(process, || run_half(&mut client))?;
+    let sets = f64::from(half) * f64::from(keys / READINGS);
+    row.detail("replace SETs/s", sets / begin.elapsed().as_secs_f64());
+    row.less(
+        "peak memory while replacing / maxmemory",
+        of_maxmemory(trial, peak),
+    );
+    let steady = space[half as usize..].iter().map(|point| point.1);
+    let most = steady.fold(0.0, f64::max);
+    if most > 0.0 {
+        row.less(
+            "bytes written for each byte spilled",
+            (after.0 - before.0) / (after.1 - before.1),
+        );
+        row.less("most bytes on disk for each live byte", most);
+        let plot = Plot {
+            title: "space under random replacement".to_owned(),
+            x: "SETs for each key".to_owned(),
+            y: "bytes on disk for each live byte".to_owned(),
+            goal: Some(1.5),
+            ..Plot::default()
+        };
+        row.draw_curve(&plot, false, space);
+    }
+    check(trial, server)
+}
