@@ -52,10 +52,7 @@ impl Runner<'_> {
         {
             return self.handle_with_few_checks(flags, command, args);
         }
-        if let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args) {
-            return refuse(&mut self.ctx, command, &error);
-        }
-        if let Some(flow) = self.wait_for_values(command, args) {
+        if let Some(flow) = self.make_room_and_fetch(command, args) {
             return flow;
         }
         // This is `run_admitted` without the steps for MONITOR and for tracking.
@@ -82,9 +79,8 @@ impl Runner<'_> {
         }
         let admitted = check_rules(ctx, flags, command, args);
         let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
-        let flow = match admitted.and_then(|()| check_maxmemory(ctx, self.eviction, command, args))
-        {
-            Ok(()) => self.wait_for_values(command, args).unwrap_or_else(|| {
+        let flow = match admitted {
+            Ok(()) => self.make_room_and_fetch(command, args).unwrap_or_else(|| {
                 let reply_start = note_reply_start(&mut self.ctx);
                 let flow = self.run_admitted(Source::Client, command, args);
                 classify_reply(&mut self.ctx, command, reply_start);
@@ -135,6 +131,18 @@ impl Runner<'_> {
             return flow;
         }
         self.run_in_special_mode(flags, command, args)
+    }
+
+    /// Applies `maxmemory` to a request, and then [`Self::wait_for_values`]. `None` if the request can run now.
+    #[inline(always)]
+    fn make_room_and_fetch(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
+        if self.ctx.config.memory.maxmemory.bytes > 0
+            && let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args)
+        {
+            return Some(refuse(&mut self.ctx, command, &error));
+        }
+        self.ctx.keyspace.tier()?;
+        self.wait_for_values(command, args)
     }
 
     /// Postpones a request whose values are cold, or refuses it if they cannot be read. `None` if it can run now.

@@ -99,7 +99,7 @@ impl<T> Store<T> {
     }
 
     /// Looks up `key`, whose hash is `hash`, to change or to insert it.
-    #[inline]
+    #[inline(always)]
     pub fn entry<'a>(&'a mut self, hash: u64, key: &'a [u8]) -> Lookup<'a, T> {
         let probe = Probe::new(hash);
         let Some((segment, place)) = self.table.search(probe, key) else {
