@@ -292,9 +292,9 @@ impl Engine {
         let begun = (world.stopwatch)();
         self.cron.look_after_server(world);
         self.expiry.on_cron(world);
+        self.defrag.on_cron(world);
         if !world.is_loading() {
             check_memory_limit(world);
-            self.defrag.on_cron(world);
             if let Some(ended) = check_save(world) {
                 self.replicator.on_save_ended(world, &ended);
             }

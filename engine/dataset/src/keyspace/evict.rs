@@ -324,15 +324,21 @@ impl Eviction {
             Err(none) => return none,
         };
         let db = &mut dbs[index.index()];
+        let among = self.policy.map_or(Among::All, |policy| policy.among());
+        if db.evict_at(victim.key, among, &mut self.evicted_key) {
+            on_evicted(index, &self.evicted_key);
+        }
+        self.choose_ahead(db, steps);
+        Evicted::Key(index)
+    }
+
+    /// Forgets the candidate of `db`, which was evicted or spilled. Chooses the next one now, so that its record is in
+    /// the CPU cache by the time it is needed.
+    pub(super) fn choose_ahead(&self, db: &mut Db, steps: &mut u32) {
+        db.forget_candidate();
         if let Some(policy) = self.policy {
-            db.forget_candidate();
-            if db.evict_at(victim.key, policy.among(), &mut self.evicted_key) {
-                on_evicted(index, &self.evicted_key);
-            }
-            // Choose the next candidate now, so that its record is in the CPU cache by the time it is evicted.
             db.candidate(policy, steps);
         }
-        Evicted::Key(index)
     }
 
     /// Like [`Self::evict`], while the policy chooses values to spill. Evicts the idlest of some random keys that

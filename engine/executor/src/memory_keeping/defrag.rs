@@ -3,6 +3,8 @@
 //! Shape: the periodic work compares the idle memory of the databases with `active-defrag-ignore-bytes` and
 //! `active-defrag-threshold-lower`. Above both, a pass begins: one database after the other is compacted in
 //! slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are the pauses between slices.
+//! With tiering, `maxmemory` is always reached, and large records keep making way for small ones. So a pass begins earlier,
+//! uses `active-defrag-cycle-max`, and also runs while the dataset is loaded or saved in slices.
 //! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
 
 use crate::NEVER;
@@ -22,6 +24,10 @@ const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
 const GROWN_PERCENT: u64 = 110;
 /// A pass counts as a failure if more than this percentage of the idle memory is still idle after it.
 const LITTLE_PERCENT: u64 = 95;
+
+/// With tiering, a pass begins when the idle memory is this percentage of the used one, or `active-defrag-threshold-lower` if that is
+/// less.
+const TIERED_PERCENT: u32 = 3;
 
 /// A pass over all databases.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +97,8 @@ impl Defrag {
     pub(crate) fn on_cron(&mut self, world: &mut World) {
         let now = world.now.monotonic;
         let config = &world.config.memory;
-        if !config.activedefrag || self.pass.is_some() {
+        if !config.activedefrag || self.pass.is_some() || (world.is_loading() && !is_tiered(world))
+        {
             return;
         }
         let idle = world.keyspace.idle_memory();
@@ -102,11 +109,18 @@ impl Defrag {
             return;
         }
         let percent = idle * 100 / world.used_memory().max(1);
-        let config = &world.config.memory;
-        if percent < u64::from(config.active_defrag_threshold_lower) {
+        let (config, is_tiered) = (&world.config.memory, is_tiered(world));
+        let lower = config.active_defrag_threshold_lower;
+        if percent
+            < u64::from(if is_tiered {
+                lower.min(TIERED_PERCENT)
+            } else {
+                lower
+            })
+        {
             return;
         }
-        let cpu_percent = cpu_percent(config, percent);
+        let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
         world.observed.stats.defrag_running = cpu_percent;
         self.pass = Some(Pass {
             next_slice: now,
@@ -124,7 +138,10 @@ impl Defrag {
         if world.now.monotonic < pass.next_slice {
             return;
         }
-        if world.persist.running_save().is_some() || world.is_loading() {
+        let save = world.persist.running_save();
+        if save.is_some_and(|it| !it.is_in_slices())
+            || (!is_tiered(world) && (save.is_some() || world.is_loading()))
+        {
             // Put off the slice while a child saves: copy-on-write would copy every page that it changes.
             pass.next_slice = world.now.monotonic.plus(Micros::from_secs(1));
             self.pass = Some(pass);
@@ -147,6 +164,11 @@ impl Defrag {
             });
         }
     }
+}
+
+/// Whether values are moved to disk to keep memory within `maxmemory`.
+fn is_tiered(world: &World) -> bool {
+    world.keyspace.tier().is_some() && world.config.memory.maxmemory.bytes > 0
 }
 
 /// Compacts the databases for a limited time. Returns whether the pass has finished the last database.

@@ -100,7 +100,7 @@ impl Tiering<'_> {
                 let db = &mut dbs[index.index()];
                 let spilled = spill_at(tier, db, victim.key, &|hash| is_used(index, hash));
                 match spilled {
-                    Spilled::Value => db.forget_candidate(),
+                    Spilled::Value => keyspace.eviction.choose_ahead(db, steps),
                     Spilled::Nothing => db.pass_over_candidate(),
                     // The policy offers the same value again.
                     _ => return spilled,
