@@ -12,6 +12,7 @@ use std::collections::btree_map::Entry;
 
 use anyhow::{Context, Result, bail};
 use dovetail_tests::process::has_io_threads;
+use dovetail_tests::tiered;
 use dovetail_tests::value::{Value, escape};
 use dovetail_tests::{Client, Server, until};
 
@@ -101,7 +102,7 @@ impl Case {
             };
             step.run(client, protocol)
                 .with_context(|| step.shown.clone())?;
-            if step.expected.is_empty() && has_io_threads() {
+            if step.expected.is_empty() && (has_io_threads() || tiered::is_on()) {
                 step.await_arrival(client, server)?;
             }
         }
@@ -116,7 +117,7 @@ impl Case {
 
 impl Step {
     /// Waits until the server has begun to run the command, which has no reply yet. Otherwise a later command of another
-    /// connection may overtake it, because another thread receives it.
+    /// connection may overtake it, because another thread receives it, or because it waits for cold values.
     fn await_arrival(&self, client: &Client, server: &Server) -> Result<()> {
         let Some(name) = self.command.as_ref().and_then(|words| words.first()) else {
             return Ok(());
@@ -128,7 +129,12 @@ impl Step {
             let list = observer.say("CLIENT LIST")?.text();
             let line = list.lines().find(|line| line.contains(&address));
             let has_arrived = line.is_none_or(|line| line.contains(&format!(" cmd={name}")));
-            Ok(has_arrived.then_some(()))
+            let waits = tiered::is_on()
+                && !observer
+                    .say("INFO tiered")?
+                    .text()
+                    .contains("tiered_clients_waiting:0\r");
+            Ok((has_arrived && !waits).then_some(()))
         })
     }
 

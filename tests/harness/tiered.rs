@@ -11,6 +11,12 @@ use dovetail_engine::Parts;
 /// The variable with the store of all servers.
 const STORE: &str = "DOVETAIL_TIERED";
 
+/// Whether all servers spill all their values.
+#[must_use]
+pub fn is_on() -> bool {
+    env::var_os(STORE).is_some()
+}
+
 /// The options that make a server program spill all values; none if the switch is off. The files of the store are in
 /// the folder of the server.
 #[must_use]
@@ -29,7 +35,7 @@ pub fn options() -> Vec<(&'static str, String)> {
 /// that has a store already stays as it is.
 #[must_use]
 pub fn apply(mut parts: Parts) -> Parts {
-    if env::var_os(STORE).is_some() && parts.cold.is_none() {
+    if is_on() && parts.cold.is_none() {
         let tiered = &mut parts.config.tiered;
         (tiered.store, tiered.spill_all, tiered.min_value_size) = ("memory".into(), true, 0);
         parts.cold = Some(Box::new(InMemory::default()));

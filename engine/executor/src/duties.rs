@@ -71,7 +71,7 @@ const DUTIES: &[Duty] = &[
         due: |engine| engine.node.next_move(&engine.world),
     },
     Duty {
-        when: BETWEEN_SCRIPTS,
+        when: ALWAYS,
         run: |engine| engine.requests.resume_fetched(&mut engine.world),
         due: |_| NEVER,
     },

@@ -149,7 +149,8 @@ impl Embedded {
         self.engine.failure()
     }
 
-    /// The databases, for reading values without a command.
+    /// The databases, for reading values without a command. With a store for cold values, read them through
+    /// `Tier::with_value`.
     #[must_use]
     pub fn keyspace(&self) -> &Keyspace {
         &self.engine.world.keyspace

@@ -212,6 +212,7 @@ impl Engine {
                 .keyspace
                 .tier()
                 .is_some_and(|tier| tier.pending_reads() > 0)
+            || world.clients.awaiting_store > 0
             || world.orders.migration.is_some()
             || world.outbound.has_work()
     }

@@ -23,7 +23,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
         "O(N) where N is the size of the values in bytes, and what it costs to send them",
     )
     .flags(Flags::WRITE)
-    .traits(Traits::MOVES_KEYS)
+    // The executor fetches each cold value only when it sends its key.
+    .traits(Traits::MOVES_KEYS.union(Traits::IGNORES_VALUES))
     .categories(Categories::DANGEROUS)
     .keys(&[
         Keys::at(3, TAKE),

@@ -1,7 +1,8 @@
 //! OBJECT: encoding, access statistics and reference count of a value.
 
 use crate::rows::{VARIES, container, help};
-use dovetail_context::command::spec::Handler;
+use dovetail_context::command::cold::with_value;
+use dovetail_context::command::spec::{Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
@@ -22,13 +23,18 @@ pub(crate) const SPECS: &[Spec] = &[container("object", Group::Generic, "2.2.3")
     .doc("", "Inspects how values are stored.")
     .subcommands(&[
         sub("encoding", encoding, "2.2.3").doc("key", "Returns the encoding of a key's value."),
-        sub("freq", freq, "4.0.0").doc("key", "Returns the logarithmic access frequency of a key."),
+        sub("freq", freq, "4.0.0")
+            .traits(Traits::IGNORES_VALUES)
+            .doc("key", "Returns the logarithmic access frequency of a key."),
         help(Group::Generic, "6.2.0"),
-        sub("idletime", idletime, "2.2.3").doc(
-            "key",
-            "Returns how many seconds ago a key was last accessed.",
-        ),
+        sub("idletime", idletime, "2.2.3")
+            .traits(Traits::IGNORES_VALUES)
+            .doc(
+                "key",
+                "Returns how many seconds ago a key was last accessed.",
+            ),
         sub("refcount", refcount, "2.2.3")
+            .traits(Traits::IGNORES_VALUES)
             .doc("key", "Returns the reference count of a key's value."),
     ])];
 
@@ -45,7 +51,7 @@ fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs OBJECT FREQ. Errors: `maxmemory-policy` is not an LFU policy.
+/// Runs OBJECT FREQ. Errors: `maxmemory-policy` is not an LFU policy, or `tiered-policy` has replaced it.
 fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(frequency) = look_up(ctx, args, Db::frequency) else {
         return Ok(());
@@ -55,6 +61,11 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
              note that when switching between policies at runtime LRU and LFU data will take some \
              time to adjust.",
+        ));
+    }
+    if ctx.keyspace.tier().is_some() && !ctx.keyspace.peek_db(ctx.db).counts_frequency() {
+        return Err(CmdError::fixed(
+            "ERR tiered-policy is neither auto nor lfu, access frequency not tracked.",
         ));
     }
     ctx.reply.integer(frequency.into());
@@ -85,13 +96,18 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn refcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let references = look_up(ctx, args, |_, entry| match entry.body() {
-        Body::Int(0..SHARED_INTEGERS) => SHARED_REFERENCES,
-        _ => 1,
-    });
-    if let Some(references) = references {
-        ctx.reply.integer(references);
-    }
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).inspect(&ctx.key(args.get(2))) else {
+        ctx.reply.null();
+        return Ok(());
+    };
+    // A cold value needs no read if integers are too short to be spilled.
+    let spills_integers = ctx.config.tiered.min_value_size as usize <= size_of::<i64>();
+    let is_shared = (!entry.is_cold() || spills_integers)
+        && with_value(ctx.keyspace, entry, |entry| {
+            matches!(entry.body(), Body::Int(0..SHARED_INTEGERS))
+        })?;
+    ctx.reply
+        .integer(if is_shared { SHARED_REFERENCES } else { 1 });
     Ok(())
 }
 

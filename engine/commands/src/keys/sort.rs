@@ -6,6 +6,7 @@ use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::DbIndex;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
+use dovetail_context::command::cold::{await_values, with_value};
 use dovetail_context::command::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
 };
@@ -198,6 +199,9 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             // reads it.
             let orders_sets = request.store.is_some() || ctx.scripts.is_running;
             let elements = elements_of(entry, request, orders_sets)?;
+            if must_wait(ctx, &elements, request.by.as_slice()) {
+                return Ok(());
+            }
             let count = elements.len();
             let sorted = order(ctx.keyspace, ctx.db, elements, request)?;
             debug_assert_eq!(sorted.len(), count, "sorting loses no element");
@@ -210,8 +214,14 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     };
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
+    if must_wait(ctx, wanted, &request.gets) {
+        return Ok(());
+    }
     match request.store {
-        None => answer(ctx, wanted, request),
+        None => {
+            let start = ctx.reply.buf.mark();
+            answer(ctx, wanted, request).inspect_err(|_| ctx.reply.buf.truncate(start))?;
+        }
         Some(target) => {
             // Propagate the result if SORT may have skipped expired elements: the log and the replicas still have
             // them.
@@ -225,6 +235,19 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         }
     }
     Ok(())
+}
+
+/// Whether the request waits for cold values of the keys that `patterns` name for `elements`. It then runs again.
+fn must_wait(ctx: &mut Ctx<'_>, elements: &[Element], patterns: &[&[u8]]) -> bool {
+    let names = elements.iter().flat_map(|element| {
+        let named = patterns.iter().filter_map(|it| key_and_field(it, element));
+        named.map(|(name, _)| name)
+    });
+    let waits = await_values(ctx, names);
+    if waits {
+        ctx.keyspace.peek_db(ctx.db).uncount_lookup(true);
+    }
+    waits
 }
 
 /// Copies the elements of the key in stored order; reversed if SORT skips sorting and DESC is given. With
@@ -277,7 +300,7 @@ fn elements_of(
 /// Sorts the elements.
 ///
 /// # Errors
-/// When a value to sort by is not a number, and ALPHA is not given.
+/// When a value to sort by is not a number, and ALPHA is not given, or when a cold value cannot be read.
 fn order(
     keyspace: &Keyspace,
     db: DbIndex,
@@ -289,19 +312,19 @@ fn order(
     }
     let weight = |element: &Element| match request.by {
         Some(by) => look_up(keyspace, db, by, element),
-        None => Some(element.clone()),
+        None => Ok(Some(element.clone())),
     };
     if request.alpha {
-        let mut weighed: Vec<(Option<Element>, Element)> = elements
-            .into_iter()
-            .map(|element| (weight(&element), element))
-            .collect();
+        let mut weighed = Vec::with_capacity(elements.len());
+        for element in elements {
+            weighed.push((weight(&element)?, element));
+        }
         weighed.sort_by(|one, other| with_direction(one.0.cmp(&other.0), request));
         return Ok(weighed.into_iter().map(|(_, element)| element).collect());
     }
     let mut weighed = Vec::with_capacity(elements.len());
     for element in elements {
-        weighed.push((number_of(weight(&element))?, element));
+        weighed.push((number_of(weight(&element)?)?, element));
     }
     weighed.sort_unstable_by(|one, other| {
         let by_weight = one.0.partial_cmp(&other.0).unwrap_or(Ordering::Equal);
@@ -329,49 +352,69 @@ fn number_of(weight: Option<Element>) -> Result<f64, CmdError> {
     ))
 }
 
-/// The value of the key named by `pattern`, where the first `*` is replaced by `element`. `->field` at
-/// the end selects a field of a hash. `#` is the element itself.
-fn look_up(keyspace: &Keyspace, db: DbIndex, pattern: &[u8], element: &[u8]) -> Option<Element> {
-    if pattern == b"#" {
-        return Some(element.into());
-    }
+/// The key that `pattern` names when its first `*` is replaced by `element`, and the field of a hash if the pattern ends
+/// with `->field`. `None` if the pattern has no `*`.
+fn key_and_field<'p>(pattern: &'p [u8], element: &[u8]) -> Option<(Vec<u8>, Option<&'p [u8]>)> {
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let behind = &pattern[star + 1..];
     let arrow = behind.windows(2).position(|two| two == b"->");
     let arrow = arrow.filter(|at| at + 2 < behind.len());
     let tail = &behind[..arrow.unwrap_or(behind.len())];
     let name = [&pattern[..star], element, tail].concat();
-    let entry = keyspace.peek_db(db).find(&keyspace.key(&name))?;
-    match arrow {
-        Some(at) => {
-            let value = HashRef::of(entry)?.get(&behind[at + 2..])?;
+    Some((name, arrow.map(|at| &behind[at + 2..])))
+}
+
+/// The string or the field that `pattern` names for `element`; see [`key_and_field`]. `#` is the element itself.
+///
+/// # Errors
+/// When the value is cold and cannot be read.
+fn look_up(
+    keyspace: &Keyspace,
+    db: DbIndex,
+    pattern: &[u8],
+    element: &[u8],
+) -> Result<Option<Element>, CmdError> {
+    if pattern == b"#" {
+        return Ok(Some(element.into()));
+    }
+    let Some((name, field)) = key_and_field(pattern, element) else {
+        return Ok(None);
+    };
+    let Some(entry) = keyspace.peek_db(db).find(&keyspace.key(&name)) else {
+        return Ok(None);
+    };
+    with_value(keyspace, entry, |entry| match field {
+        Some(field) => {
+            let value = HashRef::of(entry)?.get(field)?;
             Some(with_text(value, |text| text.into()))
         }
         None => StringRef::of(entry).map(|text| text.as_bytes().into()),
-    }
+    })
 }
 
-fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) {
+fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) -> Outcome {
     let per_element = request.gets.len().max(1);
     ctx.reply.array(wanted.len() * per_element);
     for element in wanted {
         if ctx.reply.buf.is_cut() {
-            return;
+            break;
         }
         if request.gets.is_empty() {
             ctx.reply.bulk(element);
         }
         for pattern in &request.gets {
-            let text = look_up(ctx.keyspace, ctx.db, pattern, element);
+            let text = look_up(ctx.keyspace, ctx.db, pattern, element)?;
             ctx.reply.bulk_or_null(text);
         }
     }
+    Ok(())
 }
 
 /// The list that STORE writes: the elements in `wanted`, or the values of their GET patterns.
 ///
 /// # Errors
-/// When several GET patterns produce more bytes than a reply to the client may have.
+/// When several GET patterns produce more bytes than a reply to the client may have, or when a cold value cannot be
+/// read.
 fn found_for(
     ctx: &Ctx<'_>,
     wanted: &[Element],
@@ -383,7 +426,7 @@ fn found_for(
     let (mut found, mut bytes) = (Vec::new(), 0);
     for element in wanted {
         for pattern in &request.gets {
-            let text = look_up(ctx.keyspace, ctx.db, pattern, element).unwrap_or_default();
+            let text = look_up(ctx.keyspace, ctx.db, pattern, element)?.unwrap_or_default();
             bytes += size_of::<Element>() + text.len();
             if request.gets.len() > 1 && bytes > ctx.reply.buf.most() {
                 return Err(CmdError::RESULT_TOO_LARGE);

@@ -2,7 +2,9 @@
 
 use crate::common::db_indexes;
 use dovetail_base::DbIndex;
-use dovetail_dataset::keyspace::{Db, Entry, Keyspace};
+use dovetail_context::command::CmdError;
+use dovetail_context::command::cold::with_value;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
 use dovetail_dataset::value::{Item, Kind, commands_of, kind_of, module, with_text};
 use sha1_smol::Sha1;
@@ -100,27 +102,28 @@ pub(super) fn of_value(entry: Entry<'_>) -> Digest {
 }
 
 /// The digest of all keys of all databases.
-pub(super) fn of_all(keyspace: &Keyspace) -> Digest {
+///
+/// # Errors
+/// When a cold value cannot be read.
+pub(super) fn of_all(keyspace: &Keyspace) -> Result<Digest, CmdError> {
     let mut sum = Digest::default();
     for index in db_indexes(keyspace) {
-        add(&mut sum, of_db(index, keyspace.peek_db(index)));
+        add(&mut sum, of_db(keyspace, index)?);
     }
-    sum
+    Ok(sum)
 }
 
-fn of_db(index: DbIndex, db: &Db) -> Digest {
-    let mut sum = Digest::default();
-    let mut cursor = 0;
+fn of_db(keyspace: &Keyspace, index: DbIndex) -> Result<Digest, CmdError> {
+    let of_key = |entry: Entry<'_>| digest(&[&index.0.to_le_bytes(), entry.key()], entry);
+    let (mut sum, mut cursor, mut failure) = (Digest::default(), 0, None);
     loop {
-        let mut visit = |entry: Entry<'_>| {
-            add(
-                &mut sum,
-                digest(&[&index.0.to_le_bytes(), entry.key()], entry),
-            )
+        let mut visit = |entry: Entry<'_>| match with_value(keyspace, entry, of_key) {
+            Ok(digest) => add(&mut sum, digest),
+            Err(error) => failure = Some(error),
         };
-        cursor = db.scan(cursor, &mut visit);
-        if cursor == 0 {
-            return sum;
+        cursor = keyspace.peek_db(index).scan(cursor, &mut visit);
+        if cursor == 0 || failure.is_some() {
+            return failure.map_or(Ok(sum), Err);
         }
     }
 }

@@ -114,6 +114,8 @@ pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
 /// Says that `key` holds a carried value, and of which type; `None` if it holds none.
 fn about_key(ctx: &Ctx<'_>, key: &[u8]) -> Option<String> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.keyspace.key(key))?;
+    // Carried values are never cold.
+    let entry = Some(entry).filter(|entry| !entry.is_cold())?;
     let carried = StoredType::carried(boxed::<Opaque>(entry)?.id());
     let what = describe(ctx.commands.modules(), carried);
     Some(format!("the key holds a value of {what}"))

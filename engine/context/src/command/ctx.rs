@@ -132,9 +132,10 @@ impl WakeOn {
             Self::Value(kind) => has(kind),
             Self::Elements(kind, least) => {
                 has(kind)
-                    && entry
-                        .and_then(elements_of)
-                        .is_some_and(|count| count >= least)
+                    && entry.is_some_and(|entry| {
+                        // Only the command can tell whether a cold value has enough elements: it fetches the value.
+                        entry.is_cold() || elements_of(entry).is_some_and(|count| count >= least)
+                    })
             }
             Self::Group { .. } => true,
         }
@@ -256,6 +257,8 @@ pub struct Effects {
     pub compute: Option<Box<Computation>>,
     /// The nanoseconds that the executor spent on this command's long computation, before the command ran again.
     pub computed_ns: u64,
+    /// Run the command again when the cold values that it has asked for have arrived; see [`super::cold::await_values`].
+    pub awaits_values: bool,
     /// Block the client, until the deadline if there is one.
     pub block: Option<(BlockedOn, Option<Micros>)>,
     /// A rewritten request, which runs instead of the original when the blocked client is woken.
@@ -263,10 +266,10 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Whether the command blocks its client or has started a long computation, and so has no reply yet.
+    /// Whether the command blocks its client, or waits for a long computation or for cold values, and so has no reply yet.
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
-        self.block.is_some() || self.compute.is_some()
+        self.block.is_some() || self.compute.is_some() || self.awaits_values
     }
 }
 

@@ -4,6 +4,7 @@
 pub mod batch;
 pub mod carried;
 pub mod client_info;
+pub mod cold;
 pub mod collections;
 pub mod computation;
 pub mod conditions;

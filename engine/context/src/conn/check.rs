@@ -28,6 +28,11 @@ impl Clients {
             "the number of blocked clients"
         );
         assert_eq!(
+            self.awaiting_store,
+            self.count_flagged(SessionFlags::AWAITS_STORE),
+            "the number of clients that wait for the store"
+        );
+        assert_eq!(
             self.with_timeout,
             self.count_flagged(SessionFlags::HAS_TIMEOUT),
             "the number of blocked clients with a timeout"

@@ -107,6 +107,10 @@ impl SessionFlags {
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
     pub const LONE_CHANGE: Self = Self(1 << 37);
+    /// The request of the client waits for the store for cold values. [`Self::PAUSED`] is set too.
+    pub const AWAITS_STORE: Self = Self(1 << 38);
+    /// The poller does not read from the client, because many of its requests wait for the store for cold values.
+    pub const INPUT_STOPPED: Self = Self(1 << 39);
 
     /// The connection's requests are not run for now.
     pub const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
@@ -237,7 +241,7 @@ pub struct Session {
     /// Number of commands run.
     pub commands: u64,
     /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
-    pub cold_waits: (u64, u8),
+    cold_waits: (u64, u8),
     /// The last turn in which the client sent something. Used to count active connections.
     pub last_turn: u64,
     /// The transaction between MULTI and EXEC.
@@ -419,6 +423,21 @@ impl Session {
         }
     }
 
+    /// How often the current request has started to read cold values and has waited for them.
+    #[must_use]
+    pub const fn cold_waits(&self) -> u8 {
+        match self.cold_waits {
+            (request, waits) if request == self.commands => waits,
+            _ => 0,
+        }
+    }
+
+    /// Notes that the current request waits for cold values. A further wait counts only if it has started a read.
+    pub fn note_cold_wait(&mut self, has_started: bool) {
+        let waits = self.cold_waits() + u8::from(has_started);
+        self.cold_waits = (self.commands, waits.max(1));
+    }
+
     /// The `flags` field of CLIENT LIST.
     #[must_use]
     pub fn flag_letters(&self) -> String {
@@ -444,8 +463,12 @@ impl Session {
             (SessionFlags::IMPORT_SOURCE, 'I'),
         ];
         let unix = self.is_unix().then_some('U');
-        let has =
-            |(flag, letter): (SessionFlags, char)| self.flags.intersects(flag).then_some(letter);
+        let mut flags = self.flags;
+        // A client that only waits for the disk is not shown as blocked.
+        if flags.intersects(SessionFlags::AWAITS_STORE) {
+            flags.clear(SessionFlags::PAUSED);
+        }
+        let has = |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);
         let letters = table.into_iter().filter_map(has).chain(unix);
         let mut letters: String = letters.chain(rest.into_iter().filter_map(has)).collect();
         if letters.is_empty() {

@@ -26,6 +26,8 @@ pub struct Clients {
     pub to_close: Vec<ConnId>,
     /// Number of blocked connections, including those that wait for the end of a pause.
     pub blocked: usize,
+    /// The number of blocked connections that only wait for the store for cold values.
+    pub awaiting_store: usize,
     /// The number of blocked connections that have a timeout.
     pub with_timeout: usize,
     /// The running CLIENT PAUSE.
@@ -66,6 +68,7 @@ impl Clients {
             write_replies: Vec::new(),
             to_close: Vec::new(),
             blocked: 0,
+            awaiting_store: 0,
             with_timeout: 0,
             pause: None,
             postponed: Postponed::default(),
@@ -381,6 +384,7 @@ impl Clients {
         );
         conn.session.flags.set(how);
         self.blocked += 1;
+        self.awaiting_store += usize::from(how.intersects(SessionFlags::AWAITS_STORE));
     }
 
     /// Whether the connection exists and has one of these flags.
@@ -425,11 +429,13 @@ impl Clients {
         conn.session.last_active = now;
         conn.session.blocked_args_bytes = 0;
         let had_timeout = conn.session.flags.take(SessionFlags::HAS_TIMEOUT);
+        let has_awaited_store = conn.session.flags.take(SessionFlags::AWAITS_STORE);
         debug_assert!(
             self.blocked > 0,
             "a client was blocked without being counted"
         );
         self.blocked -= 1;
+        self.awaiting_store -= usize::from(has_awaited_store);
         self.with_timeout -= usize::from(had_timeout);
         self.update_memory(id);
         self.close_if_half_closed(id);

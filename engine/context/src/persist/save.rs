@@ -325,6 +325,9 @@ impl Persist {
     /// so the child neither starts nor ends a save.
     pub fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
         self.is_debug_child = true;
+        if let Some(tier) = keyspace.tier() {
+            tier.become_debug_child();
+        }
         keyspace.end_capture();
         // The disk threads do not exist in the forked child, and dropping the save could wait for them. So leak it.
         std::mem::forget(self.running.take());

@@ -131,6 +131,14 @@ impl Transfer {
             .filter(|slot| self.unread.last() == Some(slot) || has_missing(*slot))
     }
 
+    /// The key of the next step, if that is a [`Step::Send`].
+    #[must_use]
+    pub fn next_key(&self) -> Option<(DbIndex, &[u8])> {
+        let begun = self.begun.as_ref().map(|(key, _)| key);
+        let (db, name) = begun.or_else(|| self.missing.keys().next())?;
+        Some((*db, name))
+    }
+
     /// The next step of the source. The caller must send the key of a [`Step::Send`]: it is not returned again.
     pub fn next_step(&mut self) -> Step {
         if let Some((key, from)) = self.begun.take() {

@@ -290,6 +290,11 @@ impl AccessTracker {
         self.touch.get() != Touch::Age
     }
 
+    /// Whether the marks of keys are LFU counters.
+    pub(super) fn counts_frequency(&self) -> bool {
+        self.touch.get() == Touch::Frequency
+    }
+
     /// The key's LFU counter, reduced for the time since its last use (`lfu-decay-time`).
     pub(super) fn frequency(&self, entry: &impl AccessFields) -> u16 {
         let minutes = idle_secs(entry.clock(), self.now_secs()) / 60;

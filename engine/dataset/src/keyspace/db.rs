@@ -287,6 +287,12 @@ impl Db {
         self.common.access.tracks_idle_time()
     }
 
+    /// Whether OBJECT FREQ works: keys have LFU counters only if the policy in force needs them.
+    #[must_use]
+    pub fn counts_frequency(&self) -> bool {
+        self.common.access.counts_frequency()
+    }
+
     /// The idle time of a key in seconds. Only meaningful if [`Self::tracks_idle_time`] is true.
     #[must_use]
     pub fn idle_secs(&self, entry: Entry<'_>) -> u64 {

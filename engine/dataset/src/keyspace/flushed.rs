@@ -29,7 +29,9 @@ impl Flushed {
             *steps -= 1;
             let mut bytes = 0;
             let next = self.store.scan(cursor, &mut |entry| {
-                if let Body::Object(value) = entry.body() {
+                if !entry.is_cold()
+                    && let Body::Object(value) = entry.body()
+                {
                     bytes += value.memory() as u64;
                 }
             });

@@ -34,9 +34,11 @@ pub(super) struct LabelIndex {
     swept: Option<Labelled>,
 }
 
-/// The value of `key` if it is a boxed module value, even if the key has expired.
+/// The value of `key` if it is a boxed module value, even if the key has expired. `None` for a cold value, which has no
+/// labels.
 fn module_value<'s>(store: &'s Store<Value>, key: &Key<'_>) -> Option<&'s dyn ModuleValue> {
-    match store.find(key.hash, key.bytes)?.body() {
+    let entry = store.find(key.hash, key.bytes);
+    match entry.filter(|entry| !entry.is_cold())?.body() {
         Body::Object(Value::Module(value)) => Some(&**value),
         _ => None,
     }

@@ -58,6 +58,8 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     conn.session.flags.clear(SessionFlags::WAITING);
     conn.session.flags.clear(SessionFlags::MONITOR);
     let had_timeout = conn.session.flags.take(SessionFlags::HAS_TIMEOUT);
+    let has_awaited_store = conn.session.flags.take(SessionFlags::AWAITS_STORE);
+    world.clients.awaiting_store -= usize::from(has_awaited_store);
     world.clients.with_timeout -= usize::from(had_timeout);
     if flags.intersects(SessionFlags::WAITING) {
         world.clients.blocked -= 1;
@@ -68,8 +70,8 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
 }
 
 /// If the client has closed its sending side, closes the connection after the pending replies. A blocked command
-/// such as BLPOP might never end, so it is cancelled. Scripts, MIGRATE, DEBUG RELOAD and long computations do end,
-/// so the connection is closed only after them.
+/// such as BLPOP might never end, so it is cancelled. Scripts, MIGRATE, DEBUG RELOAD, long computations and reads of
+/// cold values do end, so the connection is closed only after them.
 fn close_if_peer_finished(world: &mut World, id: ConnId) {
     let Some(conn) = world.clients.get(id) else {
         return;
@@ -77,6 +79,7 @@ fn close_if_peer_finished(world: &mut World, id: ConnId) {
     let flags = conn.session.flags;
     let is_behind = flags.intersects(SessionFlags::PAUSED) && world.clients.pause.is_none();
     let is_busy = is_behind
+        || flags.intersects(SessionFlags::AWAITS_STORE)
         || is_computing_for(world, id)
         || world.blocked.waits_for_migration(id)
         || world.orders.reload.is_some_and(|(_, conn)| conn == id)

@@ -5,9 +5,14 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_context::conn::{Partial, SessionFlags};
 use dovetail_context::replication::Replica;
 use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Reading;
 
 /// A hard cap on `client-query-buffer-limit`, because the parser counts offsets in 32 bits.
 const INPUT_BYTES_MAX: u64 = 2 << 30;
+/// The poller stops reading from a client that waits for cold values when it has more input than this. It goes on at
+/// half of it.
+const WAITING_INPUT_BYTES_MAX: usize = 128 << 10;
 /// Unsent output that an unauthenticated client may have.
 const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
 
@@ -50,6 +55,26 @@ pub(super) fn check_input_limit(world: &mut World, id: ConnId) {
             format!("unfinished requests of {held} bytes are over client-query-buffer-limit");
         world.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
     }
+}
+
+/// Stops reading from a client whose requests pile up while it waits for the store for cold values, and resumes when they
+/// have run. Otherwise a client that sends faster than the disk works would fill the memory, and then be disconnected.
+pub(super) fn pace_input(world: &mut World, id: ConnId) {
+    let Some(conn) = world.clients.get_mut(id) else {
+        return;
+    };
+    let (held, flags) = (conn.input.len(), &mut conn.session.flags);
+    let waits = flags.intersects(SessionFlags::AWAITS_STORE);
+    let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
+        false if waits && held > WAITING_INPUT_BYTES_MAX => Reading::Off,
+        true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,
+        _ => return,
+    };
+    match reading {
+        Reading::Off => flags.set(SessionFlags::INPUT_STOPPED),
+        Reading::On => flags.clear(SessionFlags::INPUT_STOPPED),
+    }
+    world.out.actions.push(Action::Pause(id, reading));
 }
 
 /// Closes a connection whose unsent output is over its `client-output-buffer-limit`.

@@ -6,7 +6,7 @@
 use super::activity::Activity;
 use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_batch};
 use super::coalesce::CoalescedRequests;
-use super::limits::{check_input_limit, keep_input, store_partial};
+use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use crate::memory_keeping::Fetching;
 use crate::monitoring::{begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::waiting::drop_unused_result;
@@ -125,6 +125,7 @@ impl Requests {
                 if waits {
                     store_partial(world, id, partial);
                     check_input_limit(world, id);
+                    pace_input(world, id);
                 } else {
                     self.run_partial(world, id, *partial);
                 }
@@ -198,9 +199,10 @@ impl Requests {
     /// Runs the requests again that have waited for the store for cold values.
     pub(crate) fn resume_fetched(&mut self, world: &mut World) {
         for conn in Fetching::take_ready(world) {
-            if world.clients.has_flag(conn, SessionFlags::PAUSED) {
+            if world.clients.has_flag(conn, SessionFlags::AWAITS_STORE) {
                 begin_fetched_requests(world, conn);
                 self.retry(world, conn);
+                pace_input(world, conn);
             }
         }
     }

@@ -10,9 +10,11 @@ use super::eviction::note_time;
 use crate::request_info::runs_queue;
 use crate::world::World;
 use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_context::command::cold::{make_hot, unreadable};
 use dovetail_context::command::keys::{find_key, resolved_flags};
 use dovetail_context::command::options::db_index;
-use dovetail_context::command::spec::{Spec, Traits};
+use dovetail_context::command::spec::Traits;
+use dovetail_context::command::table::Row;
 use dovetail_context::command::{CmdError, CommandId, Ctx, KeyFlags};
 use dovetail_context::conn::SessionFlags;
 use dovetail_context::observe::jobs::Job;
@@ -29,8 +31,6 @@ const WAITS_MAX: u8 = 3;
 const READS_AHEAD_MAX: usize = 1024;
 /// The shortest time between two lines in the server's log about failed reads.
 const LOG_PAUSE: Micros = Micros::from_secs(1);
-/// Messages show at most this many bytes of a key.
-const KEY_SHOWN_MAX: usize = 128;
 
 /// Says whether the request of a client can run now.
 #[derive(Debug)]
@@ -94,12 +94,10 @@ impl Fetching {
             ctx.observed.tiered.writers.begin(ctx.now.monotonic);
             return Values::Awaited;
         }
-        let session = ctx.session();
-        let (request, waits) = session.cold_waits;
-        let waits = if request == session.commands {
-            waits
-        } else {
-            0
+        // The result of a long computation would be lost if its request waited again.
+        let waits = match ctx.clients.has_result_for(ctx.conn) {
+            true => WAITS_MAX,
+            false => ctx.session().cold_waits(),
         };
         if ctx.config.tiered.spill_all && waits == 0 {
             spill_keys(ctx, command, args);
@@ -121,8 +119,7 @@ impl Fetching {
             (Some(handle), None) => {
                 tier.wait_for(handle, ctx.conn);
                 ctx.observed.tiered.readers.begin(ctx.now.monotonic);
-                let session = ctx.session();
-                session.cold_waits = (session.commands, (waits + u8::from(has_started)).max(1));
+                ctx.session().note_cold_wait(has_started);
                 return Values::Awaited;
             }
         };
@@ -165,21 +162,13 @@ impl Fetching {
     pub(crate) fn waiting_clients(world: &World) -> usize {
         let readers = world.keyspace.tier().map(|tier| tier.waiting_clients());
         let all = readers.iter().flatten().chain(&world.fetching.writers);
-        all.filter(|conn| world.clients.has_flag(**conn, SessionFlags::PAUSED))
+        all.filter(|conn| world.clients.has_flag(**conn, SessionFlags::AWAITS_STORE))
             .count()
     }
 }
 
 const REMEDY: &str =
     "A restart or a replica has the value again if the server saves or replicates its data";
-
-/// The error for a command that needs the value of `key`.
-fn unreadable(key: &[u8], error: &ColdError) -> CmdError {
-    let key = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
-    CmdError::text(format!(
-        "IOERR the value of the key '{key}' cannot be read from disk: {error}"
-    ))
-}
 
 /// Keeps memory within `maxmemory` by spilling, and makes the values of one command hot while all clients wait. Call
 /// it only if there is a tier.
@@ -202,13 +191,10 @@ pub(crate) fn fetch_now(
         cold.push(word)
     });
     for word in cold {
-        let key = ctx.keyspace.key(args.get(word));
-        if let Some(mut tiering) = Tiering::of(ctx.keyspace) {
-            let begun = (ctx.stopwatch)();
-            let fetched = tiering.fetch_now(ctx.db, &key);
-            note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
-            fetched.map_err(|error| unreadable(key.bytes, &error))?;
-        }
+        let begun = (ctx.stopwatch)();
+        let fetched = make_hot(ctx, args.get(word));
+        note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
+        fetched?;
     }
     Ok(())
 }
@@ -263,7 +249,8 @@ fn each_cold(
     args: &Args<'_>,
     visit: &mut dyn FnMut(usize, &Key<'_>, Handle),
 ) {
-    let (spec, db) = (ctx.commands.row(command).spec, ctx.keyspace.peek_db(db));
+    let (row, db) = (ctx.commands.row(command), ctx.keyspace.peek_db(db));
+    let spec = row.spec;
     if db.store().cold_counts().cold == 0 || spec.traits.intersects(Traits::IGNORES_VALUES) {
         return;
     }
@@ -271,7 +258,7 @@ fn each_cold(
     let _invalid = find_key(spec, args, |word| {
         let key = ctx.keyspace.key(args.get(word.index));
         if let Some(handle) = db.cold_handle(&key)
-            && needs_value(spec, word.flags, args)
+            && needs_value(row, word.flags, args)
         {
             visit(word.index, &key, handle);
         }
@@ -280,9 +267,13 @@ fn each_cold(
 }
 
 /// Whether a command looks at the value of a key that has these flags, instead of only replacing or removing it.
-fn needs_value(spec: &Spec, flags: KeyFlags, args: &Args<'_>) -> bool {
-    let flags = resolved_flags(spec, flags, args);
-    let discards = KeyFlags::OW.union(KeyFlags::RM).union(KeyFlags::NOT_KEY);
+fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
+    let flags = resolved_flags(row.spec, flags, args);
+    let discards = match row.module {
+        // The flags of a module's command do not tell: BF.LOADCHUNK adds to the value that it says it overwrites.
+        Some(_) => KeyFlags::NOT_KEY,
+        None => KeyFlags::OW.union(KeyFlags::RM).union(KeyFlags::NOT_KEY),
+    };
     !flags.intersects(discards) || flags.intersects(KeyFlags::ACCESS)
 }
 

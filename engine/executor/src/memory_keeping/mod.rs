@@ -6,6 +6,7 @@ mod eviction;
 mod expiry;
 mod fetching;
 mod freeing;
+mod held_value;
 mod tiering;
 
 pub(crate) use client_limit::{ClientLimit, limit_clients};
@@ -16,4 +17,5 @@ pub(crate) use eviction::{
 pub(crate) use expiry::Expiry;
 pub(crate) use fetching::{Fetching, Values, fetch_ahead, fetch_now};
 pub(crate) use freeing::{free_memory, has_memory_to_free};
+pub(crate) use held_value::{HeldValue, fetch_soon};
 pub(crate) use tiering::StoreTurns;

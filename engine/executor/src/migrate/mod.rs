@@ -11,6 +11,7 @@
 mod idle;
 
 use crate::AT_ONCE;
+use crate::memory_keeping::{HeldValue, fetch_soon};
 use crate::messages::pass_on_changes;
 use crate::outbound::{ConnectionEvent, Purpose};
 use crate::waiting::finish_blocked_command;
@@ -38,6 +39,8 @@ use std::collections::VecDeque;
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces of a payload below this size are copied, so that the RESTORE of a small key is one buffer.
 const COPIED_BYTES: usize = 16 << 10;
+/// Cold values are fetched at most this many keys before they are sent.
+const KEYS_AHEAD: usize = 32;
 /// The maximum length of a reply from the target, in bytes. The expected replies have only one line.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 
@@ -80,6 +83,12 @@ struct Migrating {
     is_refused: bool,
     /// The index of the next key to serialize.
     next: usize,
+    /// Keeps the value of that key hot.
+    value: HeldValue,
+    /// The index of the first key whose value was not fetched ahead.
+    fetched: usize,
+    /// The error for a cold value that cannot be read. Its key and all later ones stay here.
+    unreadable: Option<CmdError>,
     /// The part of the current key's payload that is serialized so far, if the value takes several turns.
     dump: Option<PartialDump>,
     /// Serialized data that was not given to the poller yet.
@@ -107,6 +116,9 @@ impl Migrating {
             missing_login_replies: 0,
             is_refused: false,
             next: 0,
+            value: HeldValue::default(),
+            fetched: 0,
+            unreadable: None,
             dump: None,
             outgoing: VecDeque::new(),
             awaited: VecDeque::new(),
@@ -235,7 +247,7 @@ impl Migrating {
         }
         match self.lost {
             Some(lost) => Err(CmdError::fixed(lost.text())),
-            None => Ok(()),
+            None => self.unreadable.clone().map_or(Ok(()), Err),
         }
     }
 }
@@ -374,7 +386,8 @@ impl Migrator {
         let Some(mut migrating) = self.running.take() else {
             return;
         };
-        if migrating.deadline.is_none() {
+        // Waiting for the disk does not count for the target's timeout.
+        if migrating.deadline.is_none() || migrating.value.is_awaited() {
             migrating.restart_timeout(world.now);
         }
         let is_late = migrating
@@ -472,6 +485,7 @@ fn remove_migrated(world: &mut World, migrating: &Migrating) -> Option<u64> {
 fn may_send(world: &World, migrating: &Migrating) -> bool {
     let has_more = migrating.next < migrating.asked.keys.len() || !migrating.outgoing.is_empty();
     has_more
+        && !migrating.value.is_awaited()
         && migrating.is_open
         && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())
         && world.outbound.unsent(migrating.ticket) == 0
@@ -495,7 +509,7 @@ fn send_keys(world: &mut World, migrating: &mut Migrating) {
 }
 
 /// Serializes the next key that still exists. Returns false if there is none, or if it needs another turn.
-fn dump_next(world: &World, migrating: &mut Migrating) -> bool {
+fn dump_next(world: &mut World, migrating: &mut Migrating) -> bool {
     let asked = &migrating.asked;
     let compression = if world.config.persistence.rdbcompression {
         Compression::On
@@ -503,6 +517,19 @@ fn dump_next(world: &World, migrating: &mut Migrating) -> bool {
         Compression::Off
     };
     while let Some(name) = asked.keys.get(migrating.next) {
+        let ahead = asked.keys.len().min(migrating.next + KEYS_AHEAD);
+        for name in &asked.keys[migrating.fetched..ahead] {
+            fetch_soon(&world.keyspace, asked.db, name);
+        }
+        migrating.fetched = ahead;
+        match migrating.value.hold(&mut world.keyspace, asked.db, name) {
+            Ok(true) => {}
+            Ok(false) => return false,
+            Err(error) => {
+                (migrating.unreadable, migrating.next) = (Some(error), asked.keys.len());
+                return false;
+            }
+        }
         let key = world.keyspace.key(name);
         let dump = migrating.dump.take();
         let Some(entry) = world.keyspace.peek_db(asked.db).peek(&key) else {

@@ -112,7 +112,8 @@ fn must_deadlines_wait(world: &World) -> bool {
 fn record_deadlines(world: &mut World, found: &FoundKey) -> u64 {
     let (db, key, cursor) = (found.db, &*found.key, found.cursor);
     let name = world.keyspace.key(key);
-    let Some(entry) = world.keyspace.peek_db(db).peek(&name) else {
+    let entry = world.keyspace.peek_db(db).peek(&name);
+    let Some(entry) = entry.filter(|entry| is_expiring_tag(entry.tag())) else {
         return 0;
     };
     let command = match kind_of(entry) {

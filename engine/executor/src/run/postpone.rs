@@ -8,12 +8,20 @@ use dovetail_context::conn::{PRIMARY, SessionFlags};
 /// Postpones the current request, which has changed nothing yet. It runs again after `Postponed::wake`.
 pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {
     ctx.clients.postponed.push(ctx.conn);
-    hold_request(ctx)
+    hold_request(ctx, SessionFlags::PAUSED)
 }
 
-/// Like [`postpone_request`], for a caller that will let the request run again itself.
-pub(super) fn hold_request(ctx: &mut Ctx<'_>) -> Flow {
-    ctx.clients.begin_wait(ctx.conn, SessionFlags::PAUSED);
+/// Like [`postpone_request`], for a request that runs again when `Fetching::take_ready` names its client.
+pub(super) fn wait_for_store(ctx: &mut Ctx<'_>) -> Flow {
+    hold_request(
+        ctx,
+        SessionFlags(SessionFlags::PAUSED.0 | SessionFlags::AWAITS_STORE.0),
+    )
+}
+
+/// Makes the client wait with the flags `how`, and undoes what the start of its request has changed in its session.
+fn hold_request(ctx: &mut Ctx<'_>, how: SessionFlags) -> Flow {
+    ctx.clients.begin_wait(ctx.conn, how);
     let session = ctx.session();
     if session.flags.take(SessionFlags::ASKED) {
         session.flags.set(SessionFlags::ASKING);

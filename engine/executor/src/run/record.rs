@@ -70,7 +70,10 @@ fn choose_record(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
     {
         let key = ctx.keyspace.key(args.get(word.index));
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-        ctx.propagation.replace_with_value(key.bytes, entry);
+        // A value that the command has changed is hot.
+        if !entry.is_some_and(|entry| entry.is_cold()) {
+            ctx.propagation.replace_with_value(key.bytes, entry);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 
-use super::postpone::{hold_request, postpone_request};
+use super::postpone::{postpone_request, wait_for_store};
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
 use super::transaction::queue_command;
 use super::{Flow, Runner};
@@ -154,7 +154,7 @@ impl Runner<'_> {
             .ask(&mut self.ctx, self.eviction, command, args)
         {
             Values::Hot => None,
-            Values::Awaited => Some(hold_request(&mut self.ctx)),
+            Values::Awaited => Some(wait_for_store(&mut self.ctx)),
             Values::Unreadable(error) => Some(refuse(&mut self.ctx, command, &error)),
         }
     }

@@ -429,7 +429,10 @@ impl Blocked {
                 .find(key.hash, key.bytes);
             let is_alive = |at: Option<u64>| at.is_none_or(|at| !keyspace.is_past(at));
             let found = entry.filter(|entry| is_alive(entry.deadline()));
-            let is_served = wake.is_some_and(|wake| wake.accepts(found));
+            let is_uncounted = |wake: &WakeOn| {
+                matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|it| it.is_cold())
+            };
+            let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
             let flags = clients.get(waiter.conn).map(|conn| conn.session.flags);
             let over = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSING.0);
             assert!(

@@ -5,6 +5,7 @@ use super::inspect::stored_entry;
 use super::is_on;
 use crate::server::memory::string_capacity;
 use dovetail_base::lzf;
+use dovetail_context::command::cold::make_hot;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
 use dovetail_dataset::value::string::StringRef;
@@ -16,6 +17,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
     let pack = match entry.body() {
         Body::Bytes(bytes) if encoding_of(entry) == "listpack" => Listpack::new(bytes),
@@ -30,6 +32,7 @@ pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: a line for each quicklist node. If the optional argument is not 0, also a line for each element.
 pub(super) fn quicklist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_detailed = args.try_get(3).is_some_and(is_on);
+    make_hot(ctx, args.get(2))?;
     let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {
         return Err(CmdError::fixed("ERR Not a quicklist encoded object."));
     };
@@ -85,6 +88,7 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
 /// Replies: the lengths of the key and of the string, under the field names of Redis, and the size of the record
 /// that holds both. A long string has an allocation of its own, with `val_sds_avail` free bytes.
 pub(super) fn sdslen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
     let text = match entry.body() {
         Body::Int(_) => None,

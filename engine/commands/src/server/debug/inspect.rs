@@ -2,6 +2,7 @@
 
 use crate::common::compression;
 use dovetail_base::DbIndex;
+use dovetail_context::command::cold::make_hot;
 use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
@@ -20,6 +21,7 @@ pub(super) fn object(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(word) if is(word, "fast") => true,
         Some(_) => return Err(ctx.usage_error(args)),
     };
+    make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
 
     let length = match is_fast {
@@ -44,7 +46,7 @@ pub(super) fn object(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The record of `key`, even if the key has expired.
+/// The record of `key`, even if the key has expired. Its value may be cold.
 pub(super) fn stored_entry<'c>(ctx: &'c Ctx<'_>, key: &[u8]) -> Result<Entry<'c>, CmdError> {
     let key = ctx.key(key);
     let store = ctx.keyspace.peek_db(ctx.db).store();
@@ -96,6 +98,7 @@ pub(super) fn htstats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Errors: the value has no hash table.
 pub(super) fn htstats_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    make_hot(ctx, args.get(2))?;
     let key = ctx.key(args.get(2));
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     let buckets = bucket_fill_of(entry.ok_or(CmdError::NoSuchKey)?);

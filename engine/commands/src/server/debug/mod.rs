@@ -15,6 +15,7 @@ use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_config::Config;
+use dovetail_context::command::cold::{spill_if_full, with_value};
 use dovetail_context::command::ctx::Reload;
 use dovetail_context::command::options::is;
 use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec};
@@ -363,17 +364,20 @@ fn config_rewrite_force_all(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn digest_all(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    let digest = digest::of_all(ctx.keyspace);
+    let digest = digest::of_all(ctx.keyspace)?;
     ctx.reply.simple(&digest::hex(digest));
     Ok(())
 }
 
 fn digest_value(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    ctx.reply.array(args.len() - 2);
+    let mut digests = Vec::new();
     for word in args.iter_from(2) {
-        let key = ctx.key(word);
-        let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-        let digest = entry.map(digest::of_value).unwrap_or_default();
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(word));
+        let digest = entry.map(|entry| with_value(ctx.keyspace, entry, digest::of_value));
+        digests.push(digest.transpose()?.unwrap_or_default());
+    }
+    ctx.reply.array(digests.len());
+    for digest in digests {
         ctx.reply.simple(&digest::hex(digest));
     }
     Ok(())
@@ -436,6 +440,7 @@ fn populate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 value.resize(size, 0);
             }
             db.put(&key, TAG_STRING, body_of(&value), Deadline::Clear);
+            spill_if_full(ctx, &key);
         }
     }
     ctx.reply.ok();

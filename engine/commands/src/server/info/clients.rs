@@ -28,7 +28,9 @@ pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("client_recent_max_output_buffer", stats.recent_max_output);
     // The client that runs a slow script has the blocked flag, but must not count in `blocked_clients`.
     let busy = usize::from(ctx.scripts.busy.is_some());
-    out.put("blocked_clients", ctx.clients.blocked - busy);
+    // Clients that wait for cold values do not count either: their commands are only slow.
+    let blocked = ctx.clients.blocked - busy - ctx.clients.awaiting_store;
+    out.put("blocked_clients", blocked);
     out.put("tracking_clients", ctx.tracking.clients());
     out.put("pubsub_clients", ctx.pubsub.subscribers);
     out.put("clients_in_timeout_table", ctx.clients.with_timeout);

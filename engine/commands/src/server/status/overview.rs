@@ -108,7 +108,10 @@ fn clients(view: &View<'_, '_>, json: &mut JsonText) {
     json.name("clients").open('{').numbers(&[
         ("connected", connected as u64),
         ("max", u64::from(ctx.config.limits.maxclients)),
-        ("blocked", (ctx.clients.blocked - busy) as u64),
+        (
+            "blocked",
+            (ctx.clients.blocked - busy - ctx.clients.awaiting_store) as u64,
+        ),
         ("subscribed", ctx.pubsub.subscribers as u64),
         ("tracking", ctx.tracking.clients() as u64),
     ]);

@@ -52,6 +52,11 @@ impl Tier {
         }
     }
 
+    /// Whether the value with `handle` is being read.
+    pub fn is_reading(&self, handle: Handle) -> bool {
+        self.reads.borrow().contains_key(&handle)
+    }
+
     /// The number of running reads.
     pub fn pending_reads(&self) -> usize {
         self.reads.borrow().len()
@@ -96,15 +101,17 @@ impl Tiering<'_> {
         });
     }
 
-    /// Makes the value of `key` hot if it is cold. All clients wait for the disk.
+    /// Makes the value of `key` hot if it is cold, even if the key has expired. All clients wait for the disk.
     ///
     /// # Errors
     /// When the value cannot be read. It stays cold.
     pub fn fetch_now(&mut self, db: DbIndex, key: &Key<'_>) -> ColdResult<()> {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
-        let Some(handle) = keyspace.peek_db(db).cold_handle(key) else {
+        let entry = keyspace.peek_db(db).store().find(key.hash, key.bytes);
+        let Some(stub) = entry.and_then(|entry| entry.stub()) else {
             return Ok(());
         };
+        let handle = Handle(stub.handle);
         match tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
             true => Ok(()),
             false => Err(ColdError(

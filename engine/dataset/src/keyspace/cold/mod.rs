@@ -25,7 +25,7 @@ use crate::value::restore::Limits;
 use dovetail_base::map::{Map, map};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
-use dovetail_seam::cold::{ColdResult, ColdSizes, ColdStore, Handle, Refusal};
+use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle, Refusal};
 use fetch::Read;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
@@ -35,6 +35,9 @@ use std::rc::Rc;
 const REMOVALS_PER_TURN: usize = 4096;
 /// A buffer keeps at most this many bytes between two uses.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
+/// Why a process that was forked for SCRIPT DEBUG reads no cold values.
+const NO_READS_IN_CHILD: &str = "a forked debugging session has only the values that were in memory when it began. \
+                                 Pass the key to the script in KEYS, or use SCRIPT DEBUG SYNC";
 
 /// The counters of tiering.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,6 +69,8 @@ pub struct Tier {
     reads: RefCell<Map<Handle, Read>>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
+    /// Set in a process that was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
+    is_debug_child: Cell<bool>,
     /// Set if the last attempt to spill has failed, so that fetched values are noted in `borrowed`.
     is_stuck: Cell<bool>,
     /// The values that were fetched while no other value could be spilled. They need no write, so they go first.
@@ -108,6 +113,7 @@ impl Tier {
             dropped: Dropped::default(),
             reads: RefCell::new(map(0)),
             is_scanning: Cell::default(),
+            is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
             borrowed: RefCell::default(),
             vain_steps: Cell::default(),
@@ -182,6 +188,12 @@ impl Tier {
         self.is_scanning.get()
     }
 
+    /// Marks this process as a child that was forked for SCRIPT DEBUG. It neither spills nor reads values: the store's
+    /// files and threads belong to the parent, which goes on changing them.
+    pub fn become_debug_child(&self) {
+        self.is_debug_child.set(true);
+    }
+
     /// Keeps the values of keys with this hash hot until [`Self::unpin`]. For work that reads a value over several
     /// turns: a value that is spilled and fetched is equal, but its elements may be in another order.
     pub fn pin(&self, hash: u64) {
@@ -244,6 +256,9 @@ impl Tier {
 
     /// Reads and decodes a value while all clients wait, and calls `with` with it.
     fn read_now<R>(&self, handle: Handle, with: impl FnOnce(Decoded<'_>) -> R) -> ColdResult<R> {
+        if self.is_debug_child.get() {
+            return Err(ColdError(NO_READS_IN_CHILD.to_owned()));
+        }
         let mut buffer = self.buffer.take();
         let read = self.store().read_now(handle, &mut buffer);
         let result = read.and_then(|()| self.decode(&buffer)).map(with);

@@ -51,6 +51,9 @@ impl Tiering<'_> {
     /// Spills the value that the policy chooses, within about `steps` steps. The values of keys for which `is_used`
     /// returns true stay hot. A dataset that is being loaded beside the served one gives up its values first.
     pub fn spill(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
+        if self.tier.is_debug_child.get() {
+            return Spilled::Nothing;
+        }
         let spilled = self.spill_chosen(steps, is_used);
         let tier = &*self.tier;
         match spilled {
@@ -129,6 +132,9 @@ impl Tiering<'_> {
 
     /// Spills the value of `key`, whatever the policy says.
     pub fn spill_key(&mut self, db: DbIndex, key: &Key<'_>) -> Spilled {
+        if self.tier.is_debug_child.get() {
+            return Spilled::Nothing;
+        }
         let locator = Store::<Value>::locator(key.hash);
         spill_at(&self.tier, self.keyspace.db(db), locator, &|_| false)
     }

@@ -10,6 +10,7 @@ use super::changes::{ChangeFeed, end_slot_feed};
 use super::jobs::{
     ACK_PERIOD, address_of_node, enter_stage, fail_move, hide_arriving_keys, write_sync,
 };
+use crate::memory_keeping::{HeldValue, fetch_soon};
 use crate::outbound::Purpose;
 use crate::world::{Pace, Slice, World};
 use crate::{AT_ONCE, NEVER};
@@ -96,6 +97,8 @@ pub(super) struct Export {
     /// The move has succeeded: the target owns the slots.
     is_over: bool,
     pace: Pace,
+    /// Keeps the value of the key hot that is sent next, or in parts.
+    value: HeldValue,
 }
 
 impl Export {
@@ -217,6 +220,7 @@ impl Exports {
             kept_in: None,
             is_over: false,
             pace: Pace::default(),
+            value: HeldValue::default(),
         });
     }
 
@@ -244,7 +248,7 @@ impl Exports {
             let is_free = world.outbound.is_open(export.ticket) && has_room(world, export);
             if has_new_view(world, export) || (is_free && !export.queue.is_empty()) {
                 AT_ONCE
-            } else if is_free && has_keys {
+            } else if is_free && has_keys && !export.value.is_awaited() {
                 export.pace.next()
             } else {
                 NEVER
@@ -330,7 +334,7 @@ fn continue_export(world: &mut World, export: &mut Export) -> Result<(), String>
         return Err("the target does not answer".to_owned());
     }
     if matches!(stage, Stage::Copying | Stage::Following) {
-        copy_keys(world, export);
+        copy_keys(world, export)?;
         pause_if_asked(world, export);
     }
     let has_waited = export.paused_at.map(|since| now.monotonic.minus(since));
@@ -350,14 +354,18 @@ fn continue_export(world: &mut World, export: &mut Export) -> Result<(), String>
 
 /// Queues more keys if the poller has sent most of its data. After the last key, tells the target that the copy is
 /// complete.
-fn copy_keys(world: &mut World, export: &mut Export) {
+///
+/// # Errors
+/// When a cold value cannot be read.
+fn copy_keys(world: &mut World, export: &mut Export) -> Result<(), String> {
     let now = world.now;
     if !has_room(world, export) || (!export.transfer.is_complete() && !export.pace.is_due(now)) {
-        return;
+        return Ok(());
     }
     let most = export.queue.len() + export.key_budget();
     let mut slice = Slice::begin(world, Job::SlotExport).limited(SLICE_NANOS, STEPS_MAX);
-    while export.queue.len() < most {
+    let mut is_hot = hold_next_value(world, export)?;
+    while is_hot && export.queue.len() < most {
         match export.transfer.next_step() {
             Step::Nothing => break,
             Step::Read(place) => copy_keys_at(world, export, place, most),
@@ -380,14 +388,35 @@ fn copy_keys(world: &mut World, export: &mut Export) {
                 }
             }
         }
+        is_hot = hold_next_value(world, export)?;
         if !slice.goes_on() {
             break;
         }
     }
     let taken = slice.finish(world);
-    if !export.transfer.is_complete() {
-        return export.pace.rest(now, taken);
+    match export.transfer.is_complete() {
+        true => end_copy(world, export),
+        false => export.pace.rest(now, taken),
     }
+    Ok(())
+}
+
+/// Keeps the value of the key hot that is sent next. Returns false if it is still being fetched.
+///
+/// # Errors
+/// When it cannot be read.
+fn hold_next_value(world: &mut World, export: &mut Export) -> Result<bool, String> {
+    let Some((db, name)) = export.transfer.next_key() else {
+        export.value.release();
+        return Ok(true);
+    };
+    let held = export.value.hold(&mut world.keyspace, db, name);
+    held.map_err(|error| String::from_utf8_lossy(&error.line()).into_owned())
+}
+
+/// Tells the target that the copy is complete, unless it knows that already. All keys must have been queued.
+fn end_copy(world: &mut World, export: &mut Export) {
+    let now = world.now;
     let is_copying = world
         .migrations
         .find(export.name)
@@ -411,12 +440,14 @@ fn copy_keys(world: &mut World, export: &mut Export) {
     }
 }
 
-/// Adds the next keys of a slot to the queue until it has `most` bytes.
+/// Adds the next keys of a slot to the queue until it has `most` bytes. Keys with cold values follow when these
+/// have been fetched.
 fn copy_keys_at(world: &World, export: &mut Export, place: Place, most: usize) {
     let db = world.keyspace.peek_db(place.db);
     let mut strings = StringBatch::default();
     let cursor = db.scan_slot(place.slot, place.cursor, KEYS_PER_STEP, &mut |entry| {
-        if export.queue.len() + strings.bytes() >= most {
+        if entry.is_cold() || export.queue.len() + strings.bytes() >= most {
+            fetch_soon(&world.keyspace, place.db, entry.key());
             let key = entry.key().to_vec();
             export.transfer.send_later((place.db, key));
         } else if !strings.add(entry) {

@@ -1,7 +1,7 @@
 //! Filters on labels, such as `room=(hall,cellar)`, and the search for the series that match them.
 
 use super::arguments::{Words, error};
-use super::peek_series;
+use super::hot_series;
 use crate::series::Series;
 use dovetail_acl::KeyAccess;
 use dovetail_base::DbIndex;
@@ -93,7 +93,7 @@ impl<'w> Filter<'w> {
         names.sort_unstable();
         names.dedup();
         let matching = |name: &'k [u8]| {
-            let series = peek_series(db, &keyspace.key(name)).ok()?;
+            let series = hot_series(db, &keyspace.key(name))?;
             let is_match =
                 self.0.iter().all(|it| it.holds_for(series)) && !keyspace.is_hidden(name);
             is_match.then_some((name, series))

@@ -5,7 +5,7 @@
 //! write to a key that has not agreed to it. The remaining half of a link is removed by the next TS.CREATERULE.
 
 use super::arguments::{error, parse_aggregation, parse_time, unparsable};
-use super::{edit_series, peek_series, wrong_arity};
+use super::{edit_series, hot_series, peek_series, wrong_arity};
 use crate::aggregate::Aggregation;
 use crate::range::Visible;
 use crate::rule::{Rule, Update};
@@ -40,7 +40,7 @@ impl<'k> Links<'k> {
     }
 
     fn series(self, name: &[u8]) -> Option<&'k Series> {
-        peek_series(self.keyspace.peek_db(self.db), &self.keyspace.key(name)).ok()
+        hot_series(self.keyspace.peek_db(self.db), &self.keyspace.key(name))
     }
 
     /// Whether the key `destination` holds a series that names the key `source` as its source.

@@ -193,6 +193,12 @@ fn peek_series<'d>(db: &'d Db, key: &Key<'_>) -> Result<&'d Series, CmdError> {
     boxed(db.peek(key).ok_or(NO_KEY)?).ok_or(WRONG_TYPE)
 }
 
+/// The series at `key`, which the command does not name, but has found by a label or a link. `None` if there is none, or
+/// if the value is cold: a series with labels or links is never spilled.
+fn hot_series<'d>(db: &'d Db, key: &Key<'_>) -> Option<&'d Series> {
+    boxed(db.peek(key).filter(|entry| !entry.is_cold())?)
+}
+
 /// Calls `change` with the series at `key`. The caller reports the change.
 #[inline]
 fn edit_series<R>(
