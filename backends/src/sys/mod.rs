@@ -3,6 +3,7 @@
 //! A wrapper makes one call, has a safe signature and makes no decisions. Errors have the name of the call
 //! and the error number. An [`Fd`] owns each descriptor, and all descriptors are close-on-exec.
 
+pub mod aligned;
 pub mod alloc;
 pub mod clock;
 pub mod cpus;

@@ -1,19 +1,19 @@
 //! Buffers that are aligned for direct I/O, and the pool that counts and reuses them.
 
 use super::io::BLOCK_BYTES;
-use std::fmt;
+use crate::sys::aligned::AlignedBytes;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of unused buffers that a pool keeps.
+/// The number of unused buffers that a pool keeps: of the usual capacity, and of one block.
 const SPARE_MAX: usize = 8;
+const SPARE_BLOCKS_MAX: usize = 128;
 
 /// Bytes that begin at a block boundary in memory. They never move, and share no block with other data.
+#[derive(Debug)]
 pub struct Buffer {
-    memory: Box<[u8]>,
-    /// The index of the first aligned byte in `memory`.
-    start: usize,
+    memory: AlignedBytes,
     len: usize,
     /// The bytes in all buffers of the pool that has made this one.
     pool_bytes: Arc<AtomicUsize>,
@@ -22,7 +22,7 @@ pub struct Buffer {
 impl Buffer {
     /// The largest length that this buffer can have. It is a multiple of [`BLOCK_BYTES`].
     pub(super) fn capacity(&self) -> usize {
-        (self.memory.len() - self.start) / BLOCK_BYTES * BLOCK_BYTES
+        self.memory.len()
     }
 
     /// Sets the length, which must not exceed the capacity. New bytes are arbitrary.
@@ -32,7 +32,7 @@ impl Buffer {
 
     /// Appends `bytes`, which must fit into the capacity.
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.memory[self.start + self.len..][..bytes.len()].copy_from_slice(bytes);
+        self.memory[self.len..][..bytes.len()].copy_from_slice(bytes);
         self.len += bytes.len();
     }
 
@@ -48,34 +48,30 @@ impl Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.memory[self.start..][..self.len]
+        &self.memory[..self.len]
     }
 }
 
 impl DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.start..][..self.len]
+        &mut self.memory[..self.len]
     }
 }
 
 impl Drop for Buffer {
     fn drop(&mut self) {
         self.pool_bytes
-            .fetch_sub(self.memory.len(), Ordering::Relaxed);
+            .fetch_sub(self.capacity(), Ordering::Relaxed);
     }
 }
 
-impl fmt::Debug for Buffer {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Buffer({} bytes)", self.len)
-    }
-}
-
-/// Makes buffers, counts their memory, and reuses those of the usual capacity.
+/// Makes buffers, counts their memory, and reuses those of the usual capacity and those of one block.
 #[derive(Debug)]
 pub(super) struct Pool {
     usual_capacity: usize,
     spare: Vec<Buffer>,
+    /// Most reads of single values need one block.
+    spare_blocks: Vec<Buffer>,
     bytes: Arc<AtomicUsize>,
 }
 
@@ -84,6 +80,7 @@ impl Pool {
         Self {
             usual_capacity,
             spare: Vec::new(),
+            spare_blocks: Vec::new(),
             bytes: Arc::default(),
         }
     }
@@ -96,20 +93,20 @@ impl Pool {
     /// An empty buffer with room for at least `capacity` bytes.
     pub(super) fn empty(&mut self, capacity: usize) -> Buffer {
         let mut capacity = capacity.next_multiple_of(BLOCK_BYTES);
+        if capacity == BLOCK_BYTES
+            && let Some(buffer) = self.spare_blocks.pop()
+        {
+            return buffer;
+        }
         if (self.usual_capacity / 2..=self.usual_capacity).contains(&capacity) {
             capacity = self.usual_capacity;
             if let Some(buffer) = self.spare.pop() {
                 return buffer;
             }
         }
-        // jemalloc aligns most allocations of whole blocks by itself.
-        let mut memory = vec![0; capacity].into_boxed_slice();
-        if !memory.as_ptr().addr().is_multiple_of(BLOCK_BYTES) {
-            memory = vec![0; capacity + BLOCK_BYTES - 1].into_boxed_slice();
-        }
-        self.bytes.fetch_add(memory.len(), Ordering::Relaxed);
+        let memory = AlignedBytes::zeroed(capacity);
+        self.bytes.fetch_add(capacity, Ordering::Relaxed);
         Buffer {
-            start: memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES,
             memory,
             len: 0,
             pool_bytes: Arc::clone(&self.bytes),
@@ -125,8 +122,10 @@ impl Pool {
 
     /// Keeps `buffer` for reuse, or frees it.
     pub(super) fn recycle(&mut self, mut buffer: Buffer) {
-        if buffer.capacity() == self.usual_capacity && self.spare.len() < SPARE_MAX {
-            buffer.len = 0;
+        buffer.len = 0;
+        if buffer.capacity() == BLOCK_BYTES && self.spare_blocks.len() < SPARE_BLOCKS_MAX {
+            self.spare_blocks.push(buffer);
+        } else if buffer.capacity() == self.usual_capacity && self.spare.len() < SPARE_MAX {
             self.spare.push(buffer);
         }
     }

@@ -16,8 +16,6 @@ use dovetail_base::Micros;
 const LIVE_PERCENT_MAX: u64 = 90;
 /// The bytes that one step passes.
 const STEP_BYTES: usize = 128 << 10;
-/// The number of chunks that are read ahead.
-const CHUNKS_MAX: usize = 3;
 /// The bytes that compaction must pass for each byte that is put meanwhile. That frees more than the puts take as
 /// long as the files are less than three quarters live.
 const DEBT_PER_BYTE: usize = 4;
@@ -30,6 +28,8 @@ const DOUBLINGS_MAX: u32 = 10;
 pub(super) struct Compaction {
     /// The file that is being compacted. It counts as a user of that file.
     running: Option<(FileId, Walk)>,
+    /// How far the file is read ahead.
+    ahead_bytes: usize,
     /// The bytes by which compaction is behind the puts.
     debt: usize,
     /// After a search without a result: the next one waits for this value of [`Files::changed_bytes`], or this time.
@@ -38,6 +38,13 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
+    pub(super) fn new(ahead_bytes: usize) -> Self {
+        Self {
+            ahead_bytes,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
     }
@@ -75,7 +82,7 @@ impl Compaction {
         let ready = candidates(files).filter(|(_, file)| file.compact_from <= now);
         let emptiest = ready.min_by_key(|(_, file)| (file.live_bytes() << 20) / file.len as u64);
         if let Some((id, file)) = emptiest {
-            self.running = Some((id, Walk::new(token, [(id, file.len)], CHUNKS_MAX)));
+            self.running = Some((id, Walk::new(token, [(id, file.len)], self.ahead_bytes)));
             self.search_from = (0, Micros(0));
             files[id].users += 1;
             return Micros::NEVER;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The offsets and lengths of all writes are multiples of this number of bytes.
-pub const BLOCK_BYTES: usize = 4096;
+pub const BLOCK_BYTES: usize = crate::sys::aligned::ALIGNMENT;
 
 /// Names a file of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -50,3 +50,6 @@ pub fn open(settings: ColdSettings) -> ColdResult<Box<dyn ColdStore>> {
         .or_else(|_| SystemIo::new(settings, ReadsBy::Threads))?;
     Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
 }
+
+#[cfg(test)]
+mod tests;

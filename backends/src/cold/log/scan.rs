@@ -9,8 +9,6 @@ use std::collections::VecDeque;
 
 /// The bytes that one step passes.
 const STEP_BYTES: usize = 60 << 10;
-/// The number of chunks that are read ahead.
-const CHUNKS_MAX: usize = 8;
 
 /// A running scan.
 #[derive(Debug)]
@@ -24,11 +22,11 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Begins a scan, but starts no read: a child may run it.
-    pub(super) fn begin(token: u64, contents: &mut Contents) -> Self {
+    pub(super) fn begin(token: u64, ahead_bytes: usize, contents: &mut Contents) -> Self {
         contents.appender.seal_all(&mut contents.files);
         let files = || contents.files.iter().filter(|(_, file)| file.values > 0);
         Self {
-            walk: Walk::new(token, files().map(|(id, file)| (id, file.len)), CHUNKS_MAX),
+            walk: Walk::new(token, files().map(|(id, file)| (id, file.len)), ahead_bytes),
             expected: files().map(|(_, file)| file.values).collect(),
             child_reader: None,
         }

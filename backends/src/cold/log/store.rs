@@ -21,11 +21,12 @@ use std::collections::BTreeMap;
 
 /// Compaction begins when the files take this much space, in percent of the live bytes. A lower number saves space,
 /// and causes more writes.
-const DISK_PERCENT: u64 = 147;
+const DISK_PERCENT: u64 = 146;
 /// The store is full when the live bytes are this share of the limit, in percent.
 const LIVE_PERCENT_OF_LIMIT: u64 = 65;
-/// A file is at most this fraction of the live bytes and of the limit, so that one file more or less matters little.
-const FILES_WANTED: u64 = 64;
+/// A file is at most these fractions of the live bytes and of the limit, so that one file more or less matters little.
+const FILES_IN_LIVE_BYTES: u64 = 128;
+const FILES_IN_LIMIT: u64 = 64;
 /// The number of file ids that only compaction may use.
 const SPARE_FILES: usize = 16;
 
@@ -63,7 +64,7 @@ impl LogStore {
                 appender: Appender::new(sizes),
             },
             reads: Reads::new(sizes.reading_bytes_max),
-            compaction: Compaction::default(),
+            compaction: Compaction::new(2 * sizes.buffer_bytes),
             reserve: Reserve::default(),
             scan: None,
             next_token: 0,
@@ -81,15 +82,15 @@ impl LogStore {
             files, appender, ..
         } = &mut self.contents;
         let most = self.sizes.file_bytes as u64;
-        let bytes = (files.live_bytes() / FILES_WANTED).clamp(most / 16, most);
-        let bytes = usize::try_from(bytes.min(self.limit / FILES_WANTED));
+        let bytes = (files.live_bytes() / FILES_IN_LIVE_BYTES).clamp(most / 16, most);
+        let bytes = usize::try_from(bytes.min(self.limit / FILES_IN_LIMIT));
         appender.set_file_bytes(bytes.unwrap_or(0).max(BLOCK_BYTES), files);
     }
 
     /// The room that is needed to write what waits, and to compact one file. A store of less than one file needs none.
     fn wanted_reserve(&self) -> u64 {
         let file_bytes = self.contents.appender.file_bytes() as u64;
-        let waiting = (self.sizes.waiting_bytes_max as u64).min(self.limit / FILES_WANTED);
+        let waiting = (self.sizes.waiting_bytes_max as u64).min(self.limit / FILES_IN_LIMIT);
         // Between one file and two, a reserve stays as it is, so that it does not come and go all the time.
         let files_needed = if self.reserve.bytes() > 0 { 1 } else { 2 };
         match self.contents.files.bytes() < files_needed * file_bytes {
@@ -374,7 +375,12 @@ impl ColdStore for LogStore {
 
     fn begin_scan(&mut self) {
         self.next_token += 1;
-        self.scan = Some(Scan::begin(self.next_token, &mut self.contents));
+        let ahead_bytes = 8 * self.sizes.buffer_bytes;
+        self.scan = Some(Scan::begin(
+            self.next_token,
+            ahead_bytes,
+            &mut self.contents,
+        ));
     }
 
     fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned> {

@@ -49,7 +49,8 @@ pub(super) struct Walk {
     unread: VecDeque<(FileId, Range<usize>)>,
     /// The chunk that is being walked, and those that are read ahead.
     chunks: VecDeque<Chunk>,
-    chunks_max: usize,
+    /// No further chunk is read while `chunks` have this many bytes.
+    ahead_bytes: usize,
     cursor: Cursor,
     /// The last failed read or damaged live record in the current file.
     trouble: Option<Trouble>,
@@ -74,17 +75,17 @@ enum Trouble {
 }
 
 impl Walk {
-    /// A walk over `files`, each up to a length that is sealed. It has `chunks_max` chunks in memory at most.
+    /// A walk over `files`, each up to a length that is sealed. It reads about `ahead_bytes` ahead.
     pub(super) fn new(
         token: u64,
         files: impl IntoIterator<Item = (FileId, usize)>,
-        chunks_max: usize,
+        ahead_bytes: usize,
     ) -> Self {
         Self {
             token,
             unread: files.into_iter().map(|(id, len)| (id, 0..len)).collect(),
             chunks: VecDeque::new(),
-            chunks_max,
+            ahead_bytes,
             cursor: Cursor::default(),
             trouble: None,
         }
@@ -101,7 +102,7 @@ impl Walk {
         contents: &Contents,
         device: &mut Device,
     ) -> Option<Request> {
-        while self.chunks.len() < self.chunks_max {
+        while self.has_room() {
             let (file, Range { start, end }) = self.unread.pop_front()?;
             let sealed = contents.appender.sealed_at(file, start);
             let ends = &contents.files[file].chunk_ends;
@@ -127,6 +128,10 @@ impl Walk {
             }
         }
         None
+    }
+
+    fn has_room(&self) -> bool {
+        self.chunks.iter().map(|it| it.range.len()).sum::<usize>() < self.ahead_bytes
     }
 
     /// Starts all reads that the walk has room for.
