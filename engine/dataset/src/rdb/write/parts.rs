@@ -65,7 +65,10 @@ impl<S: Sink> Writer<S> {
         mut self,
         entry: EntryRef<'_, Value>,
     ) -> Result<S, S::Error> {
-        self.format = Format::Redis86;
+        self.format = match entry.body() {
+            Body::Object(Value::Stream(stream)) if stream.producers().is_some() => Format::Redis86,
+            _ => Format::Redis8,
+        };
         self.buffer.push(type_byte(entry, self.format));
         self.all_parts(entry)?;
         self.end_value_payload()
