@@ -28,12 +28,14 @@ use clap::Parser as _;
 use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::sys::alloc::Counting;
+use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry, PolicySettings, Touch};
 use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, SharedDisk};
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 pub use dovetail_backends as backends;
 pub use dovetail_base as base;
+pub use dovetail_libraries as libraries;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 pub use dovetail_server::OpenLink;
@@ -117,6 +119,13 @@ impl Lab {
     #[must_use]
     pub fn link(mut self, name: &'static str, open: OpenLink) -> Self {
         self.own.links.push((name, open));
+        self
+    }
+
+    /// Adds a store for cold values: `compare cold=log,NAME`.
+    #[must_use]
+    pub fn cold_store(mut self, entry: ColdStoreEntry) -> Self {
+        self.own.cold_stores.push(entry);
         self
     }
 

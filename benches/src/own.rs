@@ -9,6 +9,7 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::poller::{POLLERS, PollerEntry, choose};
 use dovetail_config::ReplicationMode;
+use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::AckPolicyEntry;
@@ -46,6 +47,8 @@ pub(crate) struct Own {
     pub(crate) acks: Vec<AckPolicyEntry>,
     /// Replication links, with their names.
     pub(crate) links: Vec<(&'static str, OpenLink)>,
+    /// Stores for cold values.
+    pub(crate) cold_stores: Vec<ColdStoreEntry>,
 }
 
 impl Own {
@@ -69,12 +72,18 @@ impl Own {
         check_names("persistence", kinds.map(|row| row.name))?;
         let acks = self.acks.iter().map(|row| row.name);
         check_names("ack", acks.chain(BUILT_IN_ACKS))?;
+        let stores = Backends::default()
+            .cold_stores
+            .iter()
+            .chain(&self.cold_stores);
+        check_names("cold", stores.map(|row| row.name).chain(["none"]))?;
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
     }
 
     /// Whether another crate has added anything but eviction policies. Such parts can be measured only in a server.
     pub(crate) fn needs_server(&self) -> bool {
         self.pollers.len() + self.persistence.len() + self.acks.len() + self.links.len() > 0
+            || !self.cold_stores.is_empty()
     }
 }
 
@@ -139,6 +148,7 @@ pub(crate) fn serve(mut options: Vec<OsString>) -> Result<ExitCode> {
         poller: take("--poller").map(|name| poller(&name)).transpose()?,
         ..Backends::default()
     };
+    backends.cold_stores = [backends.cold_stores, &added().cold_stores].concat().leak();
     if let Some(name) = take(PERSISTENCE_OPTION) {
         let own = added().persistence.iter().find(|row| row.name == name);
         let open = own

@@ -5,6 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
+/// The conformance suite for stores of cold values, which the test of the crate includes.
+const SUITE: &str = "tests/conformance/cold/suite/mod.rs";
+
 /// Makes the crate, and says what to do next.
 pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
     let shown = folder.display();
@@ -30,10 +33,19 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     }
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let settings = fs::read_to_string(root.join(".cargo/config.toml"))?;
-    let lab = serde_json::to_string(&root.join("benches"))?;
+    let quoted = |path: &str| serde_json::to_string(&root.join(path));
+    let [lab, base, seam, backends] =
+        ["benches", "engine/base", "engine/seam", "backends"].map(quoted);
+    let (lab, base, seam, backends) = (lab?, base?, seam?, backends?);
+    let test = fs::read_to_string(root.join("benches/own/tests/conformance.rs"))?;
+    let test = test.replace(&format!("\"../../../{SUITE}\""), &quoted(SUITE)?);
+    fs::create_dir(folder.join("tests"))?;
+    fs::write(folder.join("tests/conformance.rs"), test)?;
     let manifest = format!(
         "[package]\nname = \"own-parts\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
-         [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n{}",
+         [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
+         [dev-dependencies]\ndovetail-base = {{ path = {base} }}\ndovetail-seam = {{ path = {seam} }}\n\
+         dovetail-backends = {{ path = {backends} }}\n\n{}",
         paragraphs(&manifest, "[profile.")
     );
     fs::write(folder.join("Cargo.toml"), manifest)?;
@@ -67,12 +79,18 @@ mod tests {
         let mut command = Command::new(cargo());
         command.args(["metadata", "--no-deps", "--format-version", "1"]);
         let metadata = output_of(command.current_dir(&folder));
-        let [manifest, settings, policy] = ["Cargo.toml", ".cargo/config.toml", "src/policy.rs"]
-            .map(|name| fs::read_to_string(folder.join(name)).unwrap());
+        let [manifest, settings, policy, test] = [
+            "Cargo.toml",
+            ".cargo/config.toml",
+            "src/policy.rs",
+            "tests/conformance.rs",
+        ]
+        .map(|name| fs::read_to_string(folder.join(name)).unwrap());
         fs::remove_dir_all(&folder).unwrap();
         let packages = Workspace::parse(&metadata.unwrap()).unwrap().packages;
         assert_eq!(packages.len(), 1);
-        assert_eq!(packages[0].roots, ["src/main.rs"]);
+        assert_eq!(packages[0].roots, ["src/main.rs", "tests/conformance.rs"]);
+        assert!(test.contains(root.join(SUITE).to_str().unwrap()), "{test}");
         assert!(manifest.contains("dovetail-bench"), "{manifest}");
         assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
         assert!(!manifest.contains("dovetail-tests"), "{manifest}");

@@ -534,7 +534,8 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup", "setup-programs"])
     .long()
     .waits(),
-    // LMDB and redb take a minute to build. `conformance` checks the code that their stores share.
+    // LMDB and redb take a minute to build. `conformance` checks the code that their stores share, through the
+    // example in benches/own.
     suite(
         "cold-libraries",
         400,

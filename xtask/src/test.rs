@@ -256,11 +256,14 @@ impl<'a> Runner<'a> {
             }
             Program::Miri => self.nightly(""),
         };
-        command.args(
-            words
-                .iter()
-                .map(|word| if *word == "HOST" { &self.host } else { *word }),
-        );
+        for &word in *words {
+            command.arg(if word == "HOST" { &self.host } else { word });
+            // A store in a library is built only with the feature of its name.
+            if let ("--workspace", Some(store @ ("lmdb" | "redb"))) = (word, self.tiered.as_deref())
+            {
+                command.arg(format!("--features=dovetail-server/{store}"));
+            }
+        }
         command.current_dir(&self.workspace.root);
         let server = self.workspace.target.join("debug/dovetail-server");
         command.env("DOVETAIL_SERVER", server);

@@ -72,9 +72,15 @@ pub trait Library: Send + Sync {
     ///
     /// # Errors
     /// When the file cannot be read.
-    fn get(&self, key: u64, visit: &mut dyn FnMut(&[u8])) -> Outcome;
+    fn get(&self, key: u64, visit: &mut dyn FnMut(&[u8])) -> Outcome {
+        self.range(key..key + 1, &mut |_, record| {
+            visit(record);
+            ControlFlow::Break(())
+        })
+    }
 
-    /// Calls `visit` with the records in a range of keys, in ascending order.
+    /// Calls `visit` with the records in a range of keys, in ascending order. If a record is removed during
+    /// the call, its bytes do not matter.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -90,6 +96,7 @@ pub struct Kind {
     pub other_files: &'static [&'static str],
     /// Makes an empty database. The folder is locked, and has none of the library's files.
     pub create: fn(file: &Path) -> Outcome<Box<dyn Library>>,
-    /// The bytes that a record of this length takes in the file, if its page is full.
+    /// The bytes that a record of this length takes in the file, with its share of the unused space in its page.
+    /// The limit for the disk is kept by this estimate.
     pub space: fn(len: u64) -> u64,
 }

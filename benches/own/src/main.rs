@@ -5,11 +5,13 @@
 //!     cargo run --release -- compare persistence=aof-always,one-file-always
 //!     cargo run --release -- compare ack=quorum,first-replica
 //!     cargo run --release -- compare link=none,to-file
+//!     cargo run --release -- compare cold=log,slots
 //!
 //! In Dovetail's repository, add `-p own-parts`. Each seam has a file in its folder `engine/seam/src` that begins with
-//! the contract.
+//! the contract. `cargo test` checks that the store for cold values keeps its contract.
 
 mod ack;
+mod cold;
 mod link;
 mod persistence;
 mod policy;
@@ -29,5 +31,6 @@ fn main() -> ExitCode {
         .persistence(persistence::NAME, persistence::open)
         .ack(ack::NAME, |_copies| Box::new(ack::FirstReplica::default()))
         .link(link::NAME, link::open)
+        .cold_store(cold::STORE)
         .run()
 }

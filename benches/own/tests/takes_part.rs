@@ -150,6 +150,9 @@ fn server_depends_on_the_own_parts() {
         let options = "--appendonly yes --own-persistence one-file";
         assert_eq!(serve_once(&folder, options, "INCR n"), count);
     }
+    let options = "--tiered-store slots";
+    assert_eq!(serve_once(&folder, options, "PING"), "+PONG\r\n");
+    assert!(folder.join("tiered/values.slots").exists());
     // The built-in quorum of one copy needs no replica.
     let options = "--own-ack first-replica --replication-mode quorum --replication-copies 1 --replication-timeout 1";
     let reply = serve_once(&folder, options, "INCR n");
