@@ -42,11 +42,12 @@ struct Redb {
     file: PatientFile,
 }
 
-/// A record that takes more than half a page gets a page of its own, whose size is a power of two.
+/// A record that takes more than half a page gets a page of its own, whose size is a power of two. Shorter ones
+/// count twice, because random removals leave their pages about half full.
 fn space(len: u64) -> u64 {
     match len + ENTRY_BYTES {
         bytes if bytes > PAGE_BYTES / 2 => bytes.next_power_of_two(),
-        bytes => bytes,
+        bytes => 2 * bytes,
     }
 }
 

@@ -11,21 +11,23 @@ use crate::table::{Place, Table};
 use crate::threads::{Done, Read, Threads};
 use crate::writes::Writes;
 use dovetail_backends::sys::alloc::Account;
+use dovetail_backends::sys::file::try_lock;
 use dovetail_base::Micros;
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdSettings, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal,
     Scanned, Scanner,
 };
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
-/// The percentage of the limit that values may use. After random removals, the pages of a B-tree are little more
-/// than half full.
-const VALUES_PERCENT: u64 = 60;
+/// The percentage of the limit that values may use, counted by [`Kind::space`]. The rest is for removed values, for
+/// the pages that a transaction copies, and for gaps.
+const VALUES_PERCENT: u64 = 70;
 /// The percentage of the limit that values may use together with removed ones that the library still has.
-const WITH_REMOVED_PERCENT: u64 = 66;
+const WITH_REMOVED_PERCENT: u64 = 76;
 
 /// Makes a store that keeps its values in a library of this kind.
 #[must_use]
@@ -45,7 +47,8 @@ pub fn open(kind: Kind, settings: ColdSettings) -> Box<dyn ColdStore> {
         scan: None,
         scan_number: 0,
         limit: 0,
-        removed_bytes: 0,
+        live_space: 0,
+        removed_space: 0,
         sizes: ColdSizes::default(),
     })
 }
@@ -72,8 +75,10 @@ struct Store {
     /// Counts the scans, so that a chunk for an ended scan is recognized.
     scan_number: u64,
     limit: u64,
+    /// The space of the values, counted by [`Kind::space`].
+    live_space: u64,
     /// The space of the removed values that the library still has.
-    removed_bytes: u64,
+    removed_space: u64,
     sizes: ColdSizes,
 }
 
@@ -109,12 +114,11 @@ impl Store {
     fn lock_folder(&self) -> io::Result<File> {
         fs::create_dir_all(&self.settings.folder)?;
         let folder = File::open(&self.settings.folder)?;
-        match folder.try_lock() {
-            Ok(()) => Ok(folder),
-            Err(TryLockError::WouldBlock) => Err(io::Error::other(
-                "another server uses it; give each server its own tiered-dir",
+        match try_lock(folder.as_fd()) {
+            true => Ok(folder),
+            false => Err(io::Error::other(
+                "another process keeps its cold values here; give each server its own tiered-dir",
             )),
-            Err(TryLockError::Error(cause)) => Err(cause),
         }
     }
 
@@ -130,13 +134,13 @@ impl Store {
 
     /// Whether the values and `more` bytes have reached this percentage of the limit.
     fn has_reached(&self, percent: u64, more: u64) -> bool {
-        self.limit > 0 && self.sizes.live_bytes + more > self.limit / 100 * percent
+        self.limit > 0 && self.live_space + more > self.limit / 100 * percent
     }
 
     /// Whether a write must end before the store takes more values.
     fn is_busy(&self) -> bool {
-        let needs_space = self.has_reached(WITH_REMOVED_PERCENT, self.removed_bytes);
-        self.writes.is_batch_full() || (needs_space && self.removed_bytes > 0)
+        let needs_space = self.has_reached(WITH_REMOVED_PERCENT, self.removed_space);
+        self.writes.is_batch_full() || (needs_space && self.removed_space > 0)
     }
 
     /// Gives the thread the next write, unless one is running.
@@ -166,7 +170,7 @@ impl Store {
                     disk_bytes,
                 } => {
                     self.writes.finish(result, |freed| {
-                        self.removed_bytes -= (self.kind.space)(freed.len.into());
+                        self.removed_space -= (self.kind.space)(freed.len.into());
                     });
                     self.sizes.written_bytes += written_bytes;
                     self.sizes.disk_bytes = disk_bytes;
@@ -228,7 +232,8 @@ impl ColdStore for Store {
         let handle = self.table.add(place);
         self.writes.next_key += 1;
         self.sizes.values += 1;
-        self.sizes.live_bytes += (self.kind.space)(place.len.into());
+        self.sizes.live_bytes += len as u64;
+        self.live_space += (self.kind.space)(place.len.into());
         let entered = self.account.enter();
         self.writes
             .filling
@@ -249,10 +254,11 @@ impl ColdStore for Store {
         };
         let space = (self.kind.space)(place.len.into());
         self.sizes.values -= 1;
-        self.sizes.live_bytes -= space;
+        self.sizes.live_bytes -= u64::from(place.len);
+        self.live_space -= space;
         let _entered = self.account.enter();
         if self.writes.remove(place) {
-            self.removed_bytes += space;
+            self.removed_space += space;
         }
     }
 

@@ -93,6 +93,25 @@ pub(crate) fn the_files_stay_near_the_limit(member: ColdStoreEntry) {
     rig.check();
 }
 
+/// Short values share pages, and random removals leave many of those nearly empty.
+pub(crate) fn short_values_stay_near_the_limit_too(member: ColdStoreEntry) {
+    const LIMIT: u64 = 8 * MB as u64;
+    let mut rig = Rig::new(member);
+    rig.store.set_limit(LIMIT);
+    while rig.store.refusal() != Some(Refusal::Full) {
+        let value = rig.noise(1000);
+        let offered = rig.offer_patiently(value);
+        assert!(!matches!(offered, Err(Refusal::Failed(_))), "{offered:?}");
+    }
+    rig.replace(2 * rig.model.len(), 1000);
+    rig.until_written();
+    assert!(
+        rig.folder.bytes() <= LIMIT * 5 / 4,
+        "{}",
+        rig.folder.bytes()
+    );
+}
+
 pub(crate) fn a_damaged_value_gives_an_error(member: ColdStoreEntry) {
     static MARKED: [u8; 3 * KB] = [0xa5; 3 * KB];
     let mut rig = Rig::new(member);

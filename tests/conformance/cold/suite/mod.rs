@@ -58,6 +58,7 @@ macro_rules! conforms {
             files::written_values_are_counted,
             files::the_space_of_removed_values_is_used_again,
             files::the_files_stay_near_the_limit,
+            files::short_values_stay_near_the_limit_too,
             files::a_damaged_value_gives_an_error,
             files::a_folder_that_cannot_be_made_is_named_in_the_error,
             files::dropping_the_store_removes_its_files_and_no_others,
