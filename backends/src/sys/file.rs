@@ -117,6 +117,16 @@ pub fn length(fd: BorrowedFd<'_>) -> Result<u64, SystemError> {
     Ok(u64::try_from(facts(fd)?.st_size).unwrap_or(0))
 }
 
+/// The time of the last change of the file's contents, in nanoseconds since 1970, modulo 2^64.
+///
+/// # Errors
+/// See fstat(2).
+pub fn modified(fd: BorrowedFd<'_>) -> Result<u64, SystemError> {
+    let facts = facts(fd)?;
+    let nanos = facts.st_mtime.wrapping_mul(1_000_000_000);
+    Ok(nanos.wrapping_add(facts.st_mtime_nsec).cast_unsigned())
+}
+
 /// Checks that this is a regular file, and not a folder, a pipe or a device.
 ///
 /// # Errors

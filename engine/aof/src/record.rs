@@ -414,6 +414,23 @@ impl Reader {
         }))
     }
 
+    /// Shows `visit` the next complete commands without taking them, until it returns false or they would have more
+    /// than `words` words in all. Returns the offset after the last one. It checks little, and stops at what it does
+    /// not understand: use it only for hints.
+    pub fn peek_commands(&self, mut words: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
+        let bytes = &self.buf[self.start..self.filled];
+        let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
+        let (mut at, mut spans) = (0, Vec::new());
+        while let Some(end) = peek_record(bytes, at, words, &mut spans) {
+            at = end;
+            words -= spans.len();
+            if !spans.is_empty() && !visit(&Args::new(bytes, &spans, &[])) {
+                break;
+            }
+        }
+        self.offset() + at as u64
+    }
+
     /// If the record is a script that [`write::optional`] has wrapped around a command, replaces its words with that
     /// command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
@@ -729,4 +746,31 @@ fn annotation_text(line: &[u8]) -> &[u8] {
     let line = line.strip_prefix(b"#").unwrap_or(line);
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
+}
+
+/// Finds the words of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
+/// words. `None` if the record is incomplete or invalid, or has more than `words_max` words.
+fn peek_record(bytes: &[u8], at: usize, words_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
+    // The number after the mark at position `at`, and the position after its line.
+    let number = |at: usize, mark: u8| {
+        let rest = bytes.get(at..)?.strip_prefix(&[mark])?;
+        let mut line = rest.iter().take(DIGITS_MAX + 1);
+        let digits = line.position(|byte| *byte == b'\r')?;
+        let number = usize::try_from(parse_u64(&rest[..digits])?).ok()?;
+        Some((number, at + digits + 3))
+    };
+    spans.clear();
+    if *bytes.get(at)? == b'#' {
+        let mut line = bytes[at..].iter().take(ANNOTATION_BYTES_MAX);
+        return line.position(|byte| *byte == b'\n').map(|len| at + len + 1);
+    }
+    let (words, mut at) = number(at, b'*').filter(|(words, _)| *words <= words_max)?;
+    for _ in 0..words {
+        let (len, start) = number(at, b'$')?;
+        at = len
+            .checked_add(start + 2)
+            .filter(|end| *end <= bytes.len())?;
+        spans.push(Span::inline(start, len));
+    }
+    (words > 0).then_some(at)
 }

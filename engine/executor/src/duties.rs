@@ -8,8 +8,8 @@
 use crate::cluster::next_bus_turn;
 use crate::connections::close_marked_connections;
 use crate::durability::{
-    begin_due_save, check_save, next_log_write, run_scheduled_log_switch, write_log,
-    write_snapshot_slice,
+    begin_due_save, check_save, keep_cold_values, next_log_write, run_scheduled_log_switch,
+    write_log, write_snapshot_slice,
 };
 use crate::memory_keeping::{
     check_memory_limit, evict_in_background, free_memory, has_eviction_work, has_memory_to_free,
@@ -218,6 +218,7 @@ impl Engine {
             if let Some(bus) = &mut world.cluster {
                 bus.finish(world.now);
             }
+            keep_cold_values(world);
             return;
         }
         if world.scripts.busy.is_some() {
@@ -310,6 +311,7 @@ impl Engine {
         if let Some(loaded) = self.loader.turn(world) {
             self.replicator.on_loaded(world, loaded);
         }
+        self.replicator.pace_snapshot(world, &self.loader);
         if let Some(conn) = self.loader.run_requested_reload(world) {
             self.requests.resume_client(world, conn);
         }

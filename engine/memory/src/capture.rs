@@ -29,7 +29,8 @@ const HOMES_AHEAD: usize = 3;
 pub trait Capture<T> {
     /// Whether the record is so large that it should be passed in parts, with `take_part`.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;
-    /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer.
+    /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer, and
+    /// it may have become cold or got its body back.
     fn take(&self, entry: EntryRef<'_, T>);
     /// Receives the next part of a long record, and returns whether it was the last part. Between two parts, whole
     /// records may arrive, but no part of another long record.
@@ -209,6 +210,14 @@ impl<T> Captures<T> {
     pub(crate) fn before_change(&self, table: &Table<T>, probe: Probe) {
         if let Some(capturing) = &self.running {
             capturing.show_before_change(table, probe);
+        }
+    }
+
+    /// Captures the rest of the record at `locator` if it is a long one that waits. Call it before the record becomes
+    /// cold.
+    pub(crate) fn before_spill(&self, table: &Table<T>, locator: Locator) {
+        if let Some(capturing) = self.running.as_ref().filter(|it| it.is_waiting(locator)) {
+            capturing.show_rest(locator, long_record(table, locator));
         }
     }
 

@@ -387,6 +387,11 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// When some changes may be lost.
     fn close(&mut self, now: Now) -> PersistResult<()>;
+    /// After [`Self::close`] has succeeded: the end of the log, as loading it would find it. Without it, the next
+    /// start must read the log even if the store for cold values could keep them.
+    fn log_end(&self) -> Option<LogEnd> {
+        None
+    }
 }
 
 /// An entry in the table of the kinds of persistence.

@@ -22,8 +22,8 @@ use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    Format, LogStart, PersistError, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
-    StoredFile, StoredFiles,
+    Format, LogEnd, LogStart, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
+    Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_log::OpenLog;
@@ -179,5 +179,9 @@ impl Persistence for Log {
 
     fn close(&mut self, now: Now) -> PersistResult<()> {
         self.open.as_mut().map_or(Ok(()), |open| open.close(now))
+    }
+
+    fn log_end(&self) -> Option<LogEnd> {
+        self.open.as_ref().map(|open| open.end())
     }
 }

@@ -14,7 +14,7 @@ use super::writer::Writer;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    Fsync, LogFailure, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
+    Fsync, LogEnd, LogFailure, PersistError, PersistResult, Progress, Save, Settings, StoredFile,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -249,6 +249,17 @@ impl OpenLog {
         }
         self.poll_sync();
         to_result(self.syncs.failure())
+    }
+
+    /// The end of the last file, once all changes are written.
+    pub(super) fn end(&self) -> LogEnd {
+        let increment = self.writer.increment();
+        let (seal, is_sealed) = increment.sealer.state();
+        LogEnd {
+            len: increment.len,
+            seal,
+            is_sealed,
+        }
     }
 
     /// Collects the results of finished jobs and syncs, and starts the ones that are due.

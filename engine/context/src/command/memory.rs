@@ -45,8 +45,15 @@ impl Ctx<'_> {
     /// it reads a few counters, and a few more for each database when memory is near the limit.
     #[must_use]
     pub fn excess_memory(&mut self) -> u64 {
+        self.excess_memory_after(0)
+    }
+
+    /// The value of [`Self::excess_memory`] after the dataset has grown by `growth` bytes.
+    #[must_use]
+    #[inline]
+    pub fn excess_memory_after(&mut self, growth: u64) -> u64 {
         let limit = self.config.memory.maxmemory.bytes;
-        let held = self.host.used_memory();
+        let held = self.host.used_memory().saturating_add(growth);
         if limit == 0
             || held <= limit
             || (self.ignores_maxmemory() && self.keyspace.tier().is_none())

@@ -33,6 +33,11 @@ impl SaveContext<'_> {
                 free >> 20
             ));
         }
+        // Spilling and fetching change the pages of hot values even if clients only read.
+        let limit = self.config.memory.maxmemory.bytes;
+        if self.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
+            return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
+        }
         let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
         has_one_core.then(|| "there is no second processor core for a child process".to_owned())
     }
@@ -99,12 +104,19 @@ impl Persist {
             return Err(error.to_string());
         }
         let save = self.store.begin_save(context.now, purpose);
-        let save: Save = save.map_err(|error| error.to_string())?;
+        let mut save: Save = save.map_err(|error| error.to_string())?;
         debug_assert_eq!(
             save.purpose, purpose,
             "the result would count for the other kind of save"
         );
         let options = context.snapshot_options();
+        if save.format == persistence::Format::Commands && !options.allows_child() {
+            // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
+            save.format = persistence::Format::Rdb;
+            let line = "The base file is written as a snapshot despite aof-use-rdb-preamble no: commands need a \
+                        child process, which cannot read this tiered-store";
+            context.log(log_event::SNAPSHOT_FORMAT, line);
+        }
         if save.format == persistence::Format::Rdb {
             self.report_format(context, options.format);
         }
@@ -152,12 +164,8 @@ impl Persist {
             // An AOF base file made of commands, not RDB, can only be written by a child process.
             false => SnapshotBy::Fork,
         };
-        let allows_child = options.cold.as_ref().is_none_or(|cold| cold.allows_child());
-        if !allows_child && !is_snapshot {
-            return Err("this tiered-store needs aof-use-rdb-preamble yes".to_owned());
-        }
         let obstacle = match way {
-            _ if !allows_child => Some(None),
+            _ if !options.allows_child() => Some(None),
             SnapshotBy::Fork => None,
             SnapshotBy::Slices => Some(None),
             SnapshotBy::Auto => context.obstacle_to_fork().map(Some),
@@ -169,7 +177,10 @@ impl Persist {
                     self.note_fork(stopped_us);
                     return Ok(self.track(SavedBy::Child(pid), save, context, options));
                 }
-                Err(refusal) if way == SnapshotBy::Auto => Some(refusal),
+                Err(refusal) if way == SnapshotBy::Auto => {
+                    options.cold.iter().for_each(|cold| cold.end_scan());
+                    Some(refusal)
+                }
                 Err(refusal) => return Err(refusal),
             },
         };
@@ -294,6 +305,9 @@ fn fork(
         Some(_) => Output::None,
         None => Output::Piped,
     };
+    if let Some(cold) = &options.cold {
+        cold.before_fork();
+    }
     let forked = context.host.fork(&mut job, output);
     forked.map_err(|refusal| refusal.to_string())
 }

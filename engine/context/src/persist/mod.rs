@@ -10,6 +10,7 @@
 mod begin_save;
 pub(crate) mod key_commands;
 mod log_position;
+mod resume;
 mod save;
 mod schedule;
 mod slices;
@@ -17,6 +18,7 @@ mod write_dataset;
 
 pub use key_commands::{StringBatch, write_key_part};
 pub use log_position::STORED_OFFSET_LIMIT;
+pub use resume::{COLD_KEYS_FIELD, Resumable, Resuming};
 pub use save::{FinishedSave, SaveContext};
 pub use schedule::DueSave;
 
@@ -209,6 +211,8 @@ pub struct Persist {
     /// The longest fsync of the append-only file that has delayed replies, since the latency monitor last read this
     /// value.
     pub slowest_sync: Micros,
+    /// The state of keeping cold values across a restart.
+    pub resuming: Resuming,
 }
 
 impl Persist {
@@ -250,6 +254,7 @@ impl Persist {
             verify_checksums: VerifyChecksum::Yes,
             flush_delay_us: 0,
             slowest_sync: Micros(0),
+            resuming: Resuming::default(),
         }
     }
 

@@ -42,7 +42,7 @@ struct Encoded {
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
-    /// The values that were cold when the snapshot began. They are encoded after all others, with `cold_usage`.
+    /// The values that are cold when their records are captured. They are encoded after all others, with `cold_usage`.
     cold: Option<Rc<ColdSnapshot>>,
     cold_usage: Option<Usage>,
     /// Why a cold value cannot be read, so that the snapshot fails.
@@ -337,6 +337,10 @@ impl Slices {
             reported_at: Micros(0),
         };
         if let Some(error) = &self.encoder.0.borrow().failure {
+            // The caller removes the file, so no job may still write it.
+            if let Some(file) = &mut self.file {
+                file.cancel();
+            }
             return (
                 progress,
                 Some(ChildEnd::Failed(format!(

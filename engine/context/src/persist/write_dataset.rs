@@ -49,8 +49,15 @@ pub(super) struct SnapshotOptions {
     pub(super) parts: SnapshotParts,
     /// The data of modules that are written beside the keys.
     pub(super) module_blocks: Rc<[ModuleBlock]>,
-    /// The values that were cold when the snapshot began; `None` if there were none.
+    /// The cold values of the snapshot; `None` if tiering is off.
     pub(super) cold: Option<Rc<ColdSnapshot>>,
+}
+
+impl SnapshotOptions {
+    /// Whether a forked child can read all values of the snapshot.
+    pub(super) fn allows_child(&self) -> bool {
+        self.cold.as_ref().is_none_or(|cold| cold.allows_child())
+    }
 }
 
 /// Sends the dataset as an RDB snapshot through the child's output pipe. Returns its length.
@@ -142,9 +149,9 @@ pub(super) fn write_file(
 }
 
 /// Writes chunks to a file.
-struct FileSink<'d> {
-    disk: &'d mut dyn Disk,
-    file: &'d mut SaveFile,
+pub(super) struct FileSink<'d> {
+    pub(super) disk: &'d mut dyn Disk,
+    pub(super) file: &'d mut SaveFile,
 }
 
 impl Sink for FileSink<'_> {

@@ -40,6 +40,25 @@ pub struct LoadCounts {
     pub carried: Vec<StoredType>,
 }
 
+impl LoadCounts {
+    /// Whether `key` is not loaded because its deadline has passed. If so, it is counted.
+    #[inline]
+    pub(super) fn skips(
+        &mut self,
+        key: &[u8],
+        deadline: Option<u64>,
+        now_ms: u64,
+        expired: Expired,
+    ) -> bool {
+        let is_skipped = deadline.is_some_and(|at| at <= now_ms) && expired != Expired::Kept;
+        self.expired += u64::from(is_skipped);
+        if is_skipped && expired == Expired::Announced {
+            self.announced.push(key.into());
+        }
+        is_skipped
+    }
+}
+
 /// The error for a key that already exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate {
@@ -128,14 +147,7 @@ impl Keyspace {
         let mut counts = LoadCounts::default();
         let mut has_deadlines_inside = false;
         for (index, hash) in hashes.into_iter().enumerate() {
-            let is_past = batch
-                .deadline(index)
-                .is_some_and(|deadline| deadline <= now_ms);
-            if is_past && expired != Expired::Kept {
-                counts.expired += 1;
-                if expired == Expired::Announced {
-                    counts.announced.push(batch.key(index).into());
-                }
+            if counts.skips(batch.key(index), batch.deadline(index), now_ms, expired) {
                 continue;
             }
             let loaded = batch.take(index);
@@ -236,7 +248,7 @@ impl Keyspace {
     }
 
     /// The database that receives loaded keys for `index`: the live one, or its replacement in an asynchronous load.
-    fn load_target(&mut self, index: DbIndex) -> &mut Db {
+    pub(super) fn load_target(&mut self, index: DbIndex) -> &mut Db {
         debug_assert!(
             self.async_load.is_empty() || self.async_load.len() == self.dbs.len(),
             "a loaded key would be mixed with those that are served"

@@ -1,6 +1,7 @@
 //! Stores the dataset before the process ends.
 
 use super::saves::cancel_running_save;
+use crate::world::World;
 use dovetail_config::ShutdownOptions;
 use dovetail_context::command::Ctx;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -31,12 +32,48 @@ pub(crate) fn prepare_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> R
             ctx.host
                 .log(log_event::STOP_FORCED, "Writing initial AOF. Exit anyway.");
         }
-        save_before_shutdown(ctx, options)?;
-        close_log(ctx, options)?;
+        let has_snapshot = save_before_shutdown(ctx, options)?;
+        let has_log = close_log(ctx, options)?;
+        let is_stored = has_log || (has_snapshot && !ctx.persist.keeps_log());
+        // The log lacks the changes of a suspended script.
+        let is_stored = is_stored && ctx.scripts.busy.is_none() && !ctx.persist.is_debug_child();
+        ctx.persist.resuming.stored_at = is_stored.then(|| change_counters(ctx));
     }
     let line = "Redis is now ready to exit, bye bye...";
     ctx.host.log(log_event::STOPPED, line);
     Ok(())
+}
+
+/// Keeps the cold values for the next start, if the stored files have the same data. It is the last work of the
+/// process.
+pub(crate) fn keep_cold_values(world: &mut World) {
+    if world.keyspace.tier().is_none() || world.keyspace.cold_counts().cold == 0 {
+        return;
+    }
+    let (nonce, begun) = (world.rng.bits(), (world.stopwatch)());
+    let mut ctx = world.ctx();
+    let is_stored = ctx.persist.resuming.stored_at == Some(change_counters(&ctx));
+    let (persist, mut context) = ctx.save_context();
+    let kept = match is_stored {
+        true => persist.write_resume_file(&mut context, nonce),
+        false => Err("this shutdown has left no complete snapshot or append-only file".to_owned()),
+    };
+    let millis = (ctx.stopwatch)().saturating_sub(begun) / 1_000_000;
+    let line = match kept {
+        Ok(()) => format!("The cold values are kept for the next start, which took {millis} ms"),
+        Err(why) => format!("The cold values are not kept for the next start: {why}"),
+    };
+    ctx.host.log(log_event::TIERED_NOTE, &line);
+}
+
+/// Numbers of which at least one changes with the dataset, or with its position in the replication stream.
+fn change_counters(ctx: &Ctx<'_>) -> [u64; 3] {
+    let keys = ctx.keyspace.iter().map(|db| db.len() as u64).sum();
+    [
+        ctx.keyspace.change_count(),
+        keys,
+        ctx.replication.backlog.end(),
+    ]
 }
 
 /// Whether this server is a cluster primary that owns at least one hash slot.
@@ -45,28 +82,34 @@ fn serves_slots(ctx: &Ctx<'_>) -> bool {
     view.is_some_and(|view| view.me().primary.is_none() && !view.slots_of_me().is_empty())
 }
 
-fn save_before_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<(), ()> {
+/// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
+/// earlier snapshot does not count, because an operator may have replaced its file.
+fn save_before_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
+    let ending = ctx.replication.pending_shutdown.as_ref();
+    let has_last_save = ending.and_then(|it| it.saved_at) == Some(ctx.replication.backlog.end())
+        && ctx.persist.has_saved(ctx.keyspace.change_count());
     cancel_running_save(ctx);
     let (persist, mut context) = ctx.save_context();
     if !persist.saves_at_end(options, context.config) {
-        return Ok(());
+        return Ok(has_last_save);
     }
     let line = "Saving the final RDB snapshot before exiting.";
     context.host.log(log_event::SAVE_STARTED, line);
     if persist.save_blocking(&mut context).is_ok() {
-        return Ok(());
+        return Ok(true);
     }
     let (line, done) = match options.force {
-        true => ("Error trying to save the DB, exiting anyway.", Ok(())),
+        true => ("Error trying to save the DB, exiting anyway.", Ok(false)),
         false => ("Error trying to save the DB, can't exit.", Err(())),
     };
     context.host.log(log_event::SAVE_FAILED, line);
     done
 }
 
-fn close_log(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<(), ()> {
+/// Closes the log, if there is one. Returns whether it has all changes.
+fn close_log(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
     if !ctx.persist.keeps_log() {
-        return Ok(());
+        return Ok(false);
     }
     ctx.flush_propagation();
     let line = "Calling fsync() on the AOF file.";
@@ -81,9 +124,11 @@ fn close_log(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<(), ()> {
             );
             ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
         }
-        return Ok(());
+        let progress = ctx.persist.progress();
+        let is_intact = !progress.needs_base && progress.failure.is_none();
+        return Ok(is_intact && !ctx.propagation.has_diverged());
     };
     let line = format!("The AOF can't be closed: {error}");
     ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
-    if options.force { Ok(()) } else { Err(()) }
+    if options.force { Ok(false) } else { Err(()) }
 }

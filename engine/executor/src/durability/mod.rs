@@ -4,7 +4,7 @@ mod exit;
 mod log;
 mod saves;
 
-pub(crate) use exit::prepare_shutdown;
+pub(crate) use exit::{keep_cold_values, prepare_shutdown};
 pub(crate) use log::{
     next_log_write, restart_log, run_scheduled_log_switch, switch_log, write_log,
 };

@@ -7,7 +7,7 @@
 
 use super::snapshot::apply_key_load_delay;
 use super::source::FileSource;
-use super::{LoadResult, Loading, SliceEnd};
+use super::{LoadReason, LoadResult, Loading, SliceEnd};
 use crate::run::{ReplayError, Runner, find_command, replay_logged, shown};
 use crate::world::World;
 use dovetail_aof::{LogError, LogItem, Reader, Tail};
@@ -81,7 +81,7 @@ pub(super) fn load_commands(
         let commands = loading.commands;
         replay_some(&mut runner, &name, loading, part, until)?;
         apply_key_load_delay(runner.ctx.host, delay_us, loading.commands - commands);
-        if part.offset() >= until {
+        if part.offset() >= until || loading.ahead.has_stopped() {
             return Ok(SliceEnd::More);
         }
         let room = part.reader.room();
@@ -151,6 +151,12 @@ fn replay_some(
     until: u64,
 ) -> LoadResult<()> {
     while part.offset() < until {
+        // DEBUG LOADAOF does not return to the event loop, so it cannot wait for reads in the background.
+        if loading.reason != LoadReason::Reload
+            && loading.ahead.must_wait(&mut runner.ctx, &part.reader)
+        {
+            return Ok(());
+        }
         let item = part.reader.next_item().map_err(|error| bad(name, &error))?;
         let Some(item) = item else {
             return Ok(());
@@ -229,6 +235,11 @@ fn replay(
         {
             report_failure(&mut runner.ctx, loading, args, at, &error.line())
         }
+        Err(ReplayError::Unreadable(error)) => Err(format!(
+            "The command '{}' at byte {at} of the append only file {name} needs a cold value that cannot be read: \
+             {error}. Check the disk of tiered-dir",
+            shown(args.get(0))
+        )),
         // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
         Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(
             "The append only file {name} has a command that cannot be executed, '{}' at byte {at}: {error}. \

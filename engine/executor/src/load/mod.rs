@@ -9,12 +9,15 @@ mod carried;
 mod end;
 mod log;
 mod reload;
+mod resume;
 mod snapshot;
 mod source;
+mod spilling;
 
 pub(crate) use end::record_expired;
 pub(crate) use snapshot::check_snapshot;
 
+use crate::memory_keeping::{ReadAhead, is_store_busy};
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros, Now};
@@ -33,8 +36,10 @@ use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
 use log::{LogPart, load_commands, reader_of};
 use reload::may_reload;
+use resume::{Resume, begin_first_load, fall_back, finish_resuming};
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, load_keys};
 use source::FileSource;
+use spilling::Spilling;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -86,6 +91,13 @@ struct Loading {
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.
     needs_input: bool,
+    /// Loading waits until the store for cold values takes values again.
+    needs_room: bool,
+    spilling: Spilling,
+    /// Fetches the cold values for the commands of the log.
+    ahead: ReadAhead,
+    /// Set while the resume file is loaded instead of the stored files.
+    resume: Option<Resume>,
 }
 
 impl Loading {
@@ -111,6 +123,10 @@ impl Loading {
             open_slots: Vec::new(),
             reason,
             needs_input: false,
+            needs_room: false,
+            spilling: Spilling::default(),
+            ahead: ReadAhead::default(),
+            resume: None,
         }
     }
 }
@@ -206,7 +222,11 @@ impl Loader {
         for note in &stored.notes {
             world.host.log(log_event::LOAD_NOTE, note);
         }
-        let mut loading = new_loading(world, stored.files, LoadReason::Start);
+        let mut loading = begin_first_load(world, stored.files);
+        if loading.reading.is_some() {
+            self.loading = Some(loading);
+            return None;
+        }
         if loading.parts.is_empty() {
             return finish_loading(world, *loading);
         }
@@ -281,11 +301,19 @@ impl Loader {
 
     /// When [`Self::turn`] must run next. A snapshot that arrives from the primary may need more bytes first.
     pub(crate) fn due(&self, world: &World) -> Micros {
-        let has_data = self.loading.as_ref().is_some_and(|it| !it.needs_input);
-        match has_data || may_reload(world) {
+        let can_go_on = self.loading.as_ref().is_some_and(|it| {
+            let lacks_room = it.needs_room && is_store_busy(&world.keyspace);
+            !it.needs_input && !lacks_room && !it.ahead.is_waiting(&world.keyspace)
+        });
+        match can_go_on || may_reload(world) {
             true => AT_ONCE,
             false => NEVER,
         }
+    }
+
+    /// Whether bytes of the primary's snapshot have arrived that are not loaded yet.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.loading.as_ref().is_some_and(|it| !it.needs_input)
     }
 
     /// Asserts that the loading flags of the `World` match the state of this loader.
@@ -328,7 +356,14 @@ impl Loader {
             Ok(true) if is_beside && !has_whole_snapshot(world) => {
                 "it has more data after its end".to_owned()
             }
-            Ok(true) => return finish_loading(world, *loading),
+            Ok(true) => {
+                finish_resuming(world, &mut loading);
+                return finish_loading(world, *loading);
+            }
+            Err(why) if loading.resume.is_some() => {
+                self.loading = Some(fall_back(world, &mut loading, &why));
+                return None;
+            }
             Err(why) => why,
         };
         match loading.reason {
@@ -418,6 +453,7 @@ fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
         FileRole::Increment => false,
         FileRole::Base => source.begins_with_snapshot()?,
     };
+    loading.ahead = ReadAhead::default();
     loading.reading = Some(if is_snapshot {
         let rules = rules(world);
         OpenPart::Snapshot(Box::new(SnapshotPart::new(source, rules)))
@@ -448,8 +484,11 @@ fn rules(world: &World) -> rdb::ReadOptions {
 /// Loads a slice of the current file, and opens the next file at its end. Returns whether all files are loaded.
 fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     let budget = u64::from(world.config.test_aids.loading_process_events_interval_bytes);
-    if loading.reading.is_none() {
+    if loading.reading.is_none() && loading.index < loading.parts.len() {
         open_part(world, loading)?;
+    }
+    if must_pause(world, loading)? {
+        return Ok(false);
     }
     let Some(mut reading) = loading.reading.take() else {
         return Ok(true);
@@ -483,6 +522,15 @@ fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
         }
     }
     Ok(false)
+}
+
+/// Spills values if memory is full. Returns whether loading must pause until the store has written some.
+fn must_pause(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
+    if world.keyspace.tier().is_some() {
+        let mut server = world.server();
+        loading.needs_room = (loading.spilling).make_room(&mut server.ctx, server.eviction)?;
+    }
+    Ok(loading.needs_room)
 }
 
 fn log_loaded_part(world: &mut World, loading: &Loading) {

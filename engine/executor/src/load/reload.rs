@@ -62,6 +62,10 @@ impl Loader {
             let mut done = open_part(world, &mut loading).map(|()| false);
             while done == Ok(false) {
                 done = load_slice(world, &mut loading);
+                if let Some(tier) = world.keyspace.tier() {
+                    tier.turn(world.now.monotonic);
+                    tier.store().wait_until_ready();
+                }
             }
             if let Err(why) = done {
                 fail_loading(world, &why);

@@ -3,16 +3,17 @@
 use super::carried::log_carried;
 use super::log::{LogPart, reader_of};
 use super::source::FileSource;
-use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition};
+use super::spilling::keys_that_fit;
+use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition, must_pause};
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
-use dovetail_context::persist::STORED_OFFSET_LIMIT;
+use dovetail_context::persist::{COLD_KEYS_FIELD, STORED_OFFSET_LIMIT};
 use dovetail_context::replication::{Ancestors, ReplicationId};
 use dovetail_context::script::{Functions, Loader};
-use dovetail_dataset::keyspace::{Duplicate, Expired};
+use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
 use dovetail_dataset::rdb::{Batch, Event, PushReader, ReadOptions, Reader, SkippedKeys};
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -113,7 +114,7 @@ pub(super) fn load_keys(
             "the same part of the snapshot is read again"
         );
         part.offset = offset;
-        if offset >= until {
+        if offset >= until || must_pause(world, loading)? {
             return Ok(SliceEnd::More);
         }
         let event = reader
@@ -123,11 +124,16 @@ pub(super) fn load_keys(
             loading.needs_input = true;
             return Ok(SliceEnd::More);
         };
+        let located = |why: String| format!("{} at byte {offset}: {why}", file.name);
         match event {
             Event::Aux {
                 name: b"cluster-slot-states",
                 value,
             } => loading.open_slots = read_open_slots(value),
+            Event::Aux {
+                name: COLD_KEYS_FIELD,
+                value,
+            } => load_cold_keys(world, loading, part.db, value).map_err(located)?,
             Event::Aux { name, value } => read_aux_field(world, &mut loading.place, name, value),
             Event::Function(source) => {
                 let functions = loading.functions.as_mut();
@@ -135,18 +141,21 @@ pub(super) fn load_keys(
                 load_library(functions, source, &mut |level, line| {
                     world.host.log(log_event::SCRIPT_LINE.at(level), line)
                 })
-                .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
+                .map_err(located)?;
             }
             Event::Select(index) => {
-                part.db = database(index, world.keyspace.count())
-                    .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?;
+                part.db = database(index, world.keyspace.count()).map_err(located)?;
             }
             Event::Resize { keys, .. } => {
                 let left = file.len.saturating_sub(offset);
-                world.keyspace.reserve_keys(part.db, keys, left);
+                let reserved = keys_that_fit(world, keys);
+                world.keyspace.reserve_keys(part.db, reserved, left);
+                if loading.resume.is_none() {
+                    loading.spilling.announce(part.db, keys);
+                }
             }
             Event::Keys(batch) => load_batch(world, loading, part.db, batch)
-                .map_err(|why| format!("{} at byte {offset}: {why}", file.name))?,
+                .map_err(|why| located(why.to_string()))?,
             Event::ModuleBlock(block) => loading.module_blocks.push(*block),
             Event::Progress => {}
             Event::End(_) => break,
@@ -165,9 +174,29 @@ fn load_batch(
     let expired = rule_for_expired_keys(world, loading);
     let counts = world.keyspace.load(db, batch, expired)?;
     if world.keyspace.tier().is_some() {
-        let mut server = world.server();
-        server.eviction.spill_excess(&mut server.ctx);
+        loading.spilling.on_loaded(world, db, batch);
     }
+    count_keys(world, loading, db, counts);
+    Ok(())
+}
+
+/// Stores the cold keys of an auxiliary field in the database `db`, and counts them. Only a resume file has any.
+fn load_cold_keys(
+    world: &mut World,
+    loading: &mut Loading,
+    db: DbIndex,
+    packed: &[u8],
+) -> LoadResult<()> {
+    let expired = rule_for_expired_keys(world, loading);
+    if let Some(resume) = &mut loading.resume {
+        let counts = resume.load_cold_keys(world, db, packed, expired)?;
+        count_keys(world, loading, db, counts);
+    }
+    Ok(())
+}
+
+/// Adds the keys that were loaded into `db`, or skipped, to the totals.
+fn count_keys(world: &mut World, loading: &mut Loading, db: DbIndex, counts: LoadCounts) {
     loading.keys += counts.loaded;
     loading.expired += counts.expired;
     let names = counts.announced.into_iter().map(|key| (db, key));
@@ -177,7 +206,6 @@ fn load_batch(
     }
     let delay_us = world.config.test_aids.key_load_delay_us;
     apply_key_load_delay(&mut *world.host, delay_us, counts.loaded);
-    Ok(())
 }
 
 /// Decides whether keys that have expired since the snapshot was written are loaded, skipped, or skipped with a DEL

@@ -27,6 +27,12 @@ impl FileSource {
         Ok(Self { disk, file, at: 0 })
     }
 
+    /// Makes the next read begin at offset `at`.
+    pub(super) fn starting_at(mut self, at: u64) -> Self {
+        self.at = at;
+        self
+    }
+
     /// Whether the file begins with a snapshot.
     ///
     /// # Errors

@@ -139,7 +139,7 @@ impl Eviction {
     }
 
     /// Spills values if memory is over the limit, for the steps of one slice.
-    pub(super) fn spill_some(&mut self, ctx: &mut Ctx<'_>) {
+    pub(crate) fn spill_some(&mut self, ctx: &mut Ctx<'_>) {
         let excess = ctx.excess_memory();
         if excess > 0 {
             let begun = (ctx.stopwatch)();

@@ -242,7 +242,7 @@ fn each_cold_of_request(
 }
 
 /// Calls `visit` for each cold value in `db` that one command needs, with the index of its key among the words.
-fn each_cold(
+pub(super) fn each_cold(
     ctx: &Ctx<'_>,
     db: DbIndex,
     command: CommandId,

@@ -7,8 +7,9 @@
 //! primary; 2. no change is skipped: if this server cannot execute one, it stops before it.
 
 use super::disconnect::{PrimaryLost, on_primary_lost};
-use super::follow::Follower;
+use super::follow::{BEHIND_BYTES_MAX, Follower};
 use crate::admission::Source;
+use crate::memory_keeping::ReadAhead;
 use crate::monitoring::error_text;
 use crate::run::{ReplayError, Runner, find_command, replay_change, shown};
 use crate::world::{Shutdown, World};
@@ -34,6 +35,13 @@ enum StreamError {
 }
 
 impl Follower {
+    /// Whether the changes of the primary have waited for the store for cold values, and can go on now.
+    pub(super) fn can_continue_stream(&self, world: &World) -> bool {
+        self.ahead.has_stopped()
+            && !self.ahead.is_waiting(&world.keyspace)
+            && !world.must_stream_wait()
+    }
+
     /// Executes the changes that were received from the primary.
     pub(super) fn apply_stream(&mut self, world: &mut World) {
         if world.must_stream_wait() {
@@ -41,9 +49,11 @@ impl Follower {
         }
         let primary = world.replication.primary.as_deref_mut();
         let Some(PrimaryConn::Online(_, stream)) = primary.map(|primary| &mut primary.conn) else {
+            self.ahead = ReadAhead::default();
             return;
         };
-        if !stream.has_news() {
+        if !stream.has_news() && !self.ahead.has_stopped() || self.ahead.is_waiting(&world.keyspace)
+        {
             return;
         }
         let mut stream = std::mem::take(&mut **stream);
@@ -54,7 +64,9 @@ impl Follower {
         world.keyspace.suspend_expiry(true);
         let changes = world.keyspace.change_count();
         let mut replies = ReplyBuf::new();
-        let done = apply_commands(&mut world.runner(PRIMARY, &mut replies), &mut stream);
+        let mut runner = world.runner(PRIMARY, &mut replies);
+        let done = apply_commands(&mut runner, &mut stream, &mut self.ahead);
+        drop(runner);
         world.keyspace.suspend_expiry(false);
         let executed = match (&done, &stream.postponed) {
             (Err(StreamError::Unsupported { start, .. }), _) | (_, Some((start, _))) => *start,
@@ -79,7 +91,8 @@ impl Follower {
         if let Some(primary) = world.replication.primary.as_deref_mut()
             && let PrimaryConn::Online(ticket, place) = &mut primary.conn
         {
-            if std::mem::take(&mut stream.is_paused) {
+            let is_behind = self.ahead.has_stopped() && stream.pending_bytes() > BEHIND_BYTES_MAX;
+            if !is_behind && std::mem::take(&mut stream.is_paused) {
                 world
                     .outbound
                     .read(*ticket, Reading::On, &mut world.out.actions);
@@ -115,11 +128,15 @@ fn stop_following(world: &mut World, error: StreamError) {
     on_primary_lost(world, &lost);
 }
 
-/// Executes all complete commands that were received.
+/// Executes all complete commands that were received, unless one must wait for a computation or for cold values.
 ///
 /// # Errors
 /// Why the connection must be closed.
-fn apply_commands(runner: &mut Runner<'_>, stream: &mut Stream) -> Result<(), StreamError> {
+fn apply_commands(
+    runner: &mut Runner<'_>,
+    stream: &mut Stream,
+    ahead: &mut ReadAhead,
+) -> Result<(), StreamError> {
     if let Some((start, args)) = stream.postponed.take()
         && apply_lone_change(runner, start, &args.args())?
     {
@@ -133,6 +150,9 @@ fn apply_commands(runner: &mut Runner<'_>, stream: &mut Stream) -> Result<(), St
                 "MASTER runs a script that calls '{}', which this version does not support",
                 shown(&word)
             )));
+        }
+        if ahead.must_wait(&mut runner.ctx, &stream.reader) {
+            return Ok(());
         }
         let item = stream.reader.next_item().map_err(|error| {
             StreamError::Malformed(format!("Protocol error from MASTER: {error}"))
@@ -249,8 +269,8 @@ fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
 /// Runs one command of the primary.
 ///
 /// # Errors
-/// If this server cannot store the value, or lacks the database, that the command needs. Other failures are only
-/// logged: as in Redis, the replica continues.
+/// If this server cannot store or read the value, or lacks the database, that the command needs. Other failures are
+/// only logged: as in Redis, the replica continues.
 fn apply_command(
     runner: &mut Runner<'_>,
     command: CommandId,
@@ -262,6 +282,12 @@ fn apply_command(
     let error = match replay_change(runner, Source::Primary, command, args) {
         Ok(()) => return Ok(()),
         Err(ReplayError::Failed(error)) => error,
+        Err(ReplayError::Unreadable(error)) => {
+            let name = shown(args.get(0));
+            return Err(format!(
+                "MASTER has sent the command '{name}', which needs a cold value that cannot be read: {error}"
+            ));
+        }
         Err(ReplayError::Refused(error)) => {
             runner.ctx.observed.commands[usize::from(command)].failed += 1;
             runner.ctx.observed.stats.count_error(&error.to_string());

@@ -8,6 +8,7 @@ use super::links::Links;
 use super::receive_snapshot::{expect_snapshot, receive_snapshot};
 use crate::NEVER;
 use crate::load::Loader;
+use crate::memory_keeping::ReadAhead;
 use crate::outbound::{ConnectionEvent, Purpose, server_login};
 use crate::world::World;
 use dovetail_aof::Reader;
@@ -25,6 +26,8 @@ use std::path::PathBuf;
 
 /// While the primary's changes cannot be executed, at most this many bytes are buffered. Then reading stops.
 const PENDING_BYTES_MAX: usize = 16 << 20;
+/// While the primary's changes wait for the store for cold values, at most this many bytes are buffered.
+pub(super) const BEHIND_BYTES_MAX: usize = 256 << 10;
 /// The server version that this replica announces, to say which snapshots it can read. Valkey sends hashes whose
 /// fields have deadlines only to replicas of at least this version, and disconnects older ones.
 const READABLE_VERSION: &str = "9.0.0";
@@ -38,6 +41,10 @@ pub(super) struct Follower {
     pub(super) logged: LoggedOffsets,
     /// The path and length of the primary's snapshot, once it is received completely and until loading opens it.
     pub(super) received_file: Option<(PathBuf, u64)>,
+    /// Fetches the cold values for the primary's changes.
+    pub(super) ahead: ReadAhead,
+    /// The connection that is not read at the moment, because its snapshot arrives faster than it is loaded.
+    pub(super) slowed: Option<ConnectTicket>,
 }
 
 impl Follower {
@@ -175,7 +182,11 @@ impl Follower {
         ticket: ConnectTicket,
         mut bytes: &[u8],
     ) -> Result<(), PrimaryLost> {
-        let is_held = world.must_stream_wait();
+        let pending_max = match world.must_stream_wait() {
+            true => PENDING_BYTES_MAX,
+            false if self.ahead.has_stopped() => BEHIND_BYTES_MAX,
+            false => usize::MAX,
+        };
         while !bytes.is_empty() {
             let Some(primary) = world.replication.primary.as_deref_mut() else {
                 return Ok(());
@@ -198,7 +209,7 @@ impl Follower {
                     bytes = &[];
                     // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
                     // are buffered, so that the primary buffers the rest.
-                    if is_held && !stream.is_paused && stream.pending_bytes() > PENDING_BYTES_MAX {
+                    if !stream.is_paused && stream.pending_bytes() > pending_max {
                         stream.is_paused = true;
                         world
                             .outbound

@@ -108,6 +108,11 @@ impl Replicator {
         self.follower.load_received_file(world, loader);
     }
 
+    /// Receives the primary's snapshot no faster than `loader` loads it.
+    pub(crate) fn pace_snapshot(&mut self, world: &mut World, loader: &Loader) {
+        self.follower.pace_snapshot(world, loader);
+    }
+
     /// Executes the primary's changes, and records the deadlines of elements for older replicas. Call it before the
     /// log is written in this turn.
     pub(crate) fn make_changes(&mut self, world: &mut World) {
@@ -176,6 +181,7 @@ impl Replicator {
         if self.sender.has_more_to_send
             || self.snapshots.has_more_to_send
             || self.snapshots.deadlines.has_work(world)
+            || self.follower.can_continue_stream(world)
         {
             return AT_ONCE;
         }

@@ -114,6 +114,22 @@ impl Follower {
         self.received_file = Some((path, len));
     }
 
+    /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. It may
+    /// have to wait for the disk, and the rest of the snapshot may be larger than memory.
+    pub(super) fn pace_snapshot(&mut self, world: &mut World, loader: &Loader) {
+        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
+        let Some(&PrimaryConn::Receiving(ticket, _)) = connection else {
+            self.slowed = None;
+            return;
+        };
+        let is_behind = world.keyspace.tier().is_some() && loader.is_behind();
+        let slowed = is_behind.then_some(ticket);
+        if std::mem::replace(&mut self.slowed, slowed) != slowed {
+            let reading = if is_behind { Reading::Off } else { Reading::On };
+            world.outbound.read(ticket, reading, &mut world.out.actions);
+        }
+    }
+
     /// Begins to load the snapshot that was received into a file, if there is one. Not while a script is
     /// suspended: it would find the old dataset gone.
     pub(super) fn load_received_file(&mut self, world: &mut World, loader: &mut Loader) {

@@ -21,6 +21,8 @@ pub(crate) enum ReplayError {
     Refused(CmdError),
     /// The command or its script has ended with this error.
     Failed(CmdError),
+    /// The command or its script has ended with this error, because a cold value cannot be read.
+    Unreadable(CmdError),
 }
 
 /// Runs a change that another server has sent, and discards the reply.
@@ -31,16 +33,48 @@ pub(crate) fn replay_change(
     args: &Args<'_>,
 ) -> Result<(), ReplayError> {
     let failures = |ctx: &Ctx<'_>| ctx.observed.commands[usize::from(command)].failed;
-    let before = failures(&runner.ctx);
-    runner
-        .run(source, command, args)
-        .map_err(ReplayError::Refused)?;
-    let has_failed = failures(&runner.ctx) > before;
-    discard_reply(&mut runner.ctx, has_failed)
+    blaming_store(runner, |runner| {
+        let before = failures(&runner.ctx);
+        runner
+            .run(source, command, args)
+            .map_err(ReplayError::Refused)?;
+        let has_failed = failures(&runner.ctx) > before;
+        discard_reply(&mut runner.ctx, has_failed)
+    })
+}
+
+/// Calls `replay`. If a cold value cannot be read meanwhile, the result says so, even if a script has caught the error.
+#[inline]
+fn blaming_store(
+    runner: &mut Runner<'_>,
+    replay: impl FnOnce(&mut Runner<'_>) -> Result<(), ReplayError>,
+) -> Result<(), ReplayError> {
+    let read_errors = |ctx: &Ctx<'_>| ctx.keyspace.tier().map(|tier| tier.stats().read_errors);
+    let before = read_errors(&runner.ctx);
+    let done = replay(runner);
+    if before.is_none() || read_errors(&runner.ctx) == before {
+        return done;
+    }
+    Err(ReplayError::Unreadable(match done {
+        Err(
+            ReplayError::Refused(error)
+            | ReplayError::Failed(error)
+            | ReplayError::Unreadable(error),
+        ) => error,
+        Ok(()) => CmdError::fixed("IOERR a cold value cannot be read from disk"),
+    }))
 }
 
 /// Runs a command of the log. Skips statistics, recording and effects, which were done when it first ran.
 pub(crate) fn replay_logged(
+    runner: &mut Runner<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), ReplayError> {
+    blaming_store(runner, |runner| run_logged(runner, command, args))
+}
+
+fn run_logged(
     runner: &mut Runner<'_>,
     command: CommandId,
     args: &Args<'_>,

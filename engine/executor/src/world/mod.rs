@@ -42,6 +42,7 @@ use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
 use output::Outputs;
 use slice::Budget;
+use std::path::Path;
 use std::rc::Rc;
 
 /// The connection id under which the server acts without a client.
@@ -135,15 +136,15 @@ impl World {
         let mut keyspace =
             empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
         keyspace.set_module_types(module::types_of(parts.modules)?);
+        let mut persist = Persist::new(parts.persistence, parts.disk, &config, parts.identity.pid);
         if let Some(mut store) = parts.cold {
-            store
-                .start(None)
+            let limits = keyspace.limits(&config.encodings);
+            let program = Path::new(&parts.identity.executable);
+            persist
+                .start_cold_store(&mut *store, &config, program, &limits.modules)
                 .map_err(|why| format!("Can't start the store for cold values: {why}"))?;
-            let (min_bytes, limits) = (
-                config.tiered.min_value_size,
-                keyspace.limits(&config.encodings),
-            );
-            Tier::attach(&mut keyspace, store, min_bytes as usize, limits);
+            let min_bytes = config.tiered.min_value_size as usize;
+            Tier::attach(&mut keyspace, store, min_bytes, limits);
         }
         keyspace.configure(&config);
         let mut observed = Observed::new(commands.len());
@@ -151,7 +152,6 @@ impl World {
         let id = ReplicationId::draw(&mut rng);
         let mut replication = Replication::new(id, parts.ack_policies, &config);
         replication.added_links = parts.replication_links;
-        let persist = Persist::new(parts.persistence, parts.disk, &config, parts.identity.pid);
         Ok(Self {
             now: keyspace.now(),
             stopwatch: parts.stopwatch,

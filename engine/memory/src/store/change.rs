@@ -6,7 +6,7 @@ use std::ptr::NonNull;
 use super::{EntryMut, Store};
 use crate::hash::Probe;
 use crate::inner_deadlines::Earliest;
-use crate::record::{Kind, NewBody, Plan, RecordMut};
+use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
 use crate::slab::{EntryId, Room};
 use crate::table::{AccessBits, Newcomers};
 
@@ -56,6 +56,15 @@ impl<'a, T> VacantEntry<'a, T> {
             entry.as_ref().set_mark(self.access.mark);
         }
         entry
+    }
+
+    /// Inserts the key as a cold record.
+    pub fn insert_cold(self, tag: u8, stub: Stub, deadline: Option<u64>) {
+        // This integer is as long as a handle, so the record usually stays where it is.
+        let mut entry = self.insert(tag, NewBody::Int(i32::MAX.into()), deadline);
+        let old = entry.record().plan();
+        let new = old.as_cold(stub);
+        entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub));
     }
 }
 

@@ -1,4 +1,7 @@
 //! Replaces the body of a record by a handle, and gives it back. `crate::cold` explains the terms.
+//!
+//! Neither counts as a change for a running capture, which may get the record in either form. Otherwise each body that
+//! leaves memory would be copied into the capture first.
 
 use std::ptr::NonNull;
 
@@ -21,7 +24,7 @@ impl<T> Store<T> {
     /// If it has a copy, `stub` must have the handle of that copy. Returns the body if it was an object.
     pub fn make_cold(&mut self, locator: Locator, stub: Stub) -> Option<Box<T>> {
         let (segment, place) = self.table.place_at(locator, Among::Movable)?;
-        self.before_change_at(segment, place);
+        self.captures.before_spill(&self.table, locator);
         let segment = NonNull::from(segment);
         // SAFETY: the search just found the item there; showing a record changes nothing.
         let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
@@ -48,7 +51,6 @@ impl<T> Store<T> {
         let Some((segment, place)) = self.table.search(probe, key) else {
             return false;
         };
-        self.captures.before_change(&self.table, probe);
         // SAFETY: the search just found the item there; showing a record changes nothing.
         let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
         if entry.record().stub().map(|stub| stub.handle) != Some(handle) {

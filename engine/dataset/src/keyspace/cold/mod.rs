@@ -11,9 +11,11 @@
 
 mod bytes;
 mod fetch;
+mod loading;
 mod snapshot;
 mod spill;
 
+pub use loading::{HandleSet, pack_cold_key};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;

@@ -9,7 +9,7 @@ use super::Tier;
 use crate::keyspace::{Entry, Keyspace};
 use dovetail_base::DbIndex;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned, Scanner};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The number of items in a block of a [`Sparse`] array.
@@ -79,28 +79,51 @@ pub struct ColdSnapshot {
     tier: Rc<Tier>,
     /// `None` if another snapshot scans the store. This one then reads each value when it meets its record.
     noted: Option<RefCell<Noted>>,
+    /// Whether any value was cold when the snapshot began.
+    had_cold_values: bool,
+    /// Set once the scan of the store has begun.
+    has_scan: Cell<bool>,
 }
 
 impl ColdSnapshot {
-    /// Begins a snapshot of the cold values of `keyspace`; `None` if it has none. While another one exists, the
+    /// Begins a snapshot of the cold values of `keyspace`; `None` if it has no tier. While another one exists, the
     /// dataset must not change until the new one is complete.
     pub fn begin(keyspace: &Keyspace) -> Option<Self> {
-        let tier = Rc::clone(
-            keyspace
-                .tier()
-                .filter(|_| keyspace.cold_counts().cold > 0)?,
-        );
+        let tier = Rc::clone(keyspace.tier()?);
         let is_first = !tier.is_scanning.replace(true);
-        if is_first {
-            tier.store().begin_scan();
-        }
-        let noted = is_first.then(RefCell::default);
-        Some(Self { tier, noted })
+        Some(Self {
+            tier,
+            noted: is_first.then(RefCell::default),
+            had_cold_values: keyspace.cold_counts().cold > 0,
+            has_scan: Cell::new(false),
+        })
     }
 
     /// Whether a forked child can write this snapshot.
     pub fn allows_child(&self) -> bool {
-        self.tier.store().allows_child()
+        !self.had_cold_values || self.tier.store().allows_child()
+    }
+
+    /// Prepares the store for a child that writes this snapshot. Call it just before the fork.
+    pub fn before_fork(&self) {
+        if self.had_cold_values {
+            self.begin_scan();
+        }
+    }
+
+    /// Begins the scan of the store, unless it has begun. A snapshot in slices does that only after its first pass,
+    /// because it also notes the values that are spilled meanwhile.
+    fn begin_scan(&self) {
+        if self.noted.is_some() && !self.has_scan.replace(true) {
+            self.tier.store().begin_scan();
+        }
+    }
+
+    /// Ends the scan of the store if it has begun. Call it if the fork has failed.
+    pub fn end_scan(&self) {
+        if self.has_scan.take() {
+            self.tier.store().end_scan();
+        }
     }
 
     /// Handles a cold record of the database `db` in the first pass. Calls `write` only if the value cannot be left
@@ -139,6 +162,7 @@ impl ColdSnapshot {
         let Some(mut noted) = noted.filter(|noted| noted.count > 0) else {
             return Ok(Scanned::End);
         };
+        self.begin_scan();
         let mut failure = None;
         let scanned = self.tier.store().scan(by, &mut |handle, stored| {
             if let Some((db, deadline)) = noted.take(handle) {
@@ -160,8 +184,8 @@ impl ColdSnapshot {
 
 impl Drop for ColdSnapshot {
     fn drop(&mut self) {
+        self.end_scan();
         if self.noted.is_some() {
-            self.tier.store().end_scan();
             self.tier.is_scanning.set(false);
         }
     }

@@ -141,7 +141,12 @@ impl Tiering<'_> {
 }
 
 /// Spills the movable value at `locator`, unless `is_used` returns true for the hash of its key.
-fn spill_at(tier: &Tier, db: &mut Db, locator: Locator, is_used: &dyn Fn(u64) -> bool) -> Spilled {
+pub(super) fn spill_at(
+    tier: &Tier,
+    db: &mut Db,
+    locator: Locator,
+    is_used: &dyn Fn(u64) -> bool,
+) -> Spilled {
     let Some(entry) = db.store().find_at(locator, Among::Movable) else {
         return Spilled::Nothing;
     };

@@ -68,6 +68,11 @@ impl ModuleTypes {
         }
     }
 
+    /// The names of the types, in the order of their numbers.
+    pub fn names(&self) -> impl Iterator<Item = TypeName> {
+        self.0.iter().map(|it| it.name)
+    }
+
     /// The list as the context of a store, through which each record reaches it.
     #[must_use]
     pub fn as_context(&self) -> Rc<dyn Any> {

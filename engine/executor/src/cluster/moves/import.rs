@@ -11,6 +11,7 @@ use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sy
 use super::replicas::{announce_end, announce_import};
 use crate::NEVER;
 use crate::admission::{Source, check_maxmemory};
+use crate::memory_keeping::ReadAhead;
 use crate::monitoring::error_text;
 use crate::run::{ReplayError, Runner, find_command, replay_change};
 use crate::world::{Pace, Slice, World};
@@ -56,6 +57,8 @@ pub(super) struct Import {
     conn: ConnId,
     slots: SlotSet,
     reader: Reader,
+    /// Fetches the cold values for the received commands.
+    ahead: ReadAhead,
     /// How many bytes have arrived.
     received: u64,
     /// Some received commands may not have been executed yet.
@@ -114,6 +117,7 @@ impl Imports {
             conn,
             slots,
             reader: Reader::for_stream(0),
+            ahead: ReadAhead::default(),
             received: 0,
             has_more: false,
             is_paused: false,
@@ -179,6 +183,7 @@ impl Imports {
     /// When more commands can be executed without a new event.
     pub(super) fn next_import_slice(&self, world: &World) -> Micros {
         let imports = self.all.iter();
+        let imports = imports.filter(|import| !import.ahead.is_waiting(&world.keyspace));
         let waiting = imports.filter(|import| import.has_more && !import.is_granted);
         match waiting.map(|import| import.pace.next()).min() {
             Some(next) if !world.must_stream_wait() => next,
@@ -239,7 +244,7 @@ fn execute_slice(world: &mut World, import: &mut Import) -> Result<(), String> {
     let mut replies = ReplyBuf::new();
     let mut runner = world.runner(IMPORTER, &mut replies);
     let mut done = execute_imported(&mut runner, import);
-    while done.is_ok() && import.has_more && slice.goes_on() {
+    while done.is_ok() && import.has_more && !import.ahead.has_stopped() && slice.goes_on() {
         done = execute_imported(&mut runner, import);
     }
     drop(runner);
@@ -261,6 +266,9 @@ fn execute_slice(world: &mut World, import: &mut Import) -> Result<(), String> {
 /// When one of them fails: the keys here would differ from those of the source.
 fn execute_imported(runner: &mut Runner<'_>, import: &mut Import) -> Result<(), String> {
     for _ in 0..COMMANDS_PER_STEP {
+        if import.ahead.must_wait(&mut runner.ctx, &import.reader) {
+            return Ok(());
+        }
         let item = import.reader.next_item();
         let item = item.map_err(|error| format!("the source has sent invalid data: {error}"))?;
         let Some(item) = item else {
@@ -331,7 +339,7 @@ fn execute_one(runner: &mut Runner<'_>, slots: &SlotSet, args: &Args<'_>) -> Res
     }
     replay_change(runner, Source::Import, command, args).map_err(|error| match error {
         ReplayError::Refused(error) => format!("{} is refused here: {error}", shown()),
-        ReplayError::Failed(error) => {
+        ReplayError::Failed(error) | ReplayError::Unreadable(error) => {
             format!("{} fails here: {}", shown(), error_text(&error.line()))
         }
     })

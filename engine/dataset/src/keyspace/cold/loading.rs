@@ -1,0 +1,229 @@
+//! Tiering while a dataset is loaded: spills values as they arrive, and restores cold keys without their values.
+//!
+//! Shape: before a restart, [`pack_cold_key`] describes each cold record, and [`Tiering::stored_handles`] lists all
+//! values of the store. Afterwards each restored record takes its handle out of that list, and [`Tier::release`]
+//! removes the values that are left. `docs/formats/resume.md` has the format.
+//! Invariant: whatever the bytes are, no two records get the same handle, and none gets a handle that the store lacks.
+
+use super::spill::spill_at;
+use super::{Spilled, Tier, Tiering};
+use crate::keyspace::{Entry, Expired, LoadCounts};
+use crate::rdb::Usage;
+use crate::value::expiring::is_expiring_tag;
+use crate::value::{TAG_MODULE, Value};
+use dovetail_base::DbIndex;
+use dovetail_memory::{Lookup, NewBody, Store, Stub};
+use dovetail_seam::cold::{ColdError, ColdResult};
+use std::convert::Infallible;
+
+/// The bits of the first byte of a packed key that hold the tag of its record.
+const TAG_BITS: u8 = 0x0f;
+/// Set in the first byte of a packed key that has a deadline.
+const HAS_DEADLINE: u8 = 0x80;
+/// The buckets of this many cold keys are prefetched together.
+const KEYS_PER_GROUP: usize = 32;
+
+/// A set of handles, as a bit for each.
+#[derive(Clone, Debug, Default)]
+pub struct HandleSet(pub Vec<u8>);
+
+impl HandleSet {
+    /// The number of handles.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.0.iter().map(|byte| u64::from(byte.count_ones())).sum()
+    }
+
+    fn insert(&mut self, handle: u32) {
+        let at = handle as usize / 8;
+        self.0.resize(self.0.len().max(at + 1), 0);
+        self.0[at] |= 1 << (handle % 8);
+    }
+
+    /// Removes `handle`, and returns whether it was in the set.
+    fn take(&mut self, handle: u32) -> bool {
+        let bit = 1 << (handle % 8);
+        let byte = self.0.get_mut(handle as usize / 8);
+        byte.is_some_and(|byte| std::mem::replace(byte, *byte & !bit) & bit != 0)
+    }
+}
+
+/// Appends the record of a cold key to `out`, for [`Tiering::load_cold_keys`]. Does nothing for a hot key.
+pub fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) {
+    // Only values whose keys are shorter than 4 GiB are spilled.
+    let (Some(stub), Ok(len)) = (entry.stub(), u32::try_from(entry.key().len())) else {
+        return;
+    };
+    let deadline = entry.deadline();
+    out.extend([
+        entry.tag() | deadline.map_or(0, |_| HAS_DEADLINE),
+        stub.note,
+    ]);
+    out.extend(stub.handle.to_le_bytes());
+    out.extend(len.to_le_bytes());
+    if let Some(deadline) = deadline {
+        out.extend(deadline.to_le_bytes());
+    }
+    out.extend_from_slice(entry.key());
+}
+
+/// The record of a cold key, as [`pack_cold_key`] has written it.
+struct ColdKey<'b> {
+    name: &'b [u8],
+    tag: u8,
+    stub: Stub,
+    deadline: Option<u64>,
+}
+
+impl<'b> ColdKey<'b> {
+    /// Takes the first key from `bytes`. `None` if it is incomplete or impossible.
+    fn unpack(bytes: &mut &'b [u8], module_types: usize) -> Option<Self> {
+        fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+            bytes.split_off(..N)?.try_into().ok()
+        }
+        let [first, note] = take(bytes)?;
+        let handle = u32::from_le_bytes(take(bytes)?);
+        let len = u32::from_le_bytes(take(bytes)?);
+        let deadline = match first & HAS_DEADLINE {
+            0 => None,
+            _ => Some(u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?),
+        };
+        let tag = first & TAG_BITS;
+        let is_possible = match tag {
+            TAG_MODULE => usize::from(note) < module_types,
+            _ => note == 0 && !is_expiring_tag(tag),
+        };
+        is_possible.then_some(Self {
+            name: bytes.split_off(..len as usize)?,
+            tag,
+            stub: Stub { handle, note },
+            deadline,
+        })
+    }
+}
+
+impl Tier {
+    /// Removes the values with these handles from the store, during the next turns. No record may have them.
+    pub fn release(&self, handles: &HandleSet) {
+        let bytes = (0..=u32::MAX).step_by(8).zip(&handles.0);
+        let all = bytes.flat_map(|(first, byte)| {
+            let bits = (0..8).filter(move |bit| byte >> bit & 1 == 1);
+            bits.map(move |bit| first + bit)
+        });
+        self.dropped.borrow_mut().extend(all);
+    }
+}
+
+impl Tiering<'_> {
+    /// Spills the value of the key with `hash` that [`crate::keyspace::Keyspace::load`] has stored in `db`.
+    pub fn spill_loaded(&mut self, db: DbIndex, hash: u64) -> Spilled {
+        let locator = Store::<Value>::locator(hash);
+        spill_at(&self.tier, self.keyspace.load_target(db), locator, &|_| {
+            false
+        })
+    }
+
+    /// The handles of all values in the store, including those that wait for their removal. Frees flushed databases
+    /// first, so it may take long.
+    ///
+    /// # Errors
+    /// When the store has another number of values.
+    pub fn stored_handles(&mut self) -> ColdResult<HandleSet> {
+        while self.keyspace.free_some(u32::MAX) {}
+        let mut handles = HandleSet::default();
+        for db in self.keyspace.dbs.iter().chain(&self.keyspace.async_load) {
+            let Ok(()) = db.store().each_in_memory_order(&mut |entry| {
+                if let Some(handle) = entry.stub().map(|stub| stub.handle).or(entry.copy()) {
+                    handles.insert(handle);
+                }
+                Ok::<(), Infallible>(())
+            });
+        }
+        let (dropped, reads) = (self.tier.dropped.borrow(), self.tier.reads.borrow());
+        let others = dropped.iter().copied().chain(reads.keys().map(|it| it.0));
+        others.for_each(|handle| handles.insert(handle));
+        let (known, stored) = (handles.count(), self.tier.sizes().values);
+        match known == stored {
+            true => Ok(handles),
+            false => Err(ColdError(format!(
+                "the store has {stored} values, but the server knows of {known}"
+            ))),
+        }
+    }
+
+    /// Stores the cold keys in `packed` in the database `db`, with `usage`, and takes their handles out of
+    /// `unclaimed`.
+    ///
+    /// # Errors
+    /// When a key is damaged or exists already, or its handle is not in `unclaimed`. The keys before it stay loaded.
+    pub fn load_cold_keys(
+        &mut self,
+        db: DbIndex,
+        mut packed: &[u8],
+        unclaimed: &mut HandleSet,
+        (expired, usage): (Expired, Option<Usage>),
+    ) -> Result<LoadCounts, &'static str> {
+        let keyspace = &mut *self.keyspace;
+        let types = keyspace.common.modules.borrow().types.names().count();
+        let (mut counts, mut group) = (LoadCounts::default(), Vec::new());
+        while !packed.is_empty() {
+            while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
+                let key = ColdKey::unpack(&mut packed, types).ok_or("a cold key is damaged")?;
+                let hash = keyspace.key(key.name).hash;
+                keyspace.peek_db(db).prefetch_bucket(hash);
+                group.push((key, hash));
+            }
+            for (key, hash) in group.drain(..) {
+                if counts.skips(key.name, key.deadline, keyspace.now.unix_ms(), expired) {
+                    continue;
+                }
+                if key.tag == TAG_MODULE {
+                    let number = NewBody::Bytes(&[key.stub.note]);
+                    let mut modules = keyspace.common.modules.borrow_mut();
+                    modules.note_value(key.tag, &number);
+                }
+                let db = keyspace.load_target(db);
+                let access_bits = db.initial_bits_for(usage);
+                let Lookup::Vacant(place) = db.store_mut().entry(hash, key.name) else {
+                    return Err("a key occurs twice in the same database");
+                };
+                if !unclaimed.take(key.stub.handle) {
+                    return Err("the store has no value for a cold key");
+                }
+                let place = place.with_access(access_bits);
+                place.insert_cold(key.tag, key.stub, key.deadline);
+                counts.loaded += 1;
+            }
+        }
+        Ok(counts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handle_can_be_taken_once_and_only_if_it_is_in_the_set() {
+        let mut set = HandleSet::default();
+        [0, 9, 1000].into_iter().for_each(|it| set.insert(it));
+        assert_eq!(set.count(), 3);
+        assert!(set.take(9) && !set.take(9) && !set.take(8) && !set.take(u32::MAX));
+        assert_eq!(set.count(), 2);
+    }
+
+    #[test]
+    fn incomplete_and_impossible_cold_keys_are_refused() {
+        let packed = |first: u8, note: u8, deadline: i64| {
+            let head = [first | HAS_DEADLINE, note, 7, 0, 0, 0, 1, 0, 0, 0];
+            [&head[..], &deadline.to_le_bytes(), b"k"].concat()
+        };
+        let is_valid = |mut bytes: &[u8]| ColdKey::unpack(&mut bytes, 2).is_some();
+        let whole = packed(TAG_MODULE, 1, 5);
+        assert!(is_valid(&whole));
+        assert!((0..whole.len()).all(|len| !is_valid(&whole[..len])));
+        assert!(!is_valid(&packed(TAG_MODULE, 2, 5)), "an unknown type");
+        assert!(!is_valid(&packed(0, 0, -5)), "a negative deadline");
+        assert!(!is_valid(&packed(TAG_BITS, 0, 5)), "expiring members");
+    }
+}

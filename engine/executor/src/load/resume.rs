@@ -1,0 +1,108 @@
+//! Loads the resume file instead of the stored files, and falls back to those if it cannot be loaded.
+//!
+//! Invariant: however loading ends, each value in the store gets a record or is removed.
+
+use super::end::reset_after_loading;
+use super::snapshot::SnapshotPart;
+use super::source::FileSource;
+use super::{LoadReason, LoadResult, Loading, OpenPart, flush_all, new_loading, rules};
+use crate::world::World;
+use dovetail_base::DbIndex;
+use dovetail_context::persist::Resumable;
+use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
+use dovetail_dataset::keyspace::{Expired, Keyspace, LoadCounts};
+use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{LogEnd, StoredFile};
+
+/// The state of a load from the resume file.
+pub(super) struct Resume {
+    /// The stored files that have the same data, and the end of their log.
+    stored: Vec<StoredFile>,
+    log_end: LogEnd,
+    /// The values in the store that no loaded key has named yet.
+    unclaimed: HandleSet,
+}
+
+impl Resume {
+    /// Stores the cold keys of an auxiliary field in the database `db`.
+    pub(super) fn load_cold_keys(
+        &mut self,
+        world: &mut World,
+        db: DbIndex,
+        packed: &[u8],
+        expired: Expired,
+    ) -> LoadResult<LoadCounts> {
+        let usage = Keyspace::usage_of_cold(world.config.memory.maxmemory_policy);
+        let mut tiering = Tiering::of(&mut world.keyspace).ok_or("tiering is off")?;
+        Ok(tiering.load_cold_keys(db, packed, &mut self.unclaimed, (expired, usage))?)
+    }
+
+    /// Removes the values that no key has named from the store. Returns the stored files.
+    fn end(self, world: &World) -> Vec<StoredFile> {
+        if let Some(tier) = world.keyspace.tier() {
+            tier.release(&self.unclaimed);
+        }
+        self.stored
+    }
+}
+
+/// Begins the load at the start: of the resume file if it can be used, and else of the files `stored`.
+pub(super) fn begin_first_load(world: &mut World, stored: Vec<StoredFile>) -> Box<Loading> {
+    let found = world.persist.resuming.found.take();
+    let found = found.and_then(|found| found.map_err(|why| log_refusal(world, &why)).ok());
+    let Some(Resumable {
+        file,
+        snapshot_at,
+        log_end,
+        handles,
+    }) = found
+    else {
+        return new_loading(world, stored, LoadReason::Start);
+    };
+    let source = FileSource::open(world.persist.disk(), &file.path);
+    world.persist.disk().borrow_mut().start_removal(&file.path);
+    let line = format!("Resuming from {}: the cold values stay on disk", file.name);
+    world.host.log(log_event::TIERED_NOTE, &line);
+    let mut loading = new_loading(world, vec![file], LoadReason::Start);
+    loading.resume = Some(Resume {
+        stored,
+        log_end,
+        unclaimed: handles,
+    });
+    let options = ReadOptions {
+        verify: VerifyChecksum::Yes,
+        ..rules(world)
+    };
+    match source {
+        Ok(source) => {
+            let part = SnapshotPart::new(source.starting_at(snapshot_at), options);
+            loading.reading = Some(OpenPart::Snapshot(Box::new(part)));
+            loading
+        }
+        Err(why) => fall_back(world, &mut loading, &why),
+    }
+}
+
+/// Ends a complete load. If it was that of the resume file, `loading` then looks as if it had read the stored files.
+pub(super) fn finish_resuming(world: &World, loading: &mut Loading) {
+    if let Some(resume) = loading.resume.take() {
+        loading.end = resume.log_end;
+        loading.parts = resume.end(world);
+        loading.index = loading.parts.len();
+    }
+}
+
+/// Discards what `failed` has loaded of the resume file, and begins to load the stored files.
+pub(super) fn fall_back(world: &mut World, failed: &mut Loading, why: &str) -> Box<Loading> {
+    log_refusal(world, why);
+    let stored = failed.resume.take().map(|resume| resume.end(world));
+    flush_all(world);
+    reset_after_loading(world, failed);
+    new_loading(world, stored.unwrap_or_default(), LoadReason::Start)
+}
+
+fn log_refusal(world: &mut World, why: &str) {
+    let line = format!("The resume file is not used, so all values are loaded again: {why}");
+    world.host.log(log_event::LOAD_NOTE, &line);
+}
