@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod ballast;
 pub mod certificates;
 pub mod client;
 pub mod compare;

@@ -11,5 +11,6 @@ mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
 mod startup;
+mod tiering;
 mod truncated_log;
 mod unknown_modules;

@@ -16,5 +16,6 @@ mod mixed_servers;
 mod replies;
 mod role_changes;
 mod snapshots;
+mod tiering;
 mod unneeded_snapshots;
 mod unsupported_data;

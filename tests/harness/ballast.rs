@@ -1,0 +1,87 @@
+//! A dataset that is several times as large as the memory of a server with tiering.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::dataset::fill;
+use crate::durable::field;
+use crate::{Client, Launch, Server};
+
+/// The number of keys that [`write_ballast`] creates. Each has a value of 4,000 bytes.
+pub const BALLAST_KEYS: u64 = 5000;
+/// The `maxmemory` of [`with_little_memory`].
+pub const LITTLE_MEMORY: u64 = 4 << 20;
+
+/// Gives a server the store `log`, and memory for less than a fifth of the ballast.
+#[must_use]
+pub fn with_little_memory(launch: Launch) -> Launch {
+    launch
+        .option("tiered-store", "log")
+        .option("tiered-spill-all", "no")
+        .option("tiered-min-value-size", "16")
+        .option("maxmemory", &LITTLE_MEMORY.to_string())
+}
+
+/// Sends the command `name` with `argument` for each key of the ballast, in pipelines.
+///
+/// # Errors
+/// When a command fails.
+pub fn for_all_ballast(
+    client: &mut Client,
+    name: &str,
+    argument: impl Fn(u64) -> String,
+) -> Result<()> {
+    let all =
+        (0..BALLAST_KEYS).map(|at| vec![name.to_owned(), format!("ballast:{at}"), argument(at)]);
+    for batch in all.collect::<Vec<_>>().chunks(100) {
+        for reply in client.pipeline(batch)? {
+            ensure!(!reply.is_error(), "{name}: {reply}");
+        }
+    }
+    Ok(())
+}
+
+/// Creates keys of all types, and then the ballast.
+///
+/// # Errors
+/// When a command fails.
+pub fn write_ballast(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    fill(&mut client)?;
+    for_all_ballast(&mut client, "SET", |at| format!("{at:08}").repeat(500))
+}
+
+/// A field of INFO that is a number.
+///
+/// # Errors
+/// When there is no such number.
+pub fn counter(server: &Server, name: &str) -> Result<u64> {
+    let text = field(&mut server.client()?, name)?;
+    text.parse().with_context(|| format!("{name} is {text:?}"))
+}
+
+/// Checks that most of the ballast is cold.
+///
+/// # Errors
+/// When it is not.
+pub fn ensure_mostly_cold(server: &Server) -> Result<()> {
+    let cold = counter(server, "tiered_entries")?;
+    ensure!(cold > BALLAST_KEYS * 3 / 4, "only {cold} values are cold");
+    Ok(())
+}
+
+/// Overwrites the files of the store, once it has written all values.
+///
+/// # Errors
+/// When the files cannot be written.
+pub fn damage_cold_values(server: &Server) -> Result<()> {
+    crate::durable::await_field(&mut server.client()?, "tiered_pending_stash_bytes", "0")?;
+    for entry in fs::read_dir(server.dir().join("tiered"))? {
+        let mut file = OpenOptions::new().write(true).open(entry?.path())?;
+        let len = usize::try_from(file.metadata()?.len())?;
+        file.write_all(&vec![0x55; len])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,316 @@
+//! Snapshots, loading and restarts of a dataset that is larger than memory.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::ballast::{
+    BALLAST_KEYS, LITTLE_MEMORY, counter, damage_cold_values, ensure_mostly_cold, for_all_ballast,
+    with_little_memory, write_ballast,
+};
+use dovetail_tests::durable::{
+    await_child, await_field, await_no_child, contents, ensure_same, field, last_increment,
+    records, refused, start_in_dir, stop,
+};
+use dovetail_tests::oracle::launch_redis7;
+use dovetail_tests::process::{TempDir, tail};
+use dovetail_tests::{Launch, Server, Setup, one_poller, until};
+
+one_poller! {
+    a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value,
+    a_resumed_log_goes_on_and_is_replayed_after_a_kill,
+    a_resume_file_is_not_used_in_any_doubt,
+    keys_that_expire_between_shutdown_and_start_give_up_their_values,
+    redis_loads_the_snapshots_of_a_child_and_of_slices,
+    loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full,
+    spilling_copies_no_value_into_a_slow_snapshot,
+    a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file,
+    the_store_frees_values_again_after_a_child_was_killed,
+}
+
+const RESUMED: &str = "Resuming from dump.rdb.resume";
+const NOT_RESUMED: &str = "The resume file is not used";
+
+/// Starts a server with little memory, and gives it more data than that.
+fn start_filled(launch: &Launch) -> Result<Server> {
+    let server = launch.start()?;
+    write_ballast(&server)?;
+    ensure_mostly_cold(&server)?;
+    Ok(server)
+}
+
+/// Ends the server with a final snapshot.
+fn stop_saving(mut server: Server) -> Result<TempDir> {
+    server.client()?.send(&["SHUTDOWN", "SAVE"])?;
+    ensure!(server.wait_exit()? == 0, "{}", tail(&server.log()));
+    Ok(server.into_dir())
+}
+
+fn ensure_logged(server: &Server, text: &str) -> Result<()> {
+    let log = server.log();
+    ensure!(log.contains(text), "no {text:?} in:\n{}", tail(&log));
+    Ok(())
+}
+
+/// Checks that the store has no value without a key: it is empty once all keys are gone.
+fn ensure_no_leak(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    client.expect("FLUSHALL", "+OK\r\n")?;
+    await_field(&mut client, "tiered_entries_bytes", "0")
+}
+
+fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch());
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    let document = format!("JSON.SET document $ [{}1]", "1234,".repeat(100));
+    client.expect(&document, "+OK\r\n")?;
+    write_ballast(&server)?;
+    client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
+    await_field(&mut client, "tiered_hot_entries", "0")?;
+    client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
+    let digest = client.say("DEBUG DIGEST")?;
+    client.expect("STRLEN ballast:7", ":4000\r\n")?;
+    ensure!(counter(&server, "tiered_hot_entries_with_copy")? > 0);
+
+    let server = start_in_dir(&launch, stop_saving(server)?)?;
+    ensure_logged(&server, RESUMED)?;
+    ensure!(!server.dir().join("dump.rdb.resume").exists());
+    ensure_mostly_cold(&server)?;
+    let mut client = server.client()?;
+    client.expect("STRLEN ballast:7", ":4000\r\n")?;
+    client.expect("TYPE document", "+ReJSON-RL\r\n")?;
+    for name in [
+        "tiered_total_fetches",
+        "tiered_total_stashes",
+        "rdb_changes_since_last_save",
+    ] {
+        ensure!(counter(&server, name)? == 0, "{name}");
+    }
+    ensure!(client.say("DEBUG DIGEST")? == digest);
+    ensure!(
+        client
+            .say("FUNCTION LIST")?
+            .items()
+            .is_some_and(|all| all.len() == 2)
+    );
+    ensure_no_leak(&server)
+}
+
+fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("appendonly", "yes");
+    let launch = launch.option("aof-checksum", "yes");
+    let mut server = start_filled(&launch)?;
+    server.signal("TERM")?;
+    ensure!(server.wait_exit()? == 0);
+    let mut server = start_in_dir(&launch, server.into_dir())?;
+    ensure_logged(&server, RESUMED)?;
+    for_all_ballast(&mut server.client()?, "APPEND", |at| at.to_string())?;
+    let expected = contents(&mut server.client()?)?;
+    server.signal("KILL")?;
+    server.wait_exit()?;
+
+    let server = start_in_dir(&launch, server.into_dir())?;
+    ensure_logged(&server, "DB loaded from incr file")?;
+    let blocking = counter(&server, "tiered_blocking_reads")?;
+    ensure!(
+        blocking < BALLAST_KEYS / 4,
+        "{blocking} values were not read ahead"
+    );
+    ensure_same(&expected, &contents(&mut server.client()?)?)?;
+
+    let dir = stop(server)?;
+    let path = last_increment(dir.path())?;
+    let more = records(&["SELECT 0", "SET appended 1"]);
+    fs::write(&path, [fs::read(&path)?, more].concat())?;
+    let server = start_in_dir(&launch, dir)?;
+    ensure_logged(&server, NOT_RESUMED)?;
+    server.client()?.expect("GET appended", "$1\r\n1\r\n")
+}
+
+/// Changes one byte of the resume file, `percent` of the way through it.
+fn damage_resume_file(dir: &Path, percent: usize) -> Result<()> {
+    let path = dir.join("dump.rdb.resume");
+    let mut bytes = fs::read(&path)?;
+    let at = (bytes.len() - 1) * percent / 100;
+    bytes[at] ^= 1;
+    Ok(fs::write(path, bytes)?)
+}
+
+fn a_resume_file_is_not_used_in_any_doubt(setup: &Setup) -> Result<()> {
+    type Change = fn(&Path) -> Result<()>;
+    let changes: [(&str, Change); 4] = [
+        ("its head is damaged", |dir| damage_resume_file(dir, 0)),
+        ("checksum", |dir| damage_resume_file(dir, 100)),
+        ("does not have the cold values", |dir| {
+            Ok(fs::remove_dir_all(dir.join("tiered"))?)
+        }),
+        ("has changed since the shutdown", |dir| {
+            let snapshot = fs::File::options().write(true).open(dir.join("dump.rdb"))?;
+            Ok(snapshot.set_modified(std::time::UNIX_EPOCH)?)
+        }),
+    ];
+    let launch = with_little_memory(setup.launch());
+    let mut server = start_filled(&launch)?;
+    let expected = contents(&mut server.client()?)?;
+    for (reason, change) in changes {
+        let dir = stop_saving(server)?;
+        change(dir.path())?;
+        server = start_in_dir(&launch, dir)?;
+        ensure_logged(&server, NOT_RESUMED)?;
+        ensure_logged(&server, reason)?;
+        ensure!(!server.dir().join("dump.rdb.resume").exists(), "{reason}");
+        if reason == "checksum" {
+            // Only here keys were loaded before the server gave up.
+            ensure_same(&expected, &contents(&mut server.client()?)?)?;
+            ensure_no_leak(&server)?;
+            write_ballast(&server)?;
+        }
+        ensure_mostly_cold(&server).context(reason)?;
+    }
+    server.client()?.expect("SET unsaved 1", "+OK\r\n")?;
+    let server = start_in_dir(&launch, stop(server)?)?;
+    ensure!(!server.log().contains("resume"), "{}", server.log());
+    server.client()?.expect("EXISTS unsaved", ":0\r\n")
+}
+
+fn keys_that_expire_between_shutdown_and_start_give_up_their_values(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch());
+    let server = start_filled(&launch)?;
+    let mut client = server.client()?;
+    client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
+    for_all_ballast(&mut client, "PEXPIRE", |at| {
+        (1 + at % 2 * 100_000_000).to_string()
+    })?;
+    let server = start_in_dir(&launch, stop_saving(server)?)?;
+    ensure_logged(&server, RESUMED)?;
+    ensure!(counter(&server, "rdb_last_load_keys_expired")? == BALLAST_KEYS / 2);
+    let left = server
+        .client()?
+        .say("PTTL ballast:1")?
+        .integer()
+        .context("PTTL")?;
+    ensure!(
+        (90_000_000..=100_000_001).contains(&left),
+        "{left} ms are left"
+    );
+    ensure_no_leak(&server)
+}
+
+fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<()> {
+    let server = start_filled(&with_little_memory(setup.launch()))?;
+    let mut client = server.client()?;
+    let expected = contents(&mut client)?;
+    for (by, forks) in [("auto", 0), ("fork", 1)] {
+        client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
+        client.expect("BGSAVE", "+Background saving started\r\n")?;
+        await_no_child(&mut client)?;
+        ensure!(counter(&server, "total_forks")? == forks, "{by}");
+        let dir = TempDir::new()?;
+        fs::rename(server.dir().join("dump.rdb"), dir.path().join("dump.rdb"))?;
+        let redis = start_in_dir(&launch_redis7()?, dir)?;
+        ensure_same(&expected, &contents(&mut redis.client()?)?).context(by)?;
+    }
+    ensure!(counter(&server, "tiered_blocking_reads")? == 0);
+    Ok(())
+}
+
+fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("maxmemory-policy", "allkeys-lru");
+    let server = start_filled(&launch)?;
+    let mut client = server.client()?;
+    client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
+    await_field(&mut client, "tiered_hot_entries", "0")?;
+    client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
+    let read_some = |server: &Server| {
+        let mut client = server.client()?;
+        (0..100)
+            .try_for_each(|at| client.expect(&format!("STRLEN ballast:{}", at * 50), ":4000\r\n"))
+    };
+    read_some(&server)?;
+    let keys = client.say("DBSIZE")?;
+    client.expect("DEBUG RELOAD", "+OK\r\n")?;
+    let server = start_in_dir(&launch, stop(server)?)?;
+    ensure_mostly_cold(&server)?;
+    ensure!(server.client()?.say("DBSIZE")? == keys, "keys were evicted");
+    let used = counter(&server, "used_memory")? - counter(&server, "mem_not_counted_for_evict")?;
+    ensure!(used <= LITTLE_MEMORY * 11 / 10, "{used} bytes are used");
+    read_some(&server)?;
+    let fetched = counter(&server, "tiered_total_fetches")?;
+    ensure!(fetched <= 20, "{fetched} of 100 hot values became cold");
+    let refusal = refused(&launch.option("tiered-max-disk", "2mb"), stop(server)?)?;
+    ensure!(
+        refusal.log.contains("have reached tiered-max-disk"),
+        "{}",
+        tail(&refusal.log)
+    );
+    Ok(())
+}
+
+fn spilling_copies_no_value_into_a_slow_snapshot(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("snapshot-by", "slices");
+    let server = launch.clone().option("maxmemory", "0").start()?;
+    write_ballast(&server)?;
+    let mut client = server.client()?;
+    let expected = contents(&mut client)?;
+    client.expect("CONFIG SET rdb-key-save-delay 200", "+OK\r\n")?;
+    let limit = LITTLE_MEMORY.to_string();
+    client.pipeline(&[vec!["BGSAVE"], vec!["CONFIG", "SET", "maxmemory", &limit]])?;
+    await_no_child(&mut client)?;
+    ensure_mostly_cold(&server)?;
+    let waited = counter(&server, "rdb_last_cow_size")?;
+    ensure!(waited < 4 << 20, "{waited} bytes waited for the disk");
+    let server = start_in_dir(&launch, stop(server)?)?;
+    ensure_same(&expected, &contents(&mut server.client()?)?)
+}
+
+fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Setup) -> Result<()> {
+    let server = start_filled(&with_little_memory(setup.launch()))?;
+    let mut client = server.client()?;
+    client.expect("SAVE", "+OK\r\n")?;
+    let saved = fs::read(server.dir().join("dump.rdb"))?;
+    damage_cold_values(&server)?;
+    ensure!(client.say("SAVE")?.is_error());
+    for (by, failures) in [("slices", 2), ("fork", 3)] {
+        client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
+        client.expect("BGSAVE", "+Background saving started\r\n")?;
+        await_no_child(&mut client)?;
+        ensure!(
+            field(&mut client, "rdb_last_bgsave_status")? == "err",
+            "{by}"
+        );
+        let log = server.log();
+        ensure!(
+            log.matches("a cold value cannot be read").count() >= failures,
+            "{by}: {log}"
+        );
+    }
+    ensure!(fs::read(server.dir().join("dump.rdb"))? == saved);
+    for entry in fs::read_dir(server.dir())? {
+        let name = entry?.file_name();
+        ensure!(
+            !name.to_string_lossy().starts_with("temp-"),
+            "{} is left",
+            name.display()
+        );
+    }
+    ensure_no_leak(&server)
+}
+
+fn the_store_frees_values_again_after_a_child_was_killed(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("snapshot-by", "fork");
+    let server = start_filled(&launch.option("rdb-key-save-delay", "100000"))?;
+    let mut client = server.client()?;
+    client.expect("BGSAVE", "+Background saving started\r\n")?;
+    let child = await_child(&server)?;
+    let stored = counter(&server, "tiered_entries_bytes")?;
+    client.expect("FLUSHDB", "+OK\r\n")?;
+    ensure!(
+        counter(&server, "tiered_entries_bytes")? >= stored,
+        "the child needs the values"
+    );
+    child.kill()?;
+    until("the values are removed", || {
+        Ok((counter(&server, "tiered_entries_bytes")? < stored / 100).then_some(()))
+    })
+}
