@@ -27,6 +27,8 @@ pub fn options() -> Vec<(&'static str, String)> {
     vec![
         ("tiered-store", store),
         ("tiered-spill-all", "yes".to_owned()),
+        // Tiering changes this default.
+        ("snapshot-by", "fork".to_owned()),
         ("tiered-min-value-size", "0".to_owned()),
     ]
 }

@@ -201,6 +201,8 @@ fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<(
     let server = start_filled(&with_little_memory(setup.launch()))?;
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
+    let default = client.say("CONFIG GET snapshot-by")?;
+    ensure!(default.items().is_some_and(|pair| pair[1].text() == "auto"), "{default}");
     for (by, forks) in [("auto", 0), ("fork", 1)] {
         client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;

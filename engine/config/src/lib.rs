@@ -135,6 +135,14 @@ impl Config {
             .map_or_else(Self::default, Self::in_container)
     }
 
+    /// Who writes snapshots if no line sets `snapshot-by`. With tiering, a child process could double the memory.
+    fn default_snapshot_by(&self) -> SnapshotBy {
+        match self.tiered.store.as_bytes().eq_ignore_ascii_case(b"none") {
+            true => SnapshotBy::Fork,
+            false => SnapshotBy::Auto,
+        }
+    }
+
     /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are
     /// configured, or `protected-mode` is off; otherwise only the loopback addresses.
     #[must_use]

@@ -187,6 +187,9 @@ impl Config {
         if !already_set.contains(&"bind") {
             self.network.bind = self.default_bind();
         }
+        if !already_set.contains(&"snapshot-by") {
+            self.persistence.snapshot_by = self.default_snapshot_by();
+        }
         let included = included.into_iter();
         let loaded = included.map(|(name, row)| (name, row.value(self).into()));
         self.startup.include.loaded = loaded.collect();

@@ -132,6 +132,7 @@ impl Config {
 
     fn new_lines(&self, users: Option<&[Vec<u8>]>, has_includes: bool) -> Vec<NewLines> {
         let mut default = self.defaults();
+        default.persistence.snapshot_by = self.default_snapshot_by();
         default.network.bind = self.default_bind();
         let rows = all()
             .filter(|row| row.visibility != Visibility::FileOnly)

@@ -61,6 +61,7 @@ group! {
         /// the system refuses to fork, but they take processor time from the clients, and clients wait while a single
         /// large value is written. `auto` uses a child process unless memory or processor cores are scarce. The same
         /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
+        /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
         snapshot_by: SnapshotBy = SnapshotBy::Fork,
         "snapshot-by", choice::<SnapshotBy>(), Mutable, Live;
 

@@ -10,11 +10,15 @@ use dovetail_context::command::Ctx;
 use dovetail_context::command::options::db_index;
 use dovetail_context::command::spec::Traits;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_seam::cold::{Handle, Refusal};
 use std::ops::Range;
+use std::rc::Rc;
 
 /// A window ends after the change with which it has this many cold values.
-const READS_PER_WINDOW: usize = 128;
+const READS_PER_WINDOW: u64 = 128;
+/// It ends earlier if so many values of the average size would take more than `maxmemory` divided by this.
+const MEMORY_SHARE: u64 = 32;
 /// A window has at most this many words, so that their keys are still in the processor's cache when they run.
 const WORDS_PER_WINDOW: usize = 2048;
 
@@ -27,6 +31,21 @@ pub(crate) struct ReadAhead {
     reads: Vec<Handle>,
     /// Set if the changes wait because memory is full and the disk is behind.
     waits_for_room: bool,
+    pins: Option<Pins>,
+}
+
+/// Keeps the values of a window hot until it is dropped. The policy might spill them first, because no command has
+/// used them for a long time.
+#[derive(Debug)]
+struct Pins {
+    tier: Rc<Tier>,
+    hashes: Vec<u64>,
+}
+
+impl Drop for Pins {
+    fn drop(&mut self) {
+        self.hashes.iter().for_each(|hash| self.tier.unpin(*hash));
+    }
 }
 
 impl ReadAhead {
@@ -39,8 +58,11 @@ impl ReadAhead {
     #[inline(never)]
     fn must_wait_for_store(&mut self, ctx: &mut Ctx<'_>, reader: &Reader) -> bool {
         self.waits_for_room = is_store_behind(ctx);
-        if !self.waits_for_room && !self.window.contains(&reader.offset()) {
-            self.start_window(ctx, reader);
+        if !self.window.contains(&reader.offset()) {
+            self.pins = None;
+            if !self.waits_for_room {
+                self.start_window(ctx, reader);
+            }
         }
         if let Some(tier) = ctx.keyspace.tier() {
             self.reads.retain(|handle| tier.is_reading(*handle));
@@ -53,7 +75,10 @@ impl ReadAhead {
         let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.sizes().values > 0) else {
             return;
         };
-        let mut db = ctx.db;
+        let (sizes, limit) = (tier.sizes(), ctx.config.memory.maxmemory.bytes);
+        let most = (limit / MEMORY_SHARE / (sizes.live_bytes / sizes.values + 1)).clamp(1, READS_PER_WINDOW);
+        let most = if limit == 0 { READS_PER_WINDOW } else { most };
+        let (mut db, mut hashes) = (ctx.db, Vec::new());
         let end = reader.peek_commands(WORDS_PER_WINDOW, &mut |args| {
             let Ok(command) = ctx.commands.resolve_record(args) else {
                 return true;
@@ -65,12 +90,17 @@ impl ReadAhead {
             if spec.traits.intersects(Traits::SELECTS_DATABASE) {
                 db = db_index(ctx, args.get(1)).unwrap_or(db);
             }
-            each_cold(ctx, db, command, args, &mut |_, _, handle| {
-                tier.start_fetch(db, handle);
-                self.reads.push(handle);
+            each_cold(ctx, db, command, args, &mut |_, key, handle| {
+                if tier.start_fetch(db, handle) || !self.reads.contains(&handle) {
+                    self.reads.push(handle);
+                    tier.pin(key.hash);
+                    hashes.push(key.hash);
+                }
             });
-            self.reads.len() < READS_PER_WINDOW
+            (self.reads.len() as u64) < most
         });
+        let tier = Rc::clone(tier);
+        self.pins = Some(Pins { tier, hashes });
         self.window = reader.offset()..end;
     }
 
