@@ -141,7 +141,7 @@ fn a_resume_file_is_not_used_in_any_doubt(setup: &Setup) -> Result<()> {
     type Change = fn(&Path) -> Result<()>;
     let changes: [(&str, Change); 4] = [
         ("its head is damaged", |dir| damage_resume_file(dir, 0)),
-        ("checksum", |dir| damage_resume_file(dir, 100)),
+        ("CRC error", |dir| damage_resume_file(dir, 100)),
         ("does not have the cold values", |dir| {
             Ok(fs::remove_dir_all(dir.join("tiered"))?)
         }),
@@ -160,7 +160,7 @@ fn a_resume_file_is_not_used_in_any_doubt(setup: &Setup) -> Result<()> {
         ensure_logged(&server, NOT_RESUMED)?;
         ensure_logged(&server, reason)?;
         ensure!(!server.dir().join("dump.rdb.resume").exists(), "{reason}");
-        if reason == "checksum" {
+        if reason == "CRC error" {
             // Only here keys were loaded before the server gave up.
             ensure_same(&expected, &contents(&mut server.client()?)?)?;
             ensure_no_leak(&server)?;
@@ -202,7 +202,10 @@ fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<(
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
     let default = client.say("CONFIG GET snapshot-by")?;
-    ensure!(default.items().is_some_and(|pair| pair[1].text() == "auto"), "{default}");
+    ensure!(
+        default.items().is_some_and(|pair| pair[1].text() == "auto"),
+        "{default}"
+    );
     for (by, forks) in [("auto", 0), ("fork", 1)] {
         client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;

@@ -76,7 +76,8 @@ impl ReadAhead {
             return;
         };
         let (sizes, limit) = (tier.sizes(), ctx.config.memory.maxmemory.bytes);
-        let most = (limit / MEMORY_SHARE / (sizes.live_bytes / sizes.values + 1)).clamp(1, READS_PER_WINDOW);
+        let most = (limit / MEMORY_SHARE / (sizes.live_bytes / sizes.values + 1))
+            .clamp(1, READS_PER_WINDOW);
         let most = if limit == 0 { READS_PER_WINDOW } else { most };
         let (mut db, mut hashes) = (ctx.db, Vec::new());
         let end = reader.peek_commands(WORDS_PER_WINDOW, &mut |args| {
