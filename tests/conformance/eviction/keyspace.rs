@@ -14,6 +14,7 @@ const FAR_MS: u64 = 1 << 42;
 
 fn policy(entry: &'static PolicyEntry, scope: Scope) -> Policy {
     Policy {
+        spills: false,
         entry,
         scope,
         settings: PolicySettings {
