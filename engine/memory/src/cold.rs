@@ -46,7 +46,7 @@ impl Cold {
     }
 
     /// Counts a new record with this layout.
-    pub(crate) fn add(&mut self, plan: &Plan) {
+    pub(crate) fn count_record(&mut self, plan: &Plan) {
         if plan.kind() == Kind::Cold {
             self.counts.cold += 1;
             self.counts.cold_bytes += plan.bytes();
@@ -56,7 +56,7 @@ impl Cold {
     }
 
     /// Stops counting a record with this layout.
-    pub(crate) fn subtract(&mut self, plan: &Plan) {
+    pub(crate) fn uncount_record(&mut self, plan: &Plan) {
         if plan.kind() == Kind::Cold {
             self.counts.cold -= 1;
             self.counts.cold_bytes -= plan.bytes();

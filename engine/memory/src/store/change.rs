@@ -7,6 +7,7 @@ use super::{EntryMut, Store};
 use crate::hash::Probe;
 use crate::inner_deadlines::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
+use crate::segment::{Place, Segment};
 use crate::slab::{EntryId, Room};
 use crate::table::{AccessBits, Newcomers};
 
@@ -76,7 +77,26 @@ impl<T> fmt::Debug for VacantEntry<'_, T> {
     }
 }
 
-impl<T> EntryMut<'_, T> {
+impl<'a, T> EntryMut<'a, T> {
+    /// Opens an entry for a change. It loses its copy, which may no longer be equal.
+    ///
+    /// # Safety
+    ///
+    /// `segment` is in the store's directory, and there is an item at `place`.
+    #[inline]
+    pub(super) unsafe fn new(
+        store: &'a mut Store<T>,
+        segment: NonNull<Segment>,
+        place: Place,
+    ) -> Self {
+        // SAFETY: by the caller's promise.
+        let mut entry = unsafe { Self::with_copy(store, segment, place) };
+        if entry.record().has_copy() {
+            entry.drop_copy();
+        }
+        entry
+    }
+
     /// Updates the count of entries with inner deadlines. Call it before the entry's tag changes to `tag`.
     #[inline]
     fn count_tag(&mut self, tag: u8) {
@@ -163,7 +183,7 @@ impl<T> EntryMut<'_, T> {
 
     /// Removes the handle of the copy from the record.
     #[cold]
-    pub(super) fn drop_copy(&mut self) {
+    fn drop_copy(&mut self) {
         self.store.table.drop_handle(self.record());
         let (old, deadline) = (self.record().plan(), self.record().deadline_word());
         self.reshape(&old, &old.with_copy(false), deadline, Room::Exact);

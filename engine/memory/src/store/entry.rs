@@ -19,25 +19,6 @@ pub struct EntryMut<'a, T> {
 }
 
 impl<'a, T> EntryMut<'a, T> {
-    /// Opens an entry for a change. It loses its copy, which may no longer be equal.
-    ///
-    /// # Safety
-    ///
-    /// `segment` is in the store's directory, and there is an item at `place`.
-    #[inline]
-    pub(super) unsafe fn new(
-        store: &'a mut Store<T>,
-        segment: NonNull<Segment>,
-        place: Place,
-    ) -> Self {
-        // SAFETY: by the caller's promise.
-        let mut entry = unsafe { Self::with_copy(store, segment, place) };
-        if entry.record().has_copy() {
-            entry.drop_copy();
-        }
-        entry
-    }
-
     /// Like [`Self::new`], but the entry keeps its copy. Only for a change that rewrites the whole record.
     ///
     /// # Safety

@@ -314,7 +314,7 @@ impl<T> Table<T> {
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
         self.note_newcomer(Newcomers::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
-            cold.add(&plan);
+            cold.count_record(&plan);
             if cold.is_movable(&plan) {
                 self.note_newcomer(Newcomers::Movable, probe.locator());
             }
@@ -345,8 +345,8 @@ impl<T> Table<T> {
         self.objects += usize::from(new.kind() == Kind::Object);
         self.objects -= usize::from(old.kind() == Kind::Object);
         self.cold.as_mut().is_some_and(|cold| {
-            cold.subtract(old);
-            cold.add(new);
+            cold.uncount_record(old);
+            cold.count_record(new);
             cold.is_movable(new) && !cold.is_movable(old)
         })
     }
@@ -503,7 +503,7 @@ impl<T> Table<T> {
             self.drop_handle(record);
         }
         if let Some(cold) = &mut self.cold {
-            cold.subtract(&plan);
+            cold.uncount_record(&plan);
         }
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
