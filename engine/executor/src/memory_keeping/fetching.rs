@@ -29,6 +29,8 @@ use std::rc::Rc;
 const WAITS_MAX: u8 = 3;
 /// No reads are started for later requests of a pipeline while this many are running.
 const READS_AHEAD_MAX: usize = 1024;
+/// With `tiered-spill-all`, a collection with more elements is spilled at the end of the turn, not before each command.
+const SPILLED_ELEMENTS_MAX: usize = 200;
 /// The shortest time between two lines in the server's log about failed reads.
 const LOG_PAUSE: Micros = Micros::from_secs(1);
 
@@ -290,7 +292,7 @@ fn spill_keys(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>) {
             .keyspace
             .peek_db(ctx.db)
             .large(&key)
-            .is_some_and(|value| value.is_long());
+            .is_some_and(|value| value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX));
         if let Some(mut tiering) = Tiering::of(ctx.keyspace).filter(|_| !is_long) {
             tiering.spill_key(ctx.db, &key);
         }

@@ -3,12 +3,14 @@
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
-use dovetail_dataset::keyspace::cold::Tiering;
+use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
 /// With `tiered-spill-all`, each turn looks at this many buckets of the table of each database.
 const BUCKETS_PER_TURN: usize = 256;
+/// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many turns.
+const TURNS_OF_REST: u8 = 16;
 
 /// Gives the store its turn.
 #[derive(Debug, Default)]
@@ -17,8 +19,21 @@ pub(crate) struct StoreTurns {
     due: Option<Micros>,
     /// Set while the store cannot write, once that is in the server's log.
     has_failed: bool,
-    /// For `tiered-spill-all`: the cursor at which the search for hot values continues in each database.
-    cursors: Vec<u64>,
+    /// For `tiered-spill-all`: the search for hot values in each database.
+    searches: Vec<Search>,
+}
+
+/// How far `tiered-spill-all` has got in one database.
+#[derive(Clone, Copy, Debug, Default)]
+struct Search {
+    /// The cursor at which the scan continues.
+    cursor: u64,
+    /// The number of hot values when the scan began, unless it has spilled one since.
+    hot_at_start: Option<usize>,
+    /// The number of hot values after a scan that has spilled none.
+    unspillable: usize,
+    /// For how many more turns no scan begins, unless the number of hot values differs from `unspillable`.
+    turns_of_rest: u8,
 }
 
 impl StoreTurns {
@@ -77,23 +92,43 @@ impl StoreTurns {
         if is_reading || world.clients.computation().is_some() {
             return;
         }
-        self.cursors.resize(world.keyspace.count(), 0);
-        for (index, cursor) in (0..).map(DbIndex).zip(&mut self.cursors) {
-            let (store, mut names) = (world.keyspace.peek_db(index).store(), Vec::new());
-            for _ in 0..BUCKETS_PER_TURN.min(store.cold_counts().movable * BUCKETS_PER_TURN) {
-                *cursor = store.scan(*cursor, &mut |entry| {
-                    names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
-                });
-                if *cursor == 0 {
-                    break;
-                }
+        self.searches
+            .resize(world.keyspace.count(), Search::default());
+        for (index, search) in (0..).map(DbIndex).zip(&mut self.searches) {
+            search.spill_next(world, index);
+        }
+    }
+}
+
+impl Search {
+    /// Spills the hot values in the next buckets of the database `index`.
+    fn spill_next(&mut self, world: &mut World, index: DbIndex) {
+        let (store, mut names) = (world.keyspace.peek_db(index).store(), Vec::new());
+        let hot = store.cold_counts().movable;
+        self.turns_of_rest = self.turns_of_rest.saturating_sub(1);
+        if hot == 0 || (hot == self.unspillable && self.turns_of_rest > 0) {
+            return;
+        }
+        if self.cursor == 0 {
+            (self.hot_at_start, self.turns_of_rest) = (Some(hot), 0);
+        }
+        for _ in 0..BUCKETS_PER_TURN {
+            self.cursor = store.scan(self.cursor, &mut |entry| {
+                names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
+            });
+            if self.cursor == 0 {
+                break;
             }
-            for name in names {
-                let key = world.keyspace.key(&name);
-                if let Some(mut tiering) = Tiering::of(&mut world.keyspace) {
-                    tiering.spill_key(index, &key);
-                }
+        }
+        for name in names {
+            let key = world.keyspace.key(&name);
+            let spilled = Tiering::of(&mut world.keyspace).map(|mut it| it.spill_key(index, &key));
+            if spilled != Some(Spilled::Nothing) {
+                self.hot_at_start = None;
             }
+        }
+        if self.cursor == 0 && self.hot_at_start == Some(hot) {
+            (self.unspillable, self.turns_of_rest) = (hot, TURNS_OF_REST);
         }
     }
 }

@@ -1,0 +1,189 @@
+//! Commands that reach cold values which their key specification does not name, and clients that wait for the store.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::{Client, Server, Setup, Value, one_poller, until};
+use std::collections::BTreeSet;
+
+/// Starts a server that spills all values to its log.
+fn start(setup: &Setup) -> Result<(Server, Client)> {
+    let launch = setup.launch().option("tiered-store", "log");
+    let launch = launch.option("tiered-spill-all", "yes");
+    let launch = launch.option("tiered-min-value-size", "0");
+    let server = launch.option("redis-version", "8.10.0").start()?;
+    let client = server.client()?;
+    Ok((server, client))
+}
+
+/// The number that INFO shows as `name`.
+fn figure(client: &mut Client, name: &str) -> Result<u64> {
+    let info = client.say("INFO everything")?.text();
+    let mut lines = info.lines();
+    let text = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    Ok(text.with_context(|| format!("no {name}"))?.parse()?)
+}
+
+/// Runs the commands, none of which may fail, and waits until `cold` values are cold.
+fn fill(client: &mut Client, commands: &[&str], cold: u64) -> Result<()> {
+    for command in commands {
+        let reply = client.say(command)?;
+        ensure!(!reply.is_error(), "{command}: {reply}");
+    }
+    until("the values are cold", || {
+        Ok((figure(client, "tiered_entries")? == cold).then_some(()))
+    })
+}
+
+fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    let data = [
+        "RPUSH l a b c",
+        "MSET wa 3 wb 1 wc 2",
+        "HSET ha f A",
+        "HSET hb f B",
+    ];
+    let (sort, sorted) = (
+        "SORT l BY w* GET h*->f",
+        "*3\r\n$1\r\nB\r\n$-1\r\n$1\r\nA\r\n",
+    );
+    fill(&mut client, &data, 6)?;
+    client.expect(sort, sorted)?;
+    ensure!(figure(&mut client, "tiered_blocking_reads")? == 0);
+    ensure!(figure(&mut client, "keyspace_hits")? == 1);
+    // A transaction cannot wait, so it reads the five values at once.
+    fill(&mut client, &[], 6)?;
+    client.expect("MULTI", "+OK\r\n")?;
+    client.expect(sort, "+QUEUED\r\n")?;
+    client.expect("EXEC", &format!("*1\r\n{sorted}"))?;
+    ensure!(figure(&mut client, "tiered_blocking_reads")? >= 5);
+    Ok(())
+}
+
+fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Result<()> {
+    let ((_source, mut client), target) = (start(setup)?, setup.start()?);
+    let members: String = (0..20_000).map(|number| format!(" m{number}")).collect();
+    fill(
+        &mut client,
+        &["DEBUG POPULATE 100", &format!("SADD long{members}")],
+        101,
+    )?;
+    let digest = client.say("DEBUG DIGEST")?;
+    let reads = figure(&mut client, "tiered_blocking_reads")?;
+    let keys: String = (0..100).map(|number| format!(" key:{number}")).collect();
+    let migrate = format!(
+        "MIGRATE 127.0.0.1 {} \"\" 0 60000 KEYS long{keys}",
+        target.port()
+    );
+    let words: Vec<&str> = migrate
+        .split(' ')
+        .map(|word| word.trim_matches('"'))
+        .collect();
+    ensure!(client.call(&words)? == Value::ok());
+    ensure!(target.client()?.say("DEBUG DIGEST")? == digest);
+    ensure!(figure(&mut client, "tiered_blocking_reads")? == reads);
+    client.expect("DBSIZE", ":0\r\n")
+}
+
+fn a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps(
+    setup: &Setup,
+) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    let members: String = (0..1000).map(|number| format!(" m{number}")).collect();
+    client.say(&format!("SADD s{members}"))?;
+    let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+    loop {
+        fill(&mut client, &[], 1)?;
+        let reply = client.say(&format!("SSCAN s {cursor} COUNT 100"))?;
+        let reply = reply.items().context("SSCAN")?;
+        found.extend(reply[1].items().iter().flatten().map(Value::text));
+        cursor = reply[0].text();
+        if cursor == "0" {
+            ensure!(found.len() == 1000, "{} members", found.len());
+            return Ok(());
+        }
+    }
+}
+
+fn labels_and_links_that_lead_to_a_cold_value_are_ignored(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    let commands = [
+        "TS.CREATE from",
+        "TS.CREATE to LABELS color red",
+        "TS.CREATERULE from to AGGREGATION sum 1",
+        "DEL to",
+        "TS.CREATE to",
+    ];
+    fill(&mut client, &commands, 1)?;
+    client.expect("TS.QUERYINDEX color=red", "*0\r\n")?;
+    client.expect("TS.MADD from 1 1 from 2 1", "*2\r\n:1\r\n:2\r\n")?;
+    client.expect("TS.RANGE to - +", "*0\r\n")
+}
+
+fn questions_about_a_key_leave_its_value_cold(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    fill(
+        &mut client,
+        &["CONFIG SET maxmemory-policy allkeys-lfu", "SET k 7"],
+        1,
+    )?;
+    client.expect("OBJECT FREQ k", ":5\r\n")?;
+    client.expect("OBJECT REFCOUNT k", ":2147483647\r\n")?;
+    client.expect("SCAN 0 TYPE string", "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n")?;
+    ensure!(client.say("NO.SUCH k")?.is_error());
+    client.expect("CONFIG SET tiered-policy lru", "+OK\r\n")?;
+    let untracked = "-ERR tiered-policy is neither auto nor lfu, access frequency not tracked.\r\n";
+    client.expect("OBJECT FREQ k", untracked)?;
+    ensure!(figure(&mut client, "tiered_total_fetches")? == 0);
+    Ok(())
+}
+
+fn a_forked_debugging_session_says_why_it_cannot_read_a_cold_value(setup: &Setup) -> Result<()> {
+    let (server, mut client) = start(setup)?;
+    let script = "return {redis.call('GET', KEYS[1]), redis.pcall('GET', 'other')}";
+    fill(
+        &mut client,
+        &["MSET named first other second", "SCRIPT DEBUG YES"],
+        2,
+    )?;
+    client.call(&["EVAL", script, "1", "named"])?;
+    client.send(&["continue"])?;
+    let rest = String::from_utf8(client.read_to_close()?)?;
+    ensure!(
+        rest.contains("$5\r\nfirst\r\n-IOERR") && rest.contains("in KEYS"),
+        "{rest}"
+    );
+    server.client()?.expect("GET other", "$6\r\nsecond\r\n")
+}
+
+fn a_long_pipeline_of_cold_reads_does_not_overflow_the_query_buffer(setup: &Setup) -> Result<()> {
+    const REQUESTS: usize = 4000;
+    let (server, mut client) = start(setup)?;
+    let key = "k".repeat(1000);
+    let commands = [
+        "CONFIG SET client-query-buffer-limit 2mb",
+        &format!("SET {key} v"),
+        "CLIENT PAUSE 600000 WRITE",
+    ];
+    fill(&mut client, &commands, 1)?;
+    // The reader also closes its sending side, during a pause that does not concern it.
+    let mut reader = server.client()?;
+    reader.send_raw(format!("STRLEN {key}\r\n").repeat(REQUESTS).as_bytes())?;
+    reader.finish_sending()?;
+    ensure!(figure(&mut client, "blocked_clients")? == 0);
+    let replies = reader.read_to_close()?;
+    ensure!(
+        replies == b":1\r\n".repeat(REQUESTS),
+        "{} bytes",
+        replies.len()
+    );
+    Ok(())
+}
+
+one_poller!(
+    sort_waits_for_the_keys_of_its_patterns,
+    migrate_sends_cold_values_without_stopping_other_clients,
+    a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps,
+    labels_and_links_that_lead_to_a_cold_value_are_ignored,
+    questions_about_a_key_leave_its_value_cold,
+    a_forked_debugging_session_says_why_it_cannot_read_a_cold_value,
+    a_long_pipeline_of_cold_reads_does_not_overflow_the_query_buffer,
+);
