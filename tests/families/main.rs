@@ -6,6 +6,7 @@ mod acl;
 mod bitmaps;
 mod case_language;
 mod clients;
+mod cold_values;
 mod connection;
 mod counters;
 mod debug;

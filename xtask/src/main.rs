@@ -93,7 +93,8 @@ pub(crate) struct TestArgs {
     /// Let each server in the tests wait for its sockets with this poller.
     #[arg(long, value_name = "NAME")]
     poller: Option<String>,
-    /// Make each server in the tests move all its values to this store for cold values, after each request.
+    /// Make each server in the tests move all its values to this store for cold values, after each request. For
+    /// `lmdb` and `redb`, run the suite `build-libraries` first.
     #[arg(long, value_name = "STORE")]
     tiered: Option<String>,
     /// Print the suites with their time budgets.

@@ -55,6 +55,8 @@ pub(crate) struct Suite {
     pub(crate) needs: &'static [&'static str],
     /// The command lines of the suite, in order. `HOST` is replaced by the target triple of this machine.
     pub(crate) lines: &'static [Line],
+    /// The store to which the servers of this suite spill all their values, as with `--tiered`.
+    pub(crate) tiered: Option<&'static str>,
 }
 
 /// A program and its arguments.
@@ -77,6 +79,7 @@ const fn suite(
         lane: Lane::Works,
         needs: &[],
         lines,
+        tiered: None,
     }
 }
 
@@ -128,6 +131,52 @@ macro_rules! target {
                 ],
             )],
         )
+    };
+}
+
+/// A suite that runs these `[[test]]` targets with servers that spill all their values to `$store`.
+macro_rules! spilled {
+    ($name:literal, $budget_s:literal, $store:literal, $($target:literal),+) => {
+        Suite {
+            tiered: Some($store),
+            ..suite(
+                $name,
+                $budget_s,
+                concat!("do clients notice nothing when each value is in the store ", $store, "?"),
+                &[(
+                    Program::Cargo,
+                    &[
+                        "test",
+                        "--workspace",
+                        "--exclude",
+                        "dovetail-jetstream",
+                        "--no-fail-fast",
+                        $("--test", $target),+
+                    ],
+                )],
+            )
+        }
+    };
+}
+
+/// A long suite that runs all tests of data and of copies with servers that spill all their values to `$store`.
+macro_rules! all_spilled {
+    ($name:literal, $store:literal) => {
+        spilled!(
+            $name,
+            900,
+            $store,
+            "families",
+            "types",
+            "differential",
+            "clients",
+            "process",
+            "persistence",
+            "replication",
+            "cluster"
+        )
+        .long()
+        .waits()
     };
 }
 
@@ -561,6 +610,31 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
     )
     .long(),
+    suite(
+        "build-libraries",
+        600,
+        "does the server compile with the stores in LMDB and redb?",
+        &[(
+            Program::Cargo,
+            &[
+                "build",
+                "--package",
+                "dovetail-server",
+                "--features",
+                "lmdb,redb",
+                "--target-dir",
+                crate::tiered::LIBRARIES_TARGET,
+            ],
+        )],
+    )
+    .long(),
+    spilled!("spilled", 45, "log", "families", "types")
+        .needs(SERVERS)
+        .waits(),
+    spilled!("spilled-simulation", 120, "memory", "simulation").long(),
+    all_spilled!("spilled-log", "log").needs(SERVERS),
+    all_spilled!("spilled-lmdb", "lmdb").needs(&["build", "setup", "build-libraries"]),
+    all_spilled!("spilled-redb", "redb").needs(&["build", "setup", "build-libraries"]),
     target!(
         "programs",
         180,

@@ -227,8 +227,8 @@ impl<'a> Runner<'a> {
                 return Ok(Outcome::NotRun(missing));
             }
             let mut command = self.command(line)?;
-            if let Some(store) = &self.tiered {
-                tiered::apply(store, &mut command, line.1, &out)?;
+            if let Some(store) = suite.tiered.or(self.tiered.as_deref()) {
+                tiered::apply(self.workspace, store, &mut command, line.1, &out)?;
             }
             command
                 .stdin(Stdio::null())
