@@ -220,9 +220,11 @@ impl Assembly {
         self.sockets.waker()
     }
 
-    /// The startup lines for the server's log about the available memory and processor time.
+    /// The startup lines for the server's log about the available memory and processor time, and the disk for cold values.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
-        self.resources.report(self.engine.config())
+        let mut lines = self.resources.report(self.engine.config());
+        lines.extend(cold::report(&self.engine.config().tiered));
+        lines
     }
 
     /// The startup line for the server's log that names the poller in use.

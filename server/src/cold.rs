@@ -1,10 +1,12 @@
-//! Opens the store for cold values that `tiered-store` names.
+//! Opens the store for cold values that `tiered-store` names, and describes it in the server's log.
 
 use anyhow::{Result, anyhow};
 use dovetail_backends::cold::COLD_STORES;
 use dovetail_config::Tiered;
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
+use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::poller::Wake;
+use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 /// The stores that need a library. Each is built only with the feature of its name.
@@ -69,5 +71,67 @@ mod tests {
             let advice = format!("build with `--features {name}`");
             assert!(error.to_string().ends_with(&advice), "{error}");
         }
+    }
+}
+
+/// The startup lines for the server's log about the store for cold values; none if it has no files.
+pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
+    let store = config.store.to_string().to_ascii_lowercase();
+    let folder = std::fs::canonicalize(config.dir.to_string());
+    let Some(folder) = folder
+        .ok()
+        .filter(|_| !matches!(&*store, "none" | "memory"))
+    else {
+        return Vec::new();
+    };
+    let shown = folder.display();
+    let note = format!(
+        "When memory is full, cold values go to the store {store} in {shown}. Its files do not replace snapshots or \
+         the append-only file"
+    );
+    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let warning = drawback(&mounts, &folder).map(|drawback| {
+        let line =
+            format!("WARNING: tiered-dir {shown} {drawback}. Choose a directory on a local SSD");
+        (log_event::TIERED_DIR_UNSUITED, line)
+    });
+    [(log_event::TIERED_NOTE, note)]
+        .into_iter()
+        .chain(warning)
+        .collect()
+}
+
+/// Says why the file system of `folder` does not suit cold values. `mounts` is the text of `/proc/self/mounts`.
+fn drawback(mounts: &str, folder: &Path) -> Option<String> {
+    let around = mounts.lines().filter_map(|line| {
+        let mut words = line.split(' ').skip(1);
+        let (place, kind) = (words.next()?.replace("\\040", " "), words.next()?);
+        folder.starts_with(&place).then_some((place.len(), kind))
+    });
+    // Of several mounts at one place, this takes the last, which hides the others.
+    let (_, kind) = around.max_by_key(|(len, _)| *len)?;
+    match kind {
+        "tmpfs" | "ramfs" => Some(format!(
+            "is in memory ({kind}), so cold values still use memory"
+        )),
+        "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "9p" => Some(format!(
+            "is on a network file system ({kind}), so each read of a cold value waits for the network"
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_innermost_mount_decides_whether_a_folder_is_unsuited() {
+        let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /run tmpfs rw 0 0\n/dev/b /run/ssd xfs rw 0 0\n\
+                      host:/x /far\\040away nfs4 rw 0 0\n";
+        let of = |folder| drawback(mounts, Path::new(folder));
+        assert!(of("/run/tiered").unwrap().contains("(tmpfs)"));
+        assert!(of("/far away/tiered").unwrap().contains("(nfs4)"));
+        assert_eq!((of("/run/ssd/tiered"), of("/running")), (None, None));
     }
 }

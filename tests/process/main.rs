@@ -25,4 +25,5 @@ mod scripts;
 mod snapshots;
 mod stopping;
 mod switching;
+mod tiering;
 mod users;

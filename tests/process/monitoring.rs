@@ -9,10 +9,10 @@ use dovetail_tests::process::{Launch, Server, free_port};
 use dovetail_tests::{Client, Setup, each_poller, until};
 
 /// A connection to `metrics-port`.
-struct Visitor(TcpStream);
+pub(crate) struct Visitor(TcpStream);
 
 impl Visitor {
-    fn connect(port: u16) -> Result<Self> {
+    pub(crate) fn connect(port: u16) -> Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port)).context("metrics-port")?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
@@ -20,7 +20,7 @@ impl Visitor {
     }
 
     /// Requests a document. Returns the status line with the headers, and the document.
-    fn get(&mut self, path: &str) -> Result<(String, String)> {
+    pub(crate) fn get(&mut self, path: &str) -> Result<(String, String)> {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         self.0.write_all(request.as_bytes())?;
         self.read()
@@ -66,7 +66,7 @@ impl Visitor {
 }
 
 /// Starts a server with a metrics port.
-fn start(launch: &Launch) -> Result<(Server, u16)> {
+pub(crate) fn start(launch: &Launch) -> Result<(Server, u16)> {
     let port = free_port()?;
     let launch = launch.clone().option("metrics-port", &port.to_string());
     Ok((launch.start()?, port))

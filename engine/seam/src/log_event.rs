@@ -154,6 +154,7 @@ log_events! {
     SLOTS_NOT_MOVED Warning "slots-not-moved" "A move of hash slots has failed. They stay with the node that had them.";
     MAXMEMORY_LOW Warning "maxmemory-low" "The new `maxmemory` is very small, or smaller than the used memory.";
     TIERED_NOTE Notice "tiered-note" "The store for cold values has started, was kept for the next start, or works again.";
+    TIERED_DIR_UNSUITED Warning "tiered-dir-unsuited" "`tiered-dir` is in memory or on a network file system, instead of on a local disk.";
     TIERED_WRITE_FAILED Warning "tiered-write-failed" "Cold values cannot be written. They stay in memory, and writes are refused while memory is full.";
     TIERED_READ_FAILED Warning "tiered-read-failed" "A cold value cannot be read. Commands that need it get an error.";
 

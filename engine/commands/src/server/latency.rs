@@ -84,7 +84,7 @@ fn advice(event: &str) -> &'static str {
             "Many keys expire at the same time: spread their expire times, or set expire-jitter."
         }
         "eviction-cycle" => {
-            "Commands wait while keys are evicted: raise maxmemory, or lower maxmemory-eviction-tenacity."
+            "Commands wait while keys are evicted or values are moved to disk: raise maxmemory, or lower maxmemory-eviction-tenacity."
         }
         "tiered-spill" => {
             "Moving a large value to disk takes time: store large values as several keys."

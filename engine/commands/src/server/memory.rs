@@ -1,10 +1,10 @@
 //! MEMORY: memory use of keys and of the server.
 
-use super::info::{difference, ratio};
+use super::info::{difference, human, ratio};
 use crate::rows::{ALL_SHARDS, PER_SHARD, container, help};
 use dovetail_context::command::ctx::ProcessStats;
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::spec::Handler;
+use dovetail_context::command::spec::{Handler, Traits};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_context::conn::SessionFlags;
 use dovetail_dataset::keyspace::{Db, Entry};
@@ -36,10 +36,11 @@ pub(crate) const SPECS: &[Spec] = &[container("memory", Group::Server, "4.0.0")
                 "O(N) where N is the number of samples",
             )
             .flags(Flags::READONLY)
+            .traits(Traits::IGNORES_VALUES)
             .keys(&[Keys::at(2, KeyFlags::RO)])
             .doc(
                 "key [SAMPLES count]",
-                "Returns the memory use of a key and its value, in bytes.",
+                "Returns the memory use of a key and its value, in bytes. A value that is only on disk does not count.",
             ),
     ])];
 
@@ -65,6 +66,10 @@ pub(super) struct Usage {
     pub(super) backlog: u64,
     /// The part of the backlog beyond its configured size, kept for replicas that lag; it is part of `transient`.
     pub(super) replicas: u64,
+    /// The index of the store for cold values.
+    pub(super) tiered_index: u64,
+    /// The buffers of the store for cold values; they are part of `transient`.
+    pub(super) tiered_buffers: u64,
     /// The tables of all databases with their indexes by hash slot, records excluded.
     tables: u64,
     /// The indexes by expire time of all databases.
@@ -95,7 +100,7 @@ impl Usage {
         let scripts = ctx.scripts.vm_memory() + ctx.scripts.cache_memory() + functions;
         let changes = ctx.replication.backlog.memory() as u64;
         let backlog = changes.min(ctx.replication.backlog_bytes(ctx.config));
-        let transient = ctx.transient_memory();
+        let (transient, tier) = (ctx.transient_memory(), ctx.keyspace.tier());
         debug_assert!(
             log as u64 + changes <= transient,
             "the log and the backlog are a part of the transient memory"
@@ -110,6 +115,8 @@ impl Usage {
             log: log as u64,
             backlog,
             replicas: changes - backlog,
+            tiered_index: tier.map_or(0, |tier| tier.sizes().index_memory),
+            tiered_buffers: tier.map_or(0, |tier| tier.buffer_memory() as u64),
             tables: sum(|db| db.store().table_memory() + db.store().groups_memory()),
             deadlines: sum(|db| db.store().deadlines_memory()),
             scripts: scripts as u64,
@@ -126,6 +133,7 @@ impl Usage {
             + self.transient
             + self.tables
             + self.deadlines
+            + self.tiered_index
             + self.scripts
             + self.tracked_keys
             + self.links
@@ -137,13 +145,17 @@ impl Usage {
     }
 
     /// The used memory, split by purpose. The names serve as label values in `/metrics`.
-    pub(super) fn purposes(&self) -> [(&'static str, u64); 10] {
+    pub(super) fn purposes(&self) -> [(&'static str, u64); 12] {
         let replication = self.backlog + self.replicas;
-        let clients = self.transient.saturating_sub(self.log + replication);
+        let clients = self
+            .transient
+            .saturating_sub(self.log + replication + self.tiered_buffers);
         [
             ("data", self.dataset()),
             ("key_index", self.tables),
             ("expiry_index", self.deadlines),
+            ("tiered_index", self.tiered_index),
+            ("tiered_buffers", self.tiered_buffers),
             ("clients", clients),
             ("cluster_links", self.links),
             ("replication", replication),
@@ -176,9 +188,26 @@ fn doctor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = ctx.facts();
     let usage = Usage::of(ctx, &facts);
     let counts = (ctx.clients.len() as u64, ctx.scripts.len());
-    let text = diagnosis(&usage, facts.rss, counts);
+    let problems = ctx.observed.conditions.present().iter();
+    let problems = problems.filter(|it| it.name.starts_with("tiered-"));
+    let problems = problems.map(|it| format!("* Tiering: {}.\n", it.text));
+    let text = diagnosis(&usage, facts.rss, counts, problems.collect()) + &where_values_are(ctx);
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
+}
+
+/// The last line of MEMORY DOCTOR if the server has a store for cold values; empty otherwise.
+fn where_values_are(ctx: &Ctx<'_>) -> String {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return String::new();
+    };
+    let cold = ctx.keyspace.cold_counts().cold;
+    let keys: usize = ctx.keyspace.iter().map(Db::len).sum();
+    let (disk, memory) = (human(tier.sizes().disk_bytes), human(ctx.memory_of_keys()));
+    format!(
+        "The values of {cold} of {keys} keys are only on disk, where the files take {disk}. All keys and their tables \
+         take about {memory} of memory. INFO tiered has more.\n"
+    )
 }
 
 /// MEMORY DOCTOR gives no diagnosis if less memory than this is in use.
@@ -196,9 +225,14 @@ const CLIENT_BYTES: u64 = 200 << 10;
 /// MEMORY DOCTOR reports a script cache with more scripts than this.
 const SCRIPTS: usize = 1000;
 
-/// The text of MEMORY DOCTOR. The last argument has the numbers of connections and of scripts.
-fn diagnosis(usage: &Usage, rss: u64, (clients, scripts): (u64, usize)) -> String {
-    if usage.used < SMALL_BYTES {
+/// The text of MEMORY DOCTOR. `clients` and `scripts` are their numbers. `lines` has the problems that are known already.
+fn diagnosis(
+    usage: &Usage,
+    rss: u64,
+    (clients, scripts): (u64, usize),
+    mut lines: String,
+) -> String {
+    if usage.used < SMALL_BYTES && lines.is_empty() {
         return "Too little memory is in use for a diagnosis.\n".to_owned();
     }
     let [allocated, active, resident, _] = usage.allocator;
@@ -240,11 +274,8 @@ fn diagnosis(usage: &Usage, rss: u64, (clients, scripts): (u64, usize)) -> Strin
              Pass the changing parts as KEYS and ARGV instead.",
         ),
     ];
-    let lines: String = remarks
-        .iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, remark)| format!("* {remark}\n"))
-        .collect();
+    let remarks = remarks.iter().filter(|(applies, _)| *applies);
+    lines.extend(remarks.map(|(_, remark)| format!("* {remark}\n")));
     if lines.is_empty() {
         "The use of memory looks healthy.\n".to_owned()
     } else {
@@ -333,6 +364,13 @@ fn figures(ctx: &Ctx<'_>, usage: &Usage, facts: &ProcessStats) -> Vec<(String, F
     let machines = ctx.scripts.vm_memory() + functions.vm_memory();
     put("script.VMs", Figure::Bytes(machines as u64));
     put("tracked.keys", Figure::Bytes(usage.tracked_keys));
+    if let Some(tier) = ctx.keyspace.tier() {
+        let cold = ctx.keyspace.cold_counts().cold as u64;
+        put("tiered.index", Figure::Bytes(usage.tiered_index));
+        put("tiered.buffers", Figure::Bytes(usage.tiered_buffers));
+        put("tiered.cold-keys", Figure::Bytes(cold));
+        put("tiered.disk-bytes", Figure::Bytes(tier.sizes().disk_bytes));
+    }
     for (index, db) in ctx
         .keyspace
         .iter()
@@ -399,8 +437,8 @@ fn usage(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let bytes = bytes_of(ctx.keyspace.peek_db(ctx.db), entry);
-    let spare = match entry.body() {
-        Body::Object(Value::String(text)) => {
+    let spare = match object_in_memory(entry) {
+        Some(Value::String(text)) => {
             let len = text.len();
             spare_capacity(ctx, args.get(2), len)
         }
@@ -417,10 +455,7 @@ const SHARE_BYTES_MAX: usize = 24;
 /// Bytes of a key: its record, its boxed value, and its shares of the hash table and of the index by
 /// expire time.
 fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
-    let behind = match entry.body() {
-        Body::Object(value) => value.memory(),
-        Body::Int(_) | Body::Bytes(_) => 0,
-    };
+    let behind = object_in_memory(entry).map_or(0, Value::memory);
     let store = db.store();
     let share = |bytes: usize, keys: usize| (bytes / keys.max(1)).min(SHARE_BYTES_MAX);
     let deadline = match entry.deadline() {
@@ -431,6 +466,14 @@ fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     let bytes = entry.footprint() + behind + share(table, db.len()) + deadline;
     debug_assert!(bytes > entry.key().len(), "the key alone needs more");
     bytes
+}
+
+/// The value of `entry` if it has an allocation of its own; `None` if it is inside the record, or cold.
+fn object_in_memory(entry: Entry<'_>) -> Option<&Value> {
+    match (!entry.is_cold()).then(|| entry.body())? {
+        Body::Object(value) => Some(value),
+        Body::Int(_) | Body::Bytes(_) => None,
+    }
 }
 
 /// The bytes that the long string at the key `word` uses beyond its length `len`: editing leaves spare capacity.

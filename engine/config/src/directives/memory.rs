@@ -10,7 +10,8 @@ group! {
     /// The memory limit, eviction, expiry and lazy freeing.
     Memory at memory {
         /// Maximum memory that the dataset may use. At this limit the server evicts keys or refuses
-        /// writes, as `maxmemory-policy` says. 0 is no limit. `auto` takes a share of the memory that
+        /// writes, as `maxmemory-policy` says; with `tiered-store`, it first moves values to disk.
+        /// 0 is no limit. `auto` takes a share of the memory that
         /// the container or the machine has: 60% if the server saves its data, because saving needs
         /// room for copies, else 80%.
         maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },

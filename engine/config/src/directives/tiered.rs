@@ -10,7 +10,8 @@ group! {
     Tiered at tiered {
         /// Where the server keeps cold values when `maxmemory` is reached, instead of evicting their keys:
         /// `log` (its own files), `lmdb` or `redb` (libraries, if the server was built with them), or
-        /// `none`, which keeps all values in memory. Keys always stay in memory.
+        /// `none`, which keeps all values in memory. Keys always stay in memory. It needs `maxmemory`;
+        /// docs/operations/tiering.md explains the rest.
         store: Text = Text::from("none"),
         "tiered-store", Kind::PlainText, StartOnly, Live;
 
@@ -24,7 +25,7 @@ group! {
         max_disk: u64 = 0,
         "tiered-max-disk", MEMORY, Mutable, Live;
 
-        /// Values of fewer bytes stay in memory, because moving them would free too little.
+        /// Strings and small collections of fewer bytes stay in memory, because moving them would free too little.
         min_value_size: u32 = 64,
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 

@@ -68,13 +68,15 @@ impl Ctx<'_> {
     }
 
     /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by expire time,
-    /// the records of the cold keys, and the store's index.
+    /// the store's index, and the records of the keys. A hot key counts with the average size of a cold record.
     #[must_use]
     pub fn memory_of_keys(&self) -> u64 {
         let stores = self.keyspace.iter().map(|db| db.store());
         let bytes = stores.map(|it| {
             let tables = it.table_memory() + it.groups_memory() + it.deadlines_memory();
-            (tables + it.cold_counts().cold_bytes) as u64
+            let counts = it.cold_counts();
+            let average = counts.cold_bytes.checked_div(counts.cold).unwrap_or(0);
+            (tables + counts.cold_bytes + average * (it.len() - counts.cold)) as u64
         });
         let tier = self.keyspace.tier();
         bytes.sum::<u64>() + tier.map_or(0, |tier| tier.sizes().index_memory)

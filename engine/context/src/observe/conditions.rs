@@ -33,6 +33,13 @@ pub(crate) struct Counters {
     pub(crate) ended_clients: u64,
     pub(crate) delayed_writes: u64,
     pub(crate) busy_us: u64,
+    pub(crate) cold_read_errors: u64,
+    pub(crate) cold_write_failures: u64,
+    /// The waits of clients for the store for cold values: how many have begun, how many still run, and their time.
+    pub(crate) cold_waits: u64,
+    pub(crate) cold_waits_running: u64,
+    pub(crate) cold_wait_us: u64,
+    pub(crate) blocking_read_us: u64,
     pub(crate) without_core: Micros,
 }
 

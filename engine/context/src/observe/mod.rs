@@ -212,10 +212,11 @@ impl Observed {
         if micros >= self.slowlog_micros {
             let entry = SlowEntry::new(request, micros);
             if let Some(client) = client {
+                let reading = (self.tiered.blocking_nanos() / 1000).min(micros);
                 let times = RequestTimes {
                     queue: self.queue_micros(request),
-                    execution: micros,
-                    disk: self.late.for_store,
+                    execution: micros - reading,
+                    disk: self.late.for_store + reading,
                     ..RequestTimes::default()
                 };
                 self.late.watch(client, Some(entry.clone()), times);

@@ -57,12 +57,37 @@ pub struct TieredRequests {
     pub writers: Waits,
     /// How often the store has changed from working to being unable to write.
     pub write_failures: u64,
+    /// The last request that has made all clients wait for reads, as its value of `all`, and the nanoseconds of these
+    /// reads.
+    blocking: (u64, u64),
 }
 
 impl TieredRequests {
+    /// Adds the time of a read for which all clients have waited to the running request.
+    pub fn add_blocking_read(&mut self, nanos: u64) {
+        self.blocking = (self.all, self.blocking_nanos() + nanos);
+    }
+
+    /// The time of the reads for which the running request has made all clients wait.
+    #[must_use]
+    pub const fn blocking_nanos(&self) -> u64 {
+        let (request, nanos) = self.blocking;
+        if request == self.all { nanos } else { 0 }
+    }
+
+    /// Counts a request that is about to run.
+    #[inline]
+    pub fn begin_request(&mut self, has_keys: bool) {
+        match has_keys {
+            true => self.all += 1,
+            false => self.blocking = (0, 0),
+        }
+    }
+
     /// Resets what CONFIG RESETSTAT resets.
     pub fn reset(&mut self, now: Micros) {
         (self.all, self.misses, self.write_failures) = (0, 0, 0);
+        self.blocking = (0, 0);
         self.readers.reset(now);
         self.writers.reset(now);
     }

@@ -352,11 +352,13 @@ fn free_one(ctx: &mut Ctx<'_>, steps: &mut u32, may_remove: bool, means: Means) 
 }
 
 /// Adds the time since the stopwatch showed `begun` to that of `job`, and reports it to the latency monitor as `event`.
-pub(super) fn note_time(ctx: &mut Ctx<'_>, job: Job, event: &'static str, begun: u64) {
+/// Returns that time in nanoseconds.
+pub(super) fn note_time(ctx: &mut Ctx<'_>, job: Job, event: &'static str, begun: u64) -> u64 {
     let nanos = (ctx.stopwatch)().saturating_sub(begun);
     ctx.observed.stats.jobs.add(job, nanos);
     let now = ctx.now.unix_secs();
     ctx.observed.latency.note(event, nanos / 1000, now);
+    nanos
 }
 
 /// The OOM error. It names the cause if that is the store for cold values.

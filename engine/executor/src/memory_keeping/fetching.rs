@@ -74,7 +74,7 @@ impl Fetching {
             && let Some((_, hash)) = ctx.first_key_hash
             && !ctx.keyspace.peek_db(ctx.db).store().may_be_cold(hash)
         {
-            ctx.observed.tiered.all += 1;
+            ctx.observed.tiered.begin_request(true);
             return Values::Hot;
         }
         self.ask_for_all(ctx, eviction, command, args)
@@ -114,19 +114,19 @@ impl Fetching {
             last = Some(handle);
         });
         ctx.observed.tiered.misses += u64::from(has_started && waits == 0);
+        if let Some(handle) = last.filter(|_| failure.is_none() && waits < WAITS_MAX) {
+            tier.wait_for(handle, ctx.conn);
+            ctx.observed.tiered.readers.begin(ctx.now.monotonic);
+            ctx.session().note_cold_wait(has_started);
+            return Values::Awaited;
+        }
+        let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
+        ctx.observed.tiered.begin_request(has_keys);
         let result = match (last, failure) {
             (None, _) => Ok(()),
             (_, Some(error)) => Err(error),
-            _ if waits >= WAITS_MAX => fetch_now(ctx, eviction, command, args),
-            (Some(handle), None) => {
-                tier.wait_for(handle, ctx.conn);
-                ctx.observed.tiered.readers.begin(ctx.now.monotonic);
-                ctx.session().note_cold_wait(has_started);
-                return Values::Awaited;
-            }
+            (Some(_), None) => fetch_now(ctx, eviction, command, args),
         };
-        let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
-        ctx.observed.tiered.all += u64::from(has_keys);
         result.map_or_else(Values::Unreadable, |()| Values::Hot)
     }
 
@@ -195,7 +195,8 @@ pub(crate) fn fetch_now(
     for word in cold {
         let begun = (ctx.stopwatch)();
         let fetched = make_hot(ctx, args.get(word));
-        note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
+        let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
+        ctx.observed.tiered.add_blocking_read(nanos);
         fetched?;
     }
     Ok(())

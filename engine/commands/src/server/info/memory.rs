@@ -86,6 +86,10 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     out.put("mem_clients_normal", usage.clients);
     out.put("mem_cluster_links", usage.links);
     out.put("mem_aof_buffer", usage.log);
+    if keyspace.tier().is_some() {
+        out.put("mem_tiered_index", usage.tiered_index);
+        out.put("mem_tiered_buffers", usage.tiered_buffers);
+    }
     out.put("mem_allocator", &view.ctx.identity.allocator);
     out.put("mem_overhead_db_hashtable_rehashing", 0);
     out.put(

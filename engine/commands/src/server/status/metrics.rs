@@ -4,8 +4,10 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::names;
+use super::names::{self, MetricKind};
 use super::readiness;
+use super::tiered::figures;
+use crate::server::info::tiered::{STATES, state};
 use crate::server::info::{View, counters};
 use crate::server::memory::Usage;
 use dovetail_base::Micros;
@@ -109,6 +111,7 @@ pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     replicas(&view, &mut out);
     primary(&view, &info, &mut out);
     own(&view, &mut out);
+    tiering(view.ctx, &mut out);
     out.text
 }
 
@@ -533,6 +536,36 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         seconds(stats.turn_us),
     );
     certificates(view, out);
+}
+
+/// Writes the metrics with the prefix `dovetail_tiered_`, if the server has a store for cold values.
+fn tiering(ctx: &Ctx<'_>, out: &mut MetricText) {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return;
+    };
+    let store = ctx.config.tiered.store.to_string().to_ascii_lowercase();
+    let policy = ctx.keyspace.policy_name().unwrap_or("none");
+    let help = "The store for cold values, and the policy that chooses them.";
+    out.metric("dovetail_tiered_info", "gauge", help);
+    out.sample(&[("store", &store), ("policy", policy)], 1);
+    let help = "1 for the state of the store. It takes values only in the state ok.";
+    out.metric("dovetail_tiered_state", "gauge", help);
+    for name in STATES {
+        out.sample(&[("state", name)], u8::from(name == state(tier)));
+    }
+    for figure in figures(ctx, tier) {
+        let (name, unit, value) = match figure.name.strip_suffix("_us") {
+            Some(name) => (name, "_seconds", seconds(figure.value)),
+            None => (figure.name, "", figure.value.to_string()),
+        };
+        let total = match figure.kind {
+            MetricKind::Counter => "_total",
+            MetricKind::Gauge => "",
+        };
+        let name = format!("dovetail_tiered_{name}{unit}{total}");
+        out.metric(&name, figure.kind.word(), figure.help);
+        out.sample(&[], value);
+    }
 }
 
 fn certificates(view: &View<'_, '_>, out: &mut MetricText) {

@@ -9,6 +9,7 @@ mod metrics;
 mod names;
 mod overview;
 mod readiness;
+mod tiered;
 
 use bytes::Bytes;
 use dovetail_context::command::document::{Content, Document};

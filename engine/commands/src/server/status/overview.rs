@@ -3,7 +3,9 @@
 
 use super::json::JsonText;
 use super::readiness;
+use super::tiered::figures;
 use crate::server::info::View;
+use crate::server::info::tiered::state;
 use crate::server::memory::Usage;
 use dovetail_context::command::Ctx;
 use dovetail_context::command::roles::replica_address;
@@ -27,6 +29,7 @@ pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     totals(&view, &mut json);
     clients(&view, &mut json);
     memory(&view, &mut json);
+    tiering(view.ctx, &mut json);
     databases(&view, &mut json);
     commands(&view, &mut json);
     slow_log(&view, &mut json);
@@ -129,6 +132,21 @@ fn memory(view: &View<'_, '_>, json: &mut JsonText) {
     let purposes = Usage::of(view.ctx, &view.facts).purposes();
     json.name("purposes").open('{').numbers(&purposes);
     json.close('}').close('}');
+}
+
+/// Writes the figures of tiering; nothing if the server has no store for cold values.
+fn tiering(ctx: &Ctx<'_>, json: &mut JsonText) {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return;
+    };
+    json.name("tiered").open('{');
+    json.name("store")
+        .text(&ctx.config.tiered.store.to_string());
+    json.name("state").text(state(tier));
+    for figure in figures(ctx, tier) {
+        json.name(figure.name).value(figure.value);
+    }
+    json.close('}');
 }
 
 fn databases(view: &View<'_, '_>, json: &mut JsonText) {

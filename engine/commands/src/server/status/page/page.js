@@ -114,8 +114,10 @@ function changes(before, now) {
   for (const name in now.totals) totals[name] = grown(before.totals[name], now.totals[name]);
   const loop = {};
   for (const name in now.loop) loop[name] = grown(before.loop[name], now.loop[name]);
+  const tiered = {};
+  for (const name in now.tiered) tiered[name] = grown(before.tiered?.[name] ?? 0, now.tiered[name]);
   return {
-    secs, commands, totals, loop,
+    secs, commands, totals, loop, tiered,
     busy: Math.min(1, loop.busy_us / 1e6 / secs),
     typical: quantile(all, 0.5),
     slowest: quantile(all, 0.99),
@@ -195,6 +197,11 @@ function rows(id, lines, none) {
   $(id).replaceChildren(...body);
 }
 
+/** Replaces a list of names and values. */
+function facts(id, pairs) {
+  $(id).replaceChildren(...pairs.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
+}
+
 function shareCell(share) {
   const cell = element("td", undefined, "bar-column");
   const bar = element("div", undefined, "bar");
@@ -232,6 +239,8 @@ const PURPOSES = {
   data: "Keys and values",
   key_index: "Table of keys",
   expiry_index: "Expire times",
+  tiered_index: "Index of the cold values",
+  tiered_buffers: "Buffers for the cold values",
   clients: "Clients and their buffers",
   cluster_links: "Connections between nodes",
   replication: "Replication backlog",
@@ -266,6 +275,34 @@ function showKeys(now, recent) {
   $("hottest-detail").textContent = hottest >= 1 ? `The hottest key gets ${hottest}% of the requests. HOTKEYS LIST names it.` : "";
 }
 
+const STORE_STATES = { ok: "takes values", busy: "waits for the disk", full: "at its limit", failed: "cannot write" };
+
+function showTiering({ tiered, memory }, recent) {
+  for (const card of document.querySelectorAll(".tiered")) card.hidden = !tiered;
+  if (!tiered) return;
+  const done = recent.tiered;
+  const each = (number) => `${count(number / recent.secs)}/s`;
+  const waits = (number, us) => number > 0 ? `${each(number)}, ${duration(us * 1000 / number)} each` : "none";
+  const limit = tiered.max_disk_bytes > 0 ? ` of ${bytes(tiered.max_disk_bytes)}` : "";
+  const share = memory.max > 0 ? `, ${percent(tiered.keys_memory_bytes / memory.max)} of maxmemory` : "";
+  facts("tiered-sizes", [
+    ["Store", `${tiered.store}: ${STORE_STATES[tiered.state]}`],
+    ["Values only on disk", count(tiered.cold_values)],
+    ["Values in memory that may move", `${count(tiered.hot_values)}, ${count(tiered.copied_values)} with a copy on disk`],
+    ["Space on disk", `${bytes(tiered.disk_bytes)}${limit}, for ${bytes(tiered.live_bytes)} of values`],
+    ["Memory for keys and tables", bytes(tiered.keys_memory_bytes) + share],
+    ["Values that move", `${each(done.spills + done.skipped_spills)} out of memory, ${each(done.fetches)} back`],
+  ]);
+  facts("tiered-costs", [
+    ["Served from memory", done.requests > 0 ? percent(Math.max(0, 1 - done.misses / done.requests)) : "-"],
+    ["Readers wait", waits(done.read_waits, done.read_wait_us)],
+    ["Writers wait", waits(done.write_waits, done.write_wait_us)],
+    ["All clients wait", done.blocking_reads > 0 ? each(done.blocking_reads) : "none"],
+    ["Written to disk", `${bytes(done.written_bytes / recent.secs)}/s`],
+    ["Written per byte stored", tiered.spilled_bytes > 0 ? (tiered.written_bytes / tiered.spilled_bytes).toFixed(2) : "-"],
+  ]);
+}
+
 function showReplication(now) {
   const { primary, replicas } = now;
   const role = primary
@@ -290,14 +327,13 @@ function showReplication(now) {
 function showWaiting(now, recent) {
   const { loop } = recent;
   const each = (part, whole) => whole > 0 ? (part / whole).toFixed(1) : "-";
-  const facts = [
+  facts("waiting", [
     ["Poller", now.poller],
     ["Waits per second", count(loop.waits / recent.secs)],
     ["Events per wait", each(loop.events, loop.waits)],
     ["System calls per event", each(loop.syscalls, loop.events)],
     ["Work per turn", loop.turns > 0 ? duration(loop.busy_us * 1000 / loop.turns) : "-"],
-  ];
-  $("waiting").replaceChildren(...facts.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
+  ]);
 }
 
 // Charts
@@ -385,6 +421,7 @@ function show(now) {
   showCommands(now, recent);
   showMemory(now);
   showKeys(now, recent);
+  showTiering(now, recent);
   showReplication(now);
   showWaiting(now, recent);
   drawCharts();

@@ -6,9 +6,12 @@
 //! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row
 //! for each.
 
+mod tiering;
+
 use super::Ctx;
 use super::roles::replica_address;
 use crate::observe::conditions::{Condition, Counters};
+use crate::observe::jobs::Job;
 use crate::persist::PersistRestriction;
 use crate::replication::ReplicationRestriction;
 use dovetail_base::Micros;
@@ -46,6 +49,9 @@ type Check = fn(&Look<'_, '_>) -> Option<String>;
 const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
+    ("tiered-failed", tiering::failed),
+    ("tiered-read-errors", tiering::read_errors),
+    ("tiered-full", tiering::full),
     ("memory-full", memory_full),
     ("cluster-incomplete", cluster_incomplete),
     ("replication-log", replication_log),
@@ -53,11 +59,16 @@ const CHECKS: &[(&str, Check)] = &[
     ("log-failed", log_failed),
     ("save-failed", save_failed),
     ("disk-slow", disk_slow),
+    ("tiered-keys-fill-memory", tiering::keys_fill_memory),
+    ("tiered-slow", tiering::slow),
+    ("tiered-blocking", tiering::blocking),
     ("no-processor", no_processor),
     ("busy", busy),
     ("connections-refused", connections_refused),
     ("clients-ended", clients_ended),
     ("replica-behind", replica_behind),
+    ("tiered-without-maxmemory", tiering::without_maxmemory),
+    ("tiered-unsaved", tiering::unsaved),
     ("certificate-expires", certificate_expires),
     ("slow-commands", slow_commands),
 ];
@@ -111,14 +122,22 @@ impl Counters {
         let stats = &ctx.observed.stats;
         let mut errors = stats.errors_by_prefix.iter();
         let out_of_memory = errors.find(|(prefix, _)| **prefix == *"OOM");
+        let (readers, writers) = (&ctx.observed.tiered.readers, &ctx.observed.tiered.writers);
+        let (tier, now) = (ctx.keyspace.tier(), ctx.now.monotonic);
         Self {
-            at: ctx.now.monotonic,
+            at: now,
             out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
             rejected_connections: stats.rejected_connections,
             ack_timeouts: stats.ack_timeouts,
             ended_clients: stats.evicted_clients,
             delayed_writes: ctx.persist.progress().delayed_fsyncs,
             busy_us: stats.turn_us,
+            cold_read_errors: tier.map_or(0, |tier| tier.stats().read_errors),
+            cold_write_failures: ctx.observed.tiered.write_failures,
+            cold_waits: readers.begun + writers.begun,
+            cold_waits_running: readers.running + writers.running,
+            cold_wait_us: readers.micros(now) + writers.micros(now),
+            blocking_read_us: stats.jobs.nanos(Job::BlockingRead) / 1000,
             without_core: ctx.host.time_without_core(),
         }
     }
@@ -188,7 +207,17 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
             "{count} writes got errors in the last minute, because the data have reached maxmemory"
         ));
     }
+    // With tiering it is normal that memory is full, as long as there are values to spill.
+    if view.ctx.keyspace.cold_counts().movable > 0 {
+        return None;
+    }
     let (used, most) = (view.used_memory, memory.maxmemory.bytes);
+    let used = used.saturating_sub(
+        view.ctx
+            .keyspace
+            .tier()
+            .map_or(0, |it| it.buffer_memory() as u64),
+    );
     let is_near = memory.maxmemory_policy == MaxmemoryPolicy::NoEviction && used > most / 20 * 19;
     (most > 0 && is_near).then(|| {
         let percent = used * 100 / most;
