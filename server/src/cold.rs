@@ -48,7 +48,8 @@ pub(crate) fn open(
             "tiered-store {name}: this server has only the stores {names}, and none"
         ));
     };
-    let folder = std::path::absolute(config.dir.to_string())?;
+    let folder = std::path::absolute(config.dir.to_string())
+        .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.dir))?;
     let opened = (entry.open)(ColdSettings { folder, wake });
     opened
         .map(Some)

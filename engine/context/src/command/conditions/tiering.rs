@@ -31,8 +31,8 @@ pub(super) fn failed(view: &Look<'_, '_>) -> Option<String> {
 pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
     let count = view.growth(|it| it.cold_read_errors)?;
     Some(format!(
-        "{count} reads of cold values have failed in the last minute. Check the disk of tiered-dir, and switch to a \
-         replica or restart from the saved data"
+        "{count} reads of cold values have failed in the last minute. Check the disk of tiered-dir. Switch to a \
+         replica, or delete the keys that get IOERR: snapshots fail while they exist"
     ))
 }
 
