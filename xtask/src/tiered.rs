@@ -22,6 +22,11 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     ("families", "memory_usage_of_every_type", MEASURES_MEMORY),
     (
         "families",
+        "memory_commands_report_plausible_values",
+        MEASURES_MEMORY,
+    ),
+    (
+        "families",
         "memory_purge_returns_memory_to_the_system",
         MEASURES_MEMORY,
     ),
