@@ -113,6 +113,20 @@ fn own_ack_policy_releases_writes_that_replicas_have() {
     assert_measured(&record, &["dovetail-60000 first-replica"]);
 }
 
+#[test]
+fn stores_go_through_all_parts_of_tiering() {
+    let words = "cold=none,log keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
+    let record = compare(&folder("tiering"), words, &[]).unwrap();
+    assert_measured(&record, &["dovetail-none", "dovetail-log"]);
+    for figure in [
+        "CPU / none",
+        "bytes written for each byte spilled",
+        "checked replies",
+    ] {
+        assert!(record.contains(figure), "{figure}: {record}");
+    }
+}
+
 /// Starts the server in a folder, sends it one request, and kills it. Returns the first line of the reply.
 fn serve_once(folder: &Path, options: &str, request: &str) -> String {
     // The path of a socket must be short.

@@ -75,7 +75,7 @@ fn files(section: &Section) -> Vec<File> {
 }
 
 /// The words of a title, joined by hyphens.
-fn file_name(title: &str) -> String {
+pub(super) fn file_name(title: &str) -> String {
     let words = title.split(|letter: char| !letter.is_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     words.join("-").to_lowercase()

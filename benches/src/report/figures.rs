@@ -1,8 +1,8 @@
 //! The tables and charts of the documentation, written from recorded runs, so that they cannot differ.
 //!
 //! `docs/figures/earlier.json` has the tables of earlier measurements, and the choice of rows for charts
-//! and summaries. `docs/figures/run.json` is the record of a run of `compare`. In the documents, comments
-//! mark the places of the tables:
+//! and summaries. `docs/figures/run.json` is the record of a run of `compare`, and so are the files
+//! that [`SIDE_BY_SIDE`] names. In the documents, comments mark the places of the tables:
 //!
 //! ```text
 //! <!-- figure: memory -->
@@ -18,7 +18,7 @@ use serde::Deserialize;
 use super::bars::{Bar, Group, Theme, file};
 use super::blocks::shortened;
 use super::comparison::comparisons;
-use super::{Table, capital, print_text, write_text};
+use super::{Table, capital, print_text, side_by_side, write_text};
 use crate::measure::stats::ratio;
 use crate::record::Record;
 
@@ -28,6 +28,8 @@ const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
 /// The name of the marker in a document where all tables of the last run are inserted.
 const RUN: &str = "run";
+/// The runs that are shown as one table with charts. Each name is that of a marker, and of `docs/figures/NAME.json`.
+const SIDE_BY_SIDE: [&str; 3] = ["tiering", "tiering-stores", "tiering-hour"];
 
 /// The contents of `docs/figures/earlier.json`: the tables of earlier measurements.
 #[derive(Debug, Deserialize)]
@@ -82,6 +84,8 @@ struct Pick {
 struct Recorded {
     earlier: Earlier,
     run: Record,
+    /// The name and the text of each run of [`SIDE_BY_SIDE`].
+    side_by_side: Vec<(&'static str, String)>,
 }
 
 /// Writes the documents and charts, or fails if `only_compare` is set and one is not up to date.
@@ -112,11 +116,29 @@ pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
 
 /// The names and texts of all files that depend on recorded runs.
 fn generated(root: &Path) -> Result<Vec<(String, String)>> {
+    let mut files = Vec::new();
+    let mut side_by_side = Vec::new();
+    for name in SIDE_BY_SIDE {
+        let path = root.join(format!("docs/figures/{name}.json"));
+        if !path.exists() {
+            side_by_side.push((name, "No run is recorded.".to_owned()));
+            continue;
+        }
+        let record: Record = read(&path)?;
+        let mut text = measured_on(&record);
+        for section in &record.sections {
+            let table = markdown(&side_by_side::table(section));
+            let charts = side_by_side::charts(name, section, &mut files);
+            let load = shortened(section).1;
+            text += &format!("\n`{load}`:\n\n{table}\n{charts}");
+        }
+        side_by_side.push((name, text));
+    }
     let recorded = Recorded {
+        side_by_side,
         earlier: read(&root.join("docs/figures/earlier.json"))?,
         run: read(&root.join("docs/figures/run.json"))?,
     };
-    let mut files = Vec::new();
     for name in DOCUMENTS {
         let old = fs::read_to_string(root.join(name)).with_context(|| format!("reading {name}"))?;
         let new = recorded.fill(&old).with_context(|| name.to_owned())?;
@@ -165,6 +187,9 @@ impl Recorded {
     fn text(&self, name: &str) -> Result<String> {
         if name == RUN {
             return Ok(run_text(&self.run));
+        }
+        if let Some((_, text)) = self.side_by_side.iter().find(|(known, _)| *known == name) {
+            return Ok(text.clone());
         }
         let mut selections = self.earlier.selections.iter();
         if let Some(selection) = selections.find(|one| one.name == name) {
@@ -279,13 +304,13 @@ fn advantage(values: &[f64]) -> Option<f64> {
     ratio(others.iter().copied().min_by(f64::total_cmp)?, *own)
 }
 
-/// All tables of a run of `compare`.
-fn run_text(record: &Record) -> String {
+/// A line that names the date, the machine and the servers of a run.
+fn measured_on(record: &Record) -> String {
     let machine = &record.machine;
     let systems = record.systems.iter().map(|system| system.version.as_str());
     let mut versions: Vec<&str> = systems.collect();
     versions.dedup();
-    let mut text = format!(
+    format!(
         "Measured on {}: {}, {} cores, Linux {}, load average {:.1}; {}.\n",
         machine.date(),
         machine.cpu,
@@ -293,7 +318,12 @@ fn run_text(record: &Record) -> String {
         machine.kernel,
         machine.load_average,
         versions.join(", ")
-    );
+    )
+}
+
+/// All tables of a run of `compare`.
+fn run_text(record: &Record) -> String {
+    let mut text = measured_on(record);
     for section in record.sections.iter().filter(|section| section.runs > 0) {
         text.push_str(&format!(
             "\n### {}\n\n{}\n\n    {}\n",
@@ -336,6 +366,7 @@ mod tests {
         Recorded {
             earlier: serde_json::from_str(earlier).unwrap(),
             run: Record::default(),
+            side_by_side: Vec::new(),
         }
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod export;
 pub(crate) mod figures;
 pub(crate) mod overview;
 mod page;
+mod side_by_side;
 mod traces;
 
 use std::fs;

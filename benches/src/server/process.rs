@@ -149,6 +149,17 @@ impl Server {
         })
     }
 
+    /// Writes the changed pages of the files in a folder of the server's directory to the disk.
+    pub(crate) fn sync_files(&self, folder: &str) {
+        let entries = fs::read_dir(self.directory.path.join(folder));
+        for entry in entries.into_iter().flatten().flatten() {
+            // The server may have removed the file meanwhile.
+            File::open(entry.path())
+                .and_then(|file| file.sync_data())
+                .ok();
+        }
+    }
+
     /// Kills the server, and waits until it has ended. Returns the directory with its files.
     pub(crate) fn crash(self) -> ScratchDir {
         drop(self.child);

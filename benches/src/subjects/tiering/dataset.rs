@@ -29,7 +29,7 @@ const SAMPLE: Duration = Duration::from_millis(100);
 pub(super) struct Filled {
     /// `None` during a restart.
     pub(super) server: Option<Server>,
-    /// False if the server keeps everything in memory.
+    /// Whether the server was started with a `tiered-store`.
     pub(super) has_store: bool,
     /// What was measured while the keys were written.
     pub(super) fill: Fill,
@@ -44,8 +44,8 @@ pub(super) struct Fill {
     pub(super) took: Duration,
     /// The most resident bytes.
     pub(super) peak: u64,
-    /// `used_memory` before the first key.
-    pub(super) empty: u64,
+    /// The result of [`memory_without_buffers`] before the first key.
+    pub(super) empty: Option<u64>,
 }
 
 impl Filled {
@@ -55,16 +55,12 @@ impl Filled {
         let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
         let fill = server.watched(|server| {
             let mut client = server.client()?;
-            let (empty, begin) = (
-                client.info("memory")?.integer("used_memory")?,
-                Instant::now(),
-            );
+            let (empty, begin) = (memory_without_buffers(&mut client), Instant::now());
             client.send_each(keys, |key, out| write_set(key, 0, bytes, out))?;
             let (took, peak) = (begin.elapsed(), server.process().peak_resident_bytes()?);
-            client.ensure_keys(keys)?;
             Ok(Fill { took, peak, empty })
         })?;
-        trial.stage.flush_page_cache();
+        server.sync_files(FOLDER);
         Ok(Self {
             server: Some(server),
             has_store: has_store(trial.system),
@@ -87,12 +83,15 @@ fn has_store(system: &System) -> bool {
 
 /// The system to measure, with `maxmemory` if it has a store.
 pub(super) fn system(trial: Trial<'_>) -> System {
-    let system = trial
-        .system
-        .with_options(["--repl-diskless-sync-delay", "0"]);
-    match has_store(&system) {
-        true => system.with_options(["--maxmemory", &maxmemory(trial)]),
-        false => system,
+    let options = [
+        "--repl-diskless-sync-delay",
+        "0",
+        "--maxmemory",
+        &maxmemory(trial),
+    ];
+    match has_store(trial.system) {
+        true => trial.system.with_options(options),
+        false => trial.system.clone(),
     }
 }
 
@@ -114,6 +113,14 @@ pub(super) fn value_bytes(trial: Trial<'_>) -> f64 {
 /// Reads the field `tiered_NAME` of INFO.
 pub(super) fn tiered(client: &mut Client, name: &str) -> Result<u64> {
     client.info("tiered")?.integer(&format!("tiered_{name}"))
+}
+
+/// `used_memory` without the buffers of the store. They have a fixed size, which would distort the bytes for each key
+/// of a small dataset. `None` if the server has no store.
+pub(super) fn memory_without_buffers(client: &mut Client) -> Option<u64> {
+    let info = client.info("everything").ok()?;
+    let buffers = info.integer("tiered_buffer_memory").ok()?;
+    info.integer("used_memory").ok()?.checked_sub(buffers)
 }
 
 /// The name of the key with this number.

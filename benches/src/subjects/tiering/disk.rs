@@ -1,13 +1,13 @@
 //! What the disk can do without a server: a plain reader with direct I/O, on a file as large as all values.
 
 use std::fs::File;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::file_ring::{FileRing, Transfer, Transferable};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 
@@ -58,32 +58,25 @@ impl Disk {
     pub(super) fn read_at_random(&mut self, trial: Trial<'_>, depth: usize) -> Result<Reads> {
         let length = trial.load.size_of("bytes").next_multiple_of(PAGE);
         let plain = self.file(trial)?;
-        let places = plain.bytes / length as u64;
         let mut seeds = SmallRng::seed_from_u64(trial.seed ^ depth as u64);
-        let reader = |_| {
-            let (file, mut rng) = (Arc::clone(&plain.file), SmallRng::from_rng(&mut seeds));
-            Worker::start(move |stop| {
-                let (mut latencies, mut memory) = (Latencies::new(), Vec::new());
-                let buffer = aligned(&mut memory, length);
-                while !stop.load(Ordering::Relaxed) {
-                    let begin = Instant::now();
-                    file.read_exact_at(buffer, rng.random_range(0..places) * length as u64)?;
-                    latencies.record(begin.elapsed(), 1);
-                }
-                Ok(latencies)
-            })
-        };
         let begin = Instant::now();
-        let readers: Vec<_> = (0..depth).map(reader).collect();
-        thread::sleep(trial.load.time_of("seconds"));
-        readers.iter().for_each(Worker::ask_to_stop);
-        let (seconds, mut all) = (begin.elapsed().as_secs_f64(), Latencies::new());
-        for reader in readers {
-            all.add(&reader.finish()?)?;
-        }
+        let read = |_| RandomRead {
+            file: Arc::clone(&plain.file),
+            places: plain.bytes / length as u64,
+            rng: SmallRng::from_rng(&mut seeds),
+            memory: Vec::new(),
+            length,
+            begin,
+        };
+        let reads: Vec<RandomRead> = (0..depth).map(read).collect();
+        let end = begin + trial.load.time_of("seconds");
+        let latencies = match FileRing::open(u32::try_from(depth)?) {
+            Ok(ring) => repeat_in_ring(ring, reads, end)?,
+            Err(_) => repeat_in_threads(reads, end)?,
+        };
         Ok(Reads {
-            per_second: all.at_least(Duration::ZERO) as f64 / seconds,
-            median: all.percentiles().p50,
+            per_second: latencies.at_least(Duration::ZERO) as f64 / begin.elapsed().as_secs_f64(),
+            median: latencies.percentiles().p50,
         })
     }
 
@@ -147,6 +140,78 @@ impl Disk {
             _directory: directory,
         }))
     }
+}
+
+/// A read that is repeated, each time at another random place.
+struct RandomRead {
+    file: Arc<File>,
+    /// The length of the file, divided by `length`.
+    places: u64,
+    rng: SmallRng,
+    memory: Vec<u8>,
+    length: usize,
+    /// When the read was last started.
+    begin: Instant,
+}
+
+impl RandomRead {
+    /// Starts the time of the next read, and returns its offset.
+    fn next_offset(&mut self) -> u64 {
+        self.begin = Instant::now();
+        self.rng.random_range(0..self.places) * self.length as u64
+    }
+}
+
+impl Transferable for RandomRead {
+    fn transfer(&mut self) -> Option<(BorrowedFd<'_>, u64, Transfer<'_>)> {
+        let offset = self.next_offset();
+        let into = aligned(&mut self.memory, self.length);
+        Some((self.file.as_fd(), offset, Transfer::Read(into)))
+    }
+}
+
+/// Keeps all reads in flight until `end`, with io_uring.
+fn repeat_in_ring(
+    mut ring: FileRing<RandomRead>,
+    mut ready: Vec<RandomRead>,
+    end: Instant,
+) -> Result<Latencies> {
+    let mut latencies = Latencies::new();
+    loop {
+        for read in ready.drain(..) {
+            ensure!(ring.push(read).is_ok(), "io_uring does not take a read");
+        }
+        ensure!(ring.wait(), "io_uring has failed");
+        while let Some((read, is_complete)) = ring.pop() {
+            ensure!(is_complete, "the plain reader cannot read its file");
+            latencies.record(read.begin.elapsed(), 1);
+            ready.push(read);
+        }
+        if Instant::now() >= end {
+            return Ok(latencies);
+        }
+    }
+}
+
+/// Like [`repeat_in_ring`], for a system that refuses io_uring: each read has a thread.
+fn repeat_in_threads(reads: Vec<RandomRead>, end: Instant) -> Result<Latencies> {
+    let reader = |mut read: RandomRead| {
+        Worker::start(move |_| {
+            let mut latencies = Latencies::new();
+            while read.begin < end {
+                let offset = read.next_offset();
+                read.file
+                    .read_exact_at(aligned(&mut read.memory, read.length), offset)?;
+                latencies.record(read.begin.elapsed(), 1);
+            }
+            Ok(latencies)
+        })
+    };
+    let mut all = Latencies::new();
+    for reader in reads.into_iter().map(reader).collect::<Vec<_>>() {
+        all.add(&reader.finish()?)?;
+    }
+    Ok(all)
 }
 
 /// Makes `memory` large enough, and returns `length` of its bytes that begin at a page.

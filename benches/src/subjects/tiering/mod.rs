@@ -1,7 +1,7 @@
 //! More data than memory: what it costs to keep cold values in a store, for each store.
 //!
 //! The measurement has parts. Each server is filled once, and then goes through all chosen parts. A server without a
-//! store keeps everything in memory; it is the reference for the reads.
+//! store is the reference for the reads, and takes part only in `hot`, `cold` and `soak`.
 
 mod dataset;
 mod disk;

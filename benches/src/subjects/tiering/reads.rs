@@ -21,6 +21,7 @@ use crate::measure::latency::Percentiles;
 use crate::record::row::{Row, Shown};
 use crate::round::Trial;
 use crate::server::process::Server;
+use crate::server::systems::Kind;
 
 /// The names of the figures that are also compared with the server without a store.
 pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
@@ -68,7 +69,7 @@ pub(super) fn cold(
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let mut gets = || gets(keys, 1, seeds.next_u64());
     let half = disk.reads_per_second(trial)? / 2.0;
-    if has_store {
+    if has_store || trial.system.kind == Kind::Peer {
         let (plain, run) = (
             disk.read_at_random(trial, 1)?,
             read(trial, server, gets()?, 1)?,
@@ -80,7 +81,9 @@ pub(super) fn cold(
         row.detail("disk single p50 us", plain.median);
         let plain = disk.read_at_random(trial, depth)?;
         let run = read(trial, server, gets()?, depth)?;
-        let per_second = run.fetched * run.outcome.per_second();
+        // Other servers do not say what they fetch, so all their GETs count.
+        let fetched = if has_store { run.fetched } else { 1.0 };
+        let per_second = fetched * run.outcome.per_second();
         row.more(
             "cold GETs per second / reads of the plain reader",
             per_second / plain.per_second,
@@ -90,11 +93,11 @@ pub(super) fn cold(
         row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
         row.detail("disk p50 us", plain.median);
         row.detail("cold CPU us", run.cpu_us);
-        row.detail("fetched %", 100.0 * run.fetched);
-        row.detail("read B/fetch", run.read_bytes / run.fetched);
+        row.detail("fetched %", has_store.then_some(100.0 * fetched));
+        row.detail("read B/fetch", run.read_bytes / fetched);
     }
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
-    let alone = hot_waits(trial, server.addr)?;
+    let alone = hot_waits(trial, server.addr, None)?;
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -106,7 +109,7 @@ pub(super) fn cold(
         pause: PAUSE,
     };
     let load = load.send_to(server.addr, gets()?)?;
-    let beside = hot_waits(trial, server.addr);
+    let beside = hot_waits(trial, server.addr, Some(&load));
     ensure_found(&load.finish()?)?;
     let beside = beside?;
     row.less(TAIL, beside.p999);
@@ -130,11 +133,15 @@ pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
 }
 
 /// Starts the reader of hot keys whose waits are measured.
-pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
+pub(super) fn start_hot_reader(
+    addr: SocketAddr,
+    overdue: Overdue,
+    seed: u64,
+) -> Result<Worker<Waits>> {
     let pace = Pace {
         interval: INTERVAL,
         first: Duration::ZERO,
-        overdue: Overdue::Queued,
+        overdue,
     };
     pace.send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
 }
@@ -150,9 +157,16 @@ pub(super) fn ensure_found(counts: &ReplyCounts) -> Result<()> {
     Ok(())
 }
 
-fn hot_waits(trial: Trial<'_>, addr: SocketAddr) -> Result<Percentiles> {
-    let reader = start_hot_reader(addr, trial.seed)?;
+/// Measures the waits of the reader of hot keys. `load` is stopped together with the reader: if the server cannot keep
+/// up, the reader would otherwise wait for its overdue requests behind an ever longer queue.
+fn hot_waits(
+    trial: Trial<'_>,
+    addr: SocketAddr,
+    load: Option<&Worker<ReplyCounts>>,
+) -> Result<Percentiles> {
+    let reader = start_hot_reader(addr, Overdue::Queued, trial.seed)?;
     thread::sleep(trial.load.time_of("seconds"));
+    load.into_iter().for_each(Worker::ask_to_stop);
     let waits = reader.finish()?;
     ensure_found(&waits.counts)?;
     Ok(waits.latencies.percentiles())

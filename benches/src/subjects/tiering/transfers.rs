@@ -53,7 +53,6 @@ pub(super) fn snapshot(
     row: &mut Row,
 ) -> Result<()> {
     let (sequential, mut client) = (disk.sequential_speed(trial)?, server.client()?);
-    trial.stage.flush_page_cache();
     let begin = Instant::now();
     let (took, peak) = peak_during(server.process(), || {
         PendingSave::begin(&mut client, "BGSAVE")?.await_end(&mut client)?;
@@ -76,7 +75,6 @@ pub(super) fn snapshot(
 /// Measures a start after SHUTDOWN SAVE, and then one after SIGKILL, which has only the snapshot.
 pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let mut start = |directory, after: &str| {
-        trial.stage.flush_page_cache();
         let core = trial.stage.pinning.server;
         let server = trial.stage.start_in(&system(trial), directory, core)?;
         let peak = of_maxmemory(trial, server.process().peak_resident_bytes()?);

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::dataset::{
-    FOLDER, Fill, check, maxmemory, of_maxmemory, peak_during, tiered, write_set,
+    FOLDER, Fill, check, maxmemory, memory_without_buffers, of_maxmemory, peak_during, tiered,
+    write_set,
 };
 use crate::load::client::Client;
 use crate::load::keys::{Distribution, KeyStream};
@@ -33,7 +34,7 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
     wait_until(SPILL_TIMEOUT, "some values are still hot", || {
         Ok(tiered(&mut client, "entries")? == u64::from(keys))
     })?;
-    let used = client.used_memory()?;
+    let used = memory_without_buffers(&mut client);
     row.less(
         "memory of a cold key, bytes",
         growth_of_each(fill.empty, used, keys),
@@ -59,7 +60,7 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
             space.push((done, server.space_of(FOLDER) as f64 / live.max(1.0)));
             // The kernel counts a page of its cache again only after it was written. With more data than memory
             // that would happen all the time.
-            trial.stage.flush_page_cache();
+            server.sync_files(FOLDER);
         }
         let written = process.fields_of("io")?.integer("write_bytes")?;
         Ok((

@@ -1,0 +1,76 @@
+//! A recorded run for the documentation, if it has many figures under one load: one table, and its charts as files.
+
+use super::bars::{self, Theme};
+use super::blocks::shortened;
+use super::comparison::comparisons;
+use super::export::file_name;
+use super::page::chart_file;
+use super::{Table, capital, curves, number, thousands};
+use crate::record::row::{Row, Shown};
+use crate::record::{Section, distinct};
+
+/// A table with a line for each figure, and a column for each system. The figures by which systems are ranked are bold.
+pub(super) fn table(section: &Section) -> Table {
+    let rows = shortened(section).0;
+    let systems = distinct(rows.iter().map(|row| row.system.as_str()));
+    let mut table = Table::new(&[&["", ""], &systems[..]].concat());
+    for load in distinct(rows.iter().map(|row| &row.load)) {
+        let rows: Vec<&Row> = rows.iter().filter(|row| row.load == *load).collect();
+        let figures = rows.iter().flat_map(|row| &row.figures);
+        let mut title = load.short_name();
+        for (what, shown) in distinct(figures.map(|one| (&one.what, one.shown))) {
+            let cell = |system: &&str| {
+                let row = rows.iter().find(|row| row.system == *system);
+                let value = row.and_then(|row| row.value_of(what));
+                value.map_or_else(String::new, |value| match shown {
+                    Shown::Sum => thousands(&value.to_string()),
+                    _ => thousands(&number(value)),
+                })
+            };
+            let name = match shown {
+                Shown::LessIsBetter | Shown::MoreIsBetter => format!("**{what}**"),
+                _ => what.clone(),
+            };
+            let names = [std::mem::take(&mut title), name];
+            table.row(names.into_iter().chain(systems.iter().map(cell)).collect());
+        }
+    }
+    table
+}
+
+/// Draws the figures that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
+/// a document in `docs`, and adds their paths and texts to `files`. The names of the files begin with `name`.
+pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, String)>) -> String {
+    let (rows, mut html, mut groups) = (shortened(section).0, String::new(), Vec::new());
+    for comparison in comparisons(&rows) {
+        for mut group in bars::groups(&comparison) {
+            (group.title, group.note) = (capital(&comparison.what), String::new());
+            groups.extend((group.bars.len() > 1).then_some(group));
+        }
+    }
+    if !groups.is_empty() {
+        for (theme, suffix) in [(Theme::Light, "light"), (Theme::Dark, "dark")] {
+            let text = bars::file(&section.title, "", &groups, theme);
+            files.push((format!("docs/figures/{name}-{suffix}.svg"), text));
+        }
+        html += &format!(
+            "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"figures/{name}-dark.svg\"><img\n  \
+             src=\"figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
+        );
+    }
+    for (title, charts) in curves::of_subject(&rows) {
+        for mut chart in charts {
+            let path = format!(
+                "figures/{}.svg",
+                file_name(&format!("{name} {title} {}", chart.title))
+            );
+            chart.title = capital(&title);
+            html += &format!(
+                "<img src=\"{path}\" width=\"800\" alt=\"{}\">\n",
+                chart.title
+            );
+            files.push((format!("docs/{path}"), chart_file(&chart)));
+        }
+    }
+    html
+}
