@@ -115,9 +115,9 @@ fn own_ack_policy_releases_writes_that_replicas_have() {
 
 #[test]
 fn stores_go_through_all_parts_of_tiering() {
-    let words = "cold=none,log keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
+    let words = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
     let record = compare(&folder("tiering"), words, &[]).unwrap();
-    assert_measured(&record, &["dovetail-none", "dovetail-log"]);
+    assert_measured(&record, &["dovetail-log", "dovetail-slots"]);
     for figure in [
         "CPU / none",
         "bytes written for each byte spilled",
