@@ -644,3 +644,31 @@ fn an_optional_command_is_read_as_the_command_itself() {
     write::command(&mut plain, words);
     assert_eq!(again, plain);
 }
+
+#[test]
+fn peeking_shows_the_complete_commands_and_takes_none() {
+    let log = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n#TS:1\r\n*1\r\n$4\r\nPING\r\n";
+    let peek = |bytes: &[u8], words: usize| {
+        let (mut reader, mut last_words) = (Reader::for_stream(100), Vec::new());
+        reader.push(bytes);
+        let end = reader.peek_commands(words, &mut |args| {
+            last_words.extend_from_slice(args.get(args.len() - 1));
+            true
+        });
+        assert_eq!(reader.offset(), 100);
+        (end - 100, last_words)
+    };
+    for len in 0..=log.len() {
+        let (end, last_words) = match len {
+            0..20 => (0, ""),
+            20..27 => (20, "a"),
+            27..41 => (27, "a"),
+            _ => (41, "aPING"),
+        };
+        assert_eq!(peek(&log[..len], 3), (end, last_words.into()), "{len}");
+    }
+    assert_eq!(peek(log, 2), (27, b"a".into()));
+    for invalid in ["*0\r\n", "*1\r\n$9999999999999999999\r\n", "*1\r\n:1\r\n"] {
+        assert_eq!(peek(invalid.as_bytes(), 3), (0, Vec::new()));
+    }
+}
