@@ -264,7 +264,7 @@ impl Dataset<'_> {
     /// gets the database of a record if that differs from the database of the one before.
     fn each_cold<E: ColdFailure>(
         &self,
-        visit: &mut dyn FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
+        visit: &mut impl FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let Some(cold) = self.cold else { return Ok(()) };
         let by = match self.after_visit {
