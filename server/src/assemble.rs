@@ -35,7 +35,7 @@ use dovetail_config::Config;
 use dovetail_context::command::Module;
 use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
-use dovetail_seam::cold::{ColdStore, ColdStoreEntry};
+use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
@@ -186,20 +186,12 @@ impl Assembly {
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
-        let links = backends.links(&config, sockets.waker())?;
+
         let sockets = sockets.with_options(host.socket_options(&config));
         let cluster = node.map(|node| node.start(&config, disk.new_handle()));
         let cluster = cluster.transpose()?;
-        let cold = cold::open(&config.tiered, backends.cold_stores, sockets.waker())?;
-        let engine = engine(
-            config,
-            host,
-            identity,
-            disk,
-            (backends, links),
-            cold,
-            cluster,
-        )?;
+        let members = (backends, sockets.waker());
+        let engine = engine(config, host, identity, disk, members, cluster)?;
         Ok(Self {
             engine,
             loop_host: ServerLoopHost {
@@ -277,16 +269,18 @@ fn choose_poller(config: &Config, given: Option<&'static PollerEntry>) -> Result
     chosen.map_err(|why| anyhow!("Can't start the poller: {why}"))
 }
 
-/// Creates the engine and connects it to the host, the disk, the replication links and the cluster bus.
+/// Creates the engine and connects it to the host, the disk, the replication links, the store for cold values and the
+/// cluster bus.
 fn engine(
     config: Config,
     host: ServerHost,
     identity: ProcessInfo,
     disk: SystemDisk,
-    (backends, replication_links): (Backends, Vec<Box<dyn ReplicationLink>>),
-    cold: Option<Box<dyn ColdStore>>,
+    (backends, waker): (Backends, Arc<Waker>),
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
+    let replication_links = backends.links(&config, Arc::clone(&waker))?;
+    let cold = cold::open(&config.tiered, backends.cold_stores, waker)?;
     let parts = Parts {
         families: FAMILIES,
         modules: backends.modules,
