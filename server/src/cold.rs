@@ -56,25 +56,6 @@ pub(crate) fn open(
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use dovetail_backends::sys::eventfd::Waker;
-
-    #[test]
-    fn a_store_that_was_not_built_names_its_feature() {
-        for name in OPTIONAL {
-            let config = Tiered {
-                store: name.into(),
-                ..Tiered::default()
-            };
-            let error = open(&config, COLD_STORES, Arc::new(Waker::new().unwrap())).unwrap_err();
-            let advice = format!("build with `--features {name}`");
-            assert!(error.to_string().ends_with(&advice), "{error}");
-        }
-    }
-}
-
 /// The startup lines for the server's log about the store for cold values; none if it has no files.
 pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
     let store = config.store.to_string().to_ascii_lowercase();
@@ -125,6 +106,20 @@ fn drawback(mounts: &str, folder: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dovetail_backends::sys::eventfd::Waker;
+
+    #[test]
+    fn a_store_that_was_not_built_names_its_feature() {
+        for name in OPTIONAL {
+            let config = Tiered {
+                store: name.into(),
+                ..Tiered::default()
+            };
+            let error = open(&config, COLD_STORES, Arc::new(Waker::new().unwrap())).unwrap_err();
+            let advice = format!("build with `--features {name}`");
+            assert!(error.to_string().ends_with(&advice), "{error}");
+        }
+    }
 
     #[test]
     fn the_innermost_mount_decides_whether_a_folder_is_unsuited() {
