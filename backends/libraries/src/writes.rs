@@ -30,7 +30,7 @@ pub(crate) struct Writes {
     pub(crate) filling: Records,
     /// The batch that is being written, or whose write has failed.
     sealed: Option<Arc<Records>>,
-    /// The values that were removed and are still in the library, the oldest removal first.
+    /// The values that were removed and are still in the library, in the order in which they are removed there.
     removed: VecDeque<Place>,
     /// While the thread writes: how many of `removed` it removes.
     running: Option<usize>,
@@ -120,12 +120,16 @@ impl Writes {
         }
         let filling = &mut self.filling;
         let batch = (self.sealed).get_or_insert_with(|| Arc::new(std::mem::take(filling)));
-        // The removals come before the batch. After a failure, some can be of values in the batch: those must wait.
+        let mut most = REMOVALS_PER_WRITE + 2 * batch.count();
+        if self.failure.is_some() {
+            // The disk may be full, so the batch may need the space of all removed values. The removals come before
+            // the batch: those of values in the batch must wait, and go to the end of the queue.
+            most = usize::MAX;
+            (self.removed.make_contiguous()).sort_by_key(|place| place.key >= self.written_end);
+        }
         let written = self.removed.iter().map(|place| place.key);
         let written = written.take_while(|&key| key < self.written_end);
-        let removals: Vec<u64> = written
-            .take(REMOVALS_PER_WRITE + 2 * batch.count())
-            .collect();
+        let removals: Vec<u64> = written.take(most).collect();
         self.running = Some(removals.len());
         self.due = Micros::NEVER;
         let batch = Arc::clone(batch);
@@ -144,5 +148,30 @@ impl Writes {
         if self.removed.is_empty() {
             self.removed.shrink_to(REMOVALS_PER_WRITE);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::TRAILER_BYTES;
+    use dovetail_seam::cold::Handle;
+
+    #[test]
+    fn write_after_a_failure_removes_all_that_the_library_has() {
+        const WRITTEN: u64 = 3 * REMOVALS_PER_WRITE as u64;
+        let mut writes = Writes::new();
+        (writes.written_end, writes.next_key) = (WRITTEN, WRITTEN + 1);
+        (writes.filling).push_value(WRITTEN, TRAILER_BYTES + 1, Handle(0), &[b"x"]);
+        writes.start().unwrap();
+        writes.finish(Err(ColdError("the disk is full".to_owned())), |_| {});
+        // The value in the failed batch is removed first.
+        for key in (0..=WRITTEN).rev() {
+            writes.remove(Place { key, len: 1 });
+        }
+        let removals = writes.start().unwrap().removals;
+        assert!(removals.into_iter().eq((0..WRITTEN).rev()));
+        writes.finish(Ok(()), |place| assert!(place.key < WRITTEN));
+        assert_eq!(writes.start().unwrap().removals, [WRITTEN]);
     }
 }
