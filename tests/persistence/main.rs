@@ -11,6 +11,7 @@ mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
 mod startup;
+mod tiered_kill;
 mod tiering;
 mod truncated_log;
 mod unknown_modules;

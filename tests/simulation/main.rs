@@ -8,7 +8,9 @@ mod log;
 mod recovery;
 mod seeds;
 mod snapshots;
+mod tiering;
 
+use dovetail_backends::sys::alloc::Counting;
 use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_engine::{Engine, parts};
 use dovetail_seam::event_loop::{LoopEnd, LoopStart, run_event_loop};
@@ -16,6 +18,10 @@ use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;
 use dovetail_seam::poller::{Endpoint, SystemError};
 use dovetail_tests::sim::{SimListenSocket, SimNetwork, SimPeer, SimPoller, SimSockets};
+
+/// The simulations of tiering measure the memory of each engine.
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// A run with more turns counts as hanging.
 const TURNS_MAX: u64 = 200_000;

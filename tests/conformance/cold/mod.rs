@@ -8,6 +8,7 @@ mod suite;
 use dovetail_backends::cold::COLD_STORES;
 use dovetail_backends::cold::log::{LogSizes, LogStore, ReadsBy, SystemIo};
 use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_tests::sim::SimBlocks;
 
 /// The log as it runs where the system refuses `io_uring`.
 const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry {
@@ -18,9 +19,19 @@ const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry {
     },
 };
 
+/// The log with tiny files and buffers, on the disk of the simulations.
+const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry {
+    name: "log",
+    open: |settings| {
+        let io = SimBlocks::with_own_clock(1, settings.wake);
+        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::TINY)))
+    },
+};
+
 conforms! {
     log: suite::member(COLD_STORES, "log") => values, scans, files, child, keep;
     log_with_threads: LOG_WITH_THREADS => values, scans, files, child, keep;
+    simulated_log: SIMULATED_LOG => values, scans, child;
     memory: suite::member(COLD_STORES, "memory") => values, scans, child, no_keep;
 }
 

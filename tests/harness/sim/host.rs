@@ -9,6 +9,7 @@
 mod child;
 
 use super::disk::SimDisk;
+use super::meter::{Meter, unmeasured};
 use child::Child;
 use dovetail_base::ListenerId;
 use dovetail_base::rng::Rng;
@@ -48,6 +49,7 @@ struct State {
     /// The path of the configuration file, if there is one.
     config_file: Option<PathBuf>,
     used_memory: u64,
+    meter: Option<Rc<Meter>>,
 }
 
 /// A simulated process. Clones are handles to the same process.
@@ -80,12 +82,18 @@ impl SimProcess {
             is_ready: false,
             config_file: None,
             used_memory: 0,
+            meter: None,
         })))
     }
 
     /// Sets how many bytes the process seems to use.
     pub fn set_used_memory(&self, bytes: u64) {
         self.0.borrow_mut().used_memory = bytes;
+    }
+
+    /// Adds the reading of `meter` to the bytes that the process seems to use.
+    pub fn set_meter(&self, meter: Rc<Meter>) {
+        self.0.borrow_mut().meter = Some(meter);
     }
 
     /// Sets the path to which CONFIG REWRITE writes.
@@ -162,6 +170,7 @@ const NOT_HERE: &str = "not available in the simulation";
 
 impl Host for SimHost {
     fn log(&mut self, event: LogEvent, line: &str) {
+        let _unmeasured = unmeasured();
         self.state().lines.push((event.level, line.to_owned()));
     }
 
@@ -171,9 +180,14 @@ impl Host for SimHost {
 
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats {
-            used_memory: self.state().used_memory,
+            used_memory: self.used_memory(),
             ..ProcessStats::default()
         }
+    }
+
+    fn used_memory(&mut self) -> u64 {
+        let state = self.state();
+        state.used_memory + state.meter.as_ref().map_or(0, |meter| meter.used())
     }
 
     fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
@@ -214,7 +228,12 @@ impl Host for SimHost {
     }
 
     fn take_child_output(&mut self) -> Option<Vec<u8>> {
-        self.state().child.as_mut()?.take_output()
+        let output = self.state().child.as_mut()?.take_output()?;
+        // The copy is in the memory of the parent.
+        let copy = output.clone();
+        let _unmeasured = unmeasured();
+        drop(output);
+        Some(copy)
     }
 
     fn fork(&mut self, job: &mut Job<'_>, _output: Output) -> Result<(u64, u32), HostError> {

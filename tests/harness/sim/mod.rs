@@ -1,13 +1,17 @@
 //! The simulator: processes, sockets, disks and whole clusters in memory. Every run is repeatable from its
 //! seed.
 
+mod blocks;
 pub mod cluster;
 mod disk;
 mod host;
+mod meter;
 mod net;
 mod poller;
 
+pub use blocks::{BlockFaults, BlockStats, SimBlocks};
 pub use disk::{Call, DiskStats, SimDisk, TornWrite};
 pub use host::{ChildPace, SimProcess};
+pub use meter::{Meter, unmeasured};
 pub use net::{NetworkQuality, SimListenSocket, SimNetwork, SimPeer, Traffic};
 pub use poller::{SimPoller, SimSockets};

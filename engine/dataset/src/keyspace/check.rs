@@ -41,6 +41,11 @@ impl Keyspace {
             noted.check();
         }
         self.flushed.check();
+        if let Some(tier) = &self.tier {
+            let stores = self.dbs.iter().chain(&self.async_load).map(Db::store);
+            let handles = stores.map(|store| store.handles()).sum::<usize>();
+            tier.check(handles + self.flushed.handles());
+        }
         for (conn, it) in watched {
             assert!(
                 self.peek_db(it.db).observers.watch.has(&it.key, *conn),

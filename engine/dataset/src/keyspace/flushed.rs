@@ -100,6 +100,11 @@ impl FlushedStores {
         freed
     }
 
+    /// The number of flushed records that have a cold value or a copy.
+    pub(super) fn handles(&self) -> usize {
+        self.0.iter().map(|flushed| flushed.store.handles()).sum()
+    }
+
     pub(super) fn check(&self) {
         assert!(
             self.0.iter().all(|flushed| !flushed.store.is_empty()),

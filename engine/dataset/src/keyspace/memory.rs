@@ -131,6 +131,10 @@ impl Keyspace {
         match &self.tier {
             None => self.eviction.evict(&mut self.dbs, steps, on_evicted),
             Some(tier) => {
+                debug_assert!(
+                    !matches!(tier.refusal(), Some(Refusal::Failed(_))),
+                    "a failure of the disk costs a key"
+                );
                 // Removing a cold value helps only if that makes room in the store for a hot one.
                 let frees_store = tier.refusal() == Some(Refusal::Full) && !tier.is_scanning();
                 self.eviction

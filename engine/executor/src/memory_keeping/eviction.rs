@@ -327,9 +327,12 @@ fn free_one(ctx: &mut Ctx<'_>, steps: &mut u32, may_remove: bool, means: Means) 
             }
             Spilled::NotYet => return None,
             Spilled::Refused(Refusal::Busy) => return Some(Room::StoreIsBusy),
-            // A failure of the disk must not cost any data.
             Spilled::Refused(Refusal::Failed(_)) => return Some(Room::NothingToEvict),
             Spilled::Refused(Refusal::Full) | Spilled::Nothing => {}
+        }
+        // A failure of the disk must not cost any data, even if the policy has found no value to offer to it.
+        if let Some(Refusal::Failed(_)) = ctx.keyspace.tier().and_then(|tier| tier.refusal()) {
+            return Some(Room::NothingToEvict);
         }
         if !may_remove {
             return Some(Room::Pending);

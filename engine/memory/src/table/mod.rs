@@ -547,7 +547,8 @@ impl<T> Table<T> {
     }
 
     /// The number of records with the handle of a stub or of a copy.
-    fn handles(&self) -> usize {
+    #[must_use]
+    pub fn handles(&self) -> usize {
         self.cold_counts().cold + self.cold_counts().copied
     }
 

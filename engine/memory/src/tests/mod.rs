@@ -1,6 +1,7 @@
 //! Tests of the store as a whole, against simple models.
 
 mod capture;
+mod cold;
 mod compact;
 mod deadlines;
 mod groups;

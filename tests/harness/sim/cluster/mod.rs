@@ -19,7 +19,7 @@ pub use bus::BusProgram;
 pub use client::{ClientProgram, Discovery, Request, Workload};
 pub use promises::SentinelHistory;
 pub use sentinel::{CrashAtSave, SentinelProgram};
-pub use server::ServerProgram;
+pub use server::{ServerProgram, read_config};
 pub use slot_history::SlotHistory;
 
 use super::net::{NetworkQuality, SimNetwork, SimPeer, Traffic};

@@ -85,10 +85,7 @@ impl Program for ServerProgram {
         let seed = birth.seed;
         let path = Self::config_file();
         let text = self.disk.peek(&path).expect("it is never removed");
-        let mut config = Config::default();
-        config
-            .load(&text, &mut Source)
-            .expect("a server reads what it has written");
+        let config = read_config(&text);
         let process = SimProcess::new(self.disk.clone(), seed);
         process.set_config_file(&path);
         process.set_pace(ChildPace::AtOnce {
@@ -220,6 +217,18 @@ impl Machine for WatchedNode {
     fn check_without_data(&self) {
         self.engine.check_without_data();
     }
+}
+
+/// The configuration that a file with this text gives.
+///
+/// # Panics
+/// When the text is invalid.
+#[must_use]
+pub fn read_config(text: &[u8]) -> Config {
+    let mut config = Config::default();
+    let loaded = config.load(text, &mut Source);
+    loaded.expect("the configuration is valid");
+    config
 }
 
 /// The configuration has no further files to include.

@@ -14,6 +14,7 @@ mod tests;
 pub use faults::Call;
 pub use image::TornWrite;
 
+use super::meter::Unmeasured;
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::{SystemError, Wake};
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// A background sync that runs.
 #[derive(Debug)]
@@ -239,8 +240,8 @@ impl SimDisk {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> Unmeasured<'_, DiskState> {
+        Unmeasured::lock(&self.0)
     }
 
     /// The process has crashed: closes its files and drops its background syncs and jobs. All written bytes

@@ -1,6 +1,7 @@
 //! A simulated child process: the disk calls of its job, and how it ends.
 
 use crate::sim::disk::SimDisk;
+use crate::sim::meter::unmeasured;
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{
     Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, NullDisk, Open, Sync,
@@ -28,6 +29,7 @@ impl ProgressReporter for ProgressCounter {
     fn pause(&mut self, _micros: u64) {}
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let _unmeasured = unmeasured();
         self.sent.push_back(bytes.to_vec());
         Ok(())
     }

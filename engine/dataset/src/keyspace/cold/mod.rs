@@ -180,9 +180,10 @@ impl Tier {
         self.store.borrow().refusal()
     }
 
-    /// The bytes of the store's buffers, which do not count towards `maxmemory`.
+    /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.
     pub fn buffer_memory(&self) -> usize {
-        self.store.borrow().buffer_memory()
+        let scratch = self.scratch.try_borrow().map_or(0, |it| it.total_memory());
+        self.store.borrow().buffer_memory() + scratch
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
@@ -236,6 +237,18 @@ impl Tier {
             dropped.shrink_to(REMOVALS_PER_TURN);
         }
         kept > 0
+    }
+
+    /// Asserts that each value in the store belongs to one of `handles` records, or is about to be removed.
+    pub(super) fn check(&self, handles: usize) {
+        let reads = self.reads.borrow();
+        let dropped =
+            self.dropped.borrow().len() + reads.values().filter(|it| it.is_dropped).count();
+        assert_eq!(
+            self.sizes().values,
+            (handles + dropped) as u64,
+            "the values in the store, against the handles of records and the dropped ones"
+        );
     }
 
     /// Calls `with` with a record that has the key, the deadline and the value of `entry`. A cold value is read for

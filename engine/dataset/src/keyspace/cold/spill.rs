@@ -182,7 +182,11 @@ fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
     }
     let put = bytes::encode(entry, |parts, len| (tier.store().put(parts), len));
     let (handle, len) = put.ok_or(Spilled::Nothing)?;
-    let handle = handle.map_err(Spilled::Refused)?;
+    let handle = handle.map_err(|refusal| match refusal {
+        // The store has room for shorter values, so this one must not keep the policy from offering them.
+        Refusal::Full if tier.refusal().is_none() => Spilled::Nothing,
+        _ => Spilled::Refused(refusal),
+    })?;
     let stats = &mut *tier.stats.borrow_mut();
     stats.written += 1;
     stats.written_bytes += len as u64;

@@ -1,0 +1,455 @@
+//! The life of one server process: clients work, the disk fails, and each promise is checked as soon as possible.
+
+use super::Kind;
+use super::clients::{CLIENTS, Clients, FIRST_BLOCKING, NOTIFICATIONS, Outcome};
+use super::contents::{Contents, compare, contents, shortened};
+use super::node::{Disks, Node};
+use super::replica::Replica;
+use super::run::{MAXMEMORY_KB, Run, TIERED_POLICIES};
+use super::workload::pick;
+use dovetail_base::{ConnId, Micros};
+use dovetail_seam::machine::Machine;
+use dovetail_tests::Value;
+use dovetail_tests::sim::{BlockFaults, SimBlocks, SimDisk};
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+
+/// The number of times that a client sends or a fault begins, in one life.
+const ACTIONS: u64 = 90;
+/// A client sends nothing while this many of its units have no reply.
+const PENDING_MAX: usize = 6;
+/// The client that changes the configuration and begins snapshots.
+const ADMIN: usize = 0;
+/// A wait that takes more steps counts as hanging, or as a loop that never sleeps.
+const STEPS_MAX: u32 = 5_000;
+/// The memory of an idle server may exceed `maxmemory` by this many bytes, which INFO itself may need.
+const EXCESS_BYTES_MAX: u64 = 32 << 10;
+
+/// How a process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Kill,
+    PowerFailure,
+    Shutdown,
+}
+
+/// The keys that a process may have changed without telling a client.
+#[derive(Debug, Default)]
+pub(super) struct Uncertain(BTreeSet<String>);
+
+impl Uncertain {
+    pub(super) fn includes(&self, key: &str) -> bool {
+        let words = [key, "SWAPDB", "FLUSHDB", "FLUSHALL", "evictions"];
+        words.iter().any(|word| self.0.contains(*word))
+    }
+}
+
+/// A running server, with its clients and its replica.
+pub(super) struct Life {
+    server: Node,
+    cold: SimBlocks,
+    clients: Clients,
+    replica: Option<Replica>,
+    /// A client that waits for values, and disconnects with the next action.
+    leaver: Option<ConnId>,
+    /// The values of `maxmemory-policy` and `maxmemory`.
+    policy: String,
+    maxmemory: u64,
+    /// The data and the time of each BGSAVE that has begun, until they are compared with its file.
+    begun: VecDeque<(Contents, Micros)>,
+    /// The file of each BGSAVE that has ended; `None` if it has failed.
+    saved: VecDeque<Option<Vec<u8>>>,
+    is_saving: bool,
+    is_shutting_down: bool,
+}
+
+impl Life {
+    pub(super) fn begin(run: &mut Run, lines: &str, twin: Node) -> Self {
+        let lines = [lines, NOTIFICATIONS].concat();
+        let mut server = Node::start(&run.disks, &lines, run.rng.bits(), run.now);
+        let (conn, meter) = (server.connect(), server.meter.clone());
+        let maxmemory = server.engine.config().memory.maxmemory.bytes;
+        // The memory of Lua does not count. No value may be spilled while it is left out.
+        server.ask(conn, "CONFIG SET maxmemory 1gb");
+        meter.ignore(|| server.ask(conn, "EVAL return(1) 0"));
+        server.ask(conn, &format!("CONFIG SET maxmemory {maxmemory}"));
+        let clients = Clients::connect(&mut server, twin);
+        run.now = server.now;
+        Self {
+            cold: run.disks.cold.clone().expect("the server is tiered"),
+            replica: (run.rng.below(3) == 0).then(|| Replica::start(&mut run.rng, run.now)),
+            server,
+            clients,
+            leaver: None,
+            policy: "noeviction".to_owned(),
+            maxmemory,
+            begun: VecDeque::new(),
+            saved: VecDeque::new(),
+            is_saving: false,
+            is_shutting_down: false,
+        }
+    }
+
+    /// Lets the clients work while faults come and go.
+    pub(super) fn work(&mut self, run: &mut Run) -> Result<(), String> {
+        for _ in 0..ACTIONS {
+            self.act(run);
+            let most = pick(
+                &mut run.rng,
+                &[30, 30, 300, 300, 1_000, 3_000, 3_000, 30_000],
+            );
+            let until = run.now.plus(Micros(1 + run.rng.below(most)));
+            while run.now < until && !run.disks.files.is_dead() {
+                self.step(run, until)?;
+            }
+            if run.disks.files.is_dead() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, run: &mut Run) {
+        if let Some(conn) = self.leaver.take() {
+            self.server.close(conn);
+        }
+        match run.rng.below(100) {
+            0..7 => self.administer(run),
+            7..13 => self.disturb(run),
+            13..18 => {
+                let queue = run.rng.below(2);
+                let client = FIRST_BLOCKING + usize::from(queue == 1);
+                let pop = match run.rng.below(2) {
+                    0 => format!("BLPOP queue:{queue} 0.05"),
+                    _ => format!("BLMOVE queue:{queue} done:{queue} LEFT RIGHT 0.05"),
+                };
+                if self.clients.pending(client) == 0 {
+                    self.send(run, client, vec![vec![pop]]);
+                }
+            }
+            18..21 => {
+                let conn = self.server.connect();
+                let reads = ["MGET * @s", "HGETALL @h"].map(|it| run.workload.expand(it));
+                self.server.send(conn, &reads);
+                self.leaver = Some(conn);
+            }
+            _ => {
+                let client = pick(&mut run.rng, &[1, 2, 3, 4]);
+                if self.clients.pending(client) < PENDING_MAX {
+                    let count = pick(&mut run.rng, &[1, 1, 2, 4, 8]);
+                    let units = (0..count).map(|_| run.workload.unit()).collect();
+                    self.send(run, client, units);
+                }
+            }
+        }
+    }
+
+    fn send(&mut self, run: &mut Run, client: usize, units: Vec<Vec<String>>) {
+        for unit in &units {
+            run.note(&format!("{client} sends {}", shortened(&unit.join(" ; "))));
+        }
+        self.clients.send(&mut self.server, client, units);
+    }
+
+    fn administer(&mut self, run: &mut Run) {
+        const POLICIES: [&str; 6] = [
+            "noeviction",
+            "allkeys-lru",
+            "allkeys-lfu",
+            "allkeys-sieve",
+            "volatile-lru",
+            "volatile-ttl",
+        ];
+        let rng = &mut run.rng;
+        let command = match rng.below(12) {
+            0 => format!("CONFIG SET maxmemory {}", pick(rng, &MAXMEMORY_KB) << 10),
+            1 => format!("CONFIG SET tiered-policy {}", pick(rng, &TIERED_POLICIES)),
+            2..5 => format!("CONFIG SET maxmemory-policy {}", pick(rng, &POLICIES)),
+            5..7 => "BGREWRITEAOF".to_owned(),
+            7 => pick(rng, &["SAVE", "DEBUG RELOAD"]).to_owned(),
+            _ => "BGSAVE".to_owned(),
+        };
+        self.send(run, ADMIN, vec![vec![command]]);
+    }
+
+    /// Begins or ends a fault.
+    fn disturb(&mut self, run: &mut Run) {
+        let (rng, mut cold, mut who) = (&mut run.rng, self.cold.clone(), "the server");
+        if let Some(replica) = self.replica.as_mut().filter(|_| rng.below(3) == 0) {
+            if rng.below(3) == 0 {
+                replica.disconnect(&mut self.server);
+                return run.note("the replica is disconnected");
+            }
+            (cold, who) = (
+                replica.node.disks.cold.clone().expect("it is tiered"),
+                "the replica",
+            );
+        }
+        let chance = pick(rng, &[8, 40, 256]);
+        let mut faults = BlockFaults::default();
+        match (run.kind, rng.below(9)) {
+            (_, 0) => cold.set_delay(Micros(pick(rng, &[10, 500, 5_000]))),
+            (_, 1) | (Kind::Slow, 2..5) => cold.stall(run.now.plus(Micros(rng.below(40_000)))),
+            (Kind::Failing, 2) => faults.failed_reads = chance,
+            (Kind::Failing, 3) => faults.damaged_reads = chance,
+            (Kind::Failing, 4) => faults.failed_writes = chance,
+            (Kind::Failing, 5 | 6) => faults.capacity = Some(cold.used() + rng.below(50_000)),
+            (Kind::Limited, 2..8) => {
+                let limit = pick(rng, &[1, 50, 100, 200, 400, 0]);
+                let command = format!("CONFIG SET tiered-max-disk {limit}kb");
+                self.send(run, ADMIN, vec![vec![command]]);
+            }
+            _ => {}
+        }
+        cold.set_faults(faults);
+        run.note(&format!("the disk of {who} has {faults:?}"));
+    }
+
+    /// Lets time pass until the next event, but not beyond `until`, and checks what has happened.
+    fn step(&mut self, run: &mut Run, until: Micros) -> Result<(), String> {
+        let replica = self.replica.as_ref().map(|it| it.node.next_event());
+        run.now = until.min(
+            replica
+                .into_iter()
+                .fold(self.server.next_event(), Micros::min),
+        );
+        self.server.advance(run.now);
+        if run.disks.files.is_dead() {
+            // The process has died within this turn, so it has sent nothing.
+            return Ok(());
+        }
+        self.read_log(run);
+        self.clients.receive(&mut self.server);
+        while let Some(outcome) = self.clients.follow()? {
+            self.judge(run, outcome)?;
+        }
+        self.compare_snapshots()?;
+        let waits = (0..FIRST_BLOCKING).find(|client| self.clients.pending(*client) > 0);
+        if let Some(client) = waits.filter(|_| self.server.is_idle() && !self.is_shutting_down) {
+            return Err(format!(
+                "client {client} waits, but the server has nothing to do"
+            ));
+        }
+        if let Some(replica) = &mut self.replica {
+            replica.node.advance(run.now);
+            replica.exchange(&mut self.server);
+            for (_, line) in replica.node.process.take_lines() {
+                run.note(&format!("replica: {line}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn read_log(&mut self, run: &mut Run) {
+        for (_, line) in self.server.process.take_lines() {
+            run.note(&line);
+            if line.starts_with("Background saving started") {
+                self.is_saving = true;
+            } else if self.is_saving && line == "Background saving terminated with success" {
+                self.is_saving = false;
+                let path = Path::new(SimDisk::HOME).join("dump.rdb");
+                self.saved.push_back(run.disks.files.peek(&path));
+            } else if self.is_saving
+                && (line.starts_with("Background saving") || line.starts_with("Cancelling"))
+            {
+                self.is_saving = false;
+                self.saved.push_back(None);
+            }
+        }
+    }
+
+    /// Checks that errors and evictions have a reason.
+    fn judge(&mut self, run: &mut Run, outcome: Outcome) -> Result<(), String> {
+        match outcome {
+            Outcome::Ran(unit, reply) => {
+                let (command, text) = (&unit[0], reply.to_string());
+                run.note(&shortened(&format!("ran: {command:.40} -> {text:.200}")));
+                if let Some(policy) = command.strip_prefix("CONFIG SET maxmemory-policy ") {
+                    policy.clone_into(&mut self.policy);
+                } else if let Some(bytes) = command.strip_prefix("CONFIG SET maxmemory ") {
+                    self.maxmemory = bytes.parse().expect("a number");
+                } else if reply == Value::Simple(b"Background saving started".to_vec()) {
+                    let twin = &mut self.clients.twin;
+                    self.begun.push_back((contents(twin), twin.now));
+                }
+                Ok(())
+            }
+            Outcome::Refused(error, info, is_transaction) => {
+                run.note(&error);
+                let has_reason = match error.contains("IOERR") {
+                    true => run.kind == Kind::Failing,
+                    // A script may have fetched values since it began without memory.
+                    false if error.contains("script") => true,
+                    // A long value may not fit although the store is not full.
+                    false if !info.contains("max_disk:0") => true,
+                    // EXEC fetches the values of the queued commands, also if one of them was refused.
+                    false if is_transaction => true,
+                    false => ["state:failed", "hot_entries:0"]
+                        .iter()
+                        .any(|reason| info.contains(reason)),
+                };
+                match has_reason {
+                    true => Ok(()),
+                    false => Err(format!("{info}an error without a reason: {error}")),
+                }
+            }
+            Outcome::Evicted(key, had_no_deadline) => {
+                run.note(&format!("evicted: {key}"));
+                let is_allowed = self.policy.starts_with("allkeys")
+                    || (self.policy.starts_with("volatile") && !had_no_deadline);
+                match is_allowed {
+                    true => Ok(()),
+                    false => Err(format!("{key} is evicted under {}", self.policy)),
+                }
+            }
+        }
+    }
+
+    /// Checks that each finished snapshot has the data of the moment at which it was begun.
+    fn compare_snapshots(&mut self) -> Result<(), String> {
+        while !self.saved.is_empty()
+            && let Some((expected, begun)) = self.begun.pop_front()
+        {
+            if let Some(file) = self.saved.pop_front().flatten() {
+                let disk = SimDisk::new(1);
+                disk.put_file(&Path::new(SimDisk::HOME).join("dump.rdb"), &file);
+                let mut loaded = Node::start(&Disks::untiered(disk), "", 1, begun);
+                compare(
+                    "in the snapshot",
+                    (&contents(&mut loaded), &expected),
+                    |_| true,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn until(
+        &mut self,
+        run: &mut Run,
+        what: &str,
+        mut is_done: impl FnMut(&mut Self) -> bool,
+    ) -> Result<(), String> {
+        for _ in 0..STEPS_MAX {
+            if is_done(self) {
+                return Ok(());
+            }
+            self.step(run, Micros::NEVER)?;
+        }
+        Err(format!("this never happens: {what}"))
+    }
+
+    /// Checks that all clients get their replies and that the server comes to rest, whatever faults the disk has.
+    fn come_to_rest(&mut self, run: &mut Run) -> Result<(), String> {
+        self.until(run, "the server answers all clients and sleeps", |life| {
+            (0..CLIENTS).all(|client| life.clients.pending(client) == 0) && life.server.is_idle()
+        })
+    }
+
+    fn repair(&mut self, run: &mut Run) {
+        run.note("all faults end");
+        let replica = self
+            .replica
+            .as_ref()
+            .and_then(|it| it.node.disks.cold.as_ref());
+        for cold in replica.into_iter().chain([&self.cold]) {
+            cold.set_faults(BlockFaults::default());
+            cold.set_delay(Micros(100));
+        }
+    }
+
+    /// Ends the process. Returns the twin, which has all acknowledged writes.
+    pub(super) fn end(
+        mut self,
+        run: &mut Run,
+        ending: Ending,
+    ) -> Result<(Node, Uncertain), String> {
+        run.note(&format!("the process will end: {ending:?}"));
+        if ending == Ending::Shutdown {
+            self.repair(run);
+            self.is_shutting_down = true;
+            let conn = self.server.connect();
+            self.server.send(conn, &["SHUTDOWN SAVE"]);
+            self.until(run, "the server exits", |life| {
+                life.server.engine.is_finished()
+            })?;
+        } else if run.rng.below(2) == 0 {
+            let calls = run.disks.files.stats().calls;
+            run.disks
+                .files
+                .crash_at_call(Some(calls + run.rng.below(40)));
+            self.work(run)?;
+        }
+        self.repair(run);
+        let words = self.clients.unanswered().flat_map(|it| it.split(' '));
+        let mut uncertain = Uncertain(words.map(str::to_owned).collect());
+        if ending != Ending::Shutdown {
+            let policy = self.server.engine.config().memory.maxmemory_policy;
+            uncertain
+                .0
+                .extend((policy.word() != "noeviction").then(|| "evictions".to_owned()));
+        }
+        self.server.kill();
+        if ending == Ending::PowerFailure {
+            run.disks.files.crash_power();
+            self.cold.lose_power();
+        }
+        Ok((self.clients.twin, uncertain))
+    }
+
+    /// Checks that the store takes values, and that memory is within its limit unless all values are cold.
+    fn check_memory(&mut self) -> Result<(), String> {
+        let conn = self.server.connect();
+        let mut figure = |name| self.server.figure(conn, name);
+        let used = figure("used_memory").saturating_sub(figure("mem_not_counted_for_evict"));
+        if used > self.maxmemory + EXCESS_BYTES_MAX && figure("tiered_hot_entries") > 0 {
+            return Err(format!("{used} bytes are used of {}", self.maxmemory));
+        }
+        let info = self.server.ask(conn, "INFO tiered").text();
+        match info.contains("tiered_state:ok") {
+            true => Ok(()),
+            false => Err(format!("{info}the store takes no values")),
+        }
+    }
+
+    /// Ends all faults. Then writes must work, memory must be within its limit, and all servers must have all data.
+    pub(super) fn settle(mut self, run: &mut Run) -> Result<(), String> {
+        self.come_to_rest(run)?;
+        self.repair(run);
+        let lift = "CONFIG SET tiered-max-disk 0".to_owned();
+        self.send(run, ADMIN, vec![vec![lift]]);
+        // The store tries failed writes again within a second, and short deadlines pass.
+        let recovered = run.now.plus(Micros::from_millis(1_200));
+        self.until(run, "time passes", |life| life.server.now >= recovered)?;
+        self.come_to_rest(run)?;
+        self.check_memory()?;
+        // With this much memory, no key is evicted any more.
+        let raise = "CONFIG SET maxmemory 2000000".to_owned();
+        self.send(run, ADMIN, vec![vec![raise]]);
+        let write = run.workload.expand("SET last @value");
+        self.send(run, ADMIN, vec![vec![write]]);
+        self.come_to_rest(run)?;
+        if let Some(conn) = self.replica.as_mut().map(|it| it.node.connect()) {
+            self.until(run, "the replica catches up", |life| {
+                let replica = &mut life.replica.as_mut().expect("it has started").node;
+                replica.send(conn, &["EXISTS last"]);
+                replica.turn();
+                replica.take_replies(conn) == [Value::Integer(1)]
+            })?;
+        }
+        self.clients.twin.now = run.now;
+        let expected = contents(&mut self.clients.twin);
+        let replica = self
+            .replica
+            .as_mut()
+            .map(|it| ("in the replica", &mut it.node));
+        for (name, node) in [("at the end", &mut self.server)]
+            .into_iter()
+            .chain(replica)
+        {
+            compare(name, (&contents(node), &expected), |_| true)?;
+            node.engine.check();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,66 @@
+//! Tiering: a server with less memory than data, and the real store `log` on a simulated disk.
+//!
+//! Every run follows from a seed. Clients send pipelines of commands for all types, transactions, scripts and blocking
+//! commands, and some disconnect while they wait. The configuration changes, snapshots are written, a replica follows,
+//! and the process is killed, loses its power or shuts down. The promises:
+//!
+//! 1. Each reply is that of a server without tiering, or an error with a reason: the disk has failed or is at its
+//!    limit, or no value is left to spill.
+//! 2. Only keys that `maxmemory-policy` allows are evicted, and none while the disk has failed.
+//! 3. Acknowledged writes outlive the process as configured. Snapshots and replicas have all values.
+//! 4. No client waits while the server sleeps, and the server comes to rest whatever faults the disk has.
+//! 5. When the faults have ended, writes work again, and memory is within its limit.
+//!
+//! The checks of the engine add that the store has no value that no key needs.
+
+mod behaviour;
+mod clients;
+mod contents;
+mod life;
+mod node;
+mod regressions;
+mod replica;
+mod run;
+mod workload;
+
+use crate::seeds;
+use run::Run;
+
+/// The number of runs per kind.
+const RUNS: u64 = 10;
+/// A long run uses this many times as many seeds.
+const LONG: u64 = 100;
+
+/// The faults of the disk for cold values in a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The disk is slow, and stalls.
+    Slow,
+    /// The disk also fills up, fails reads and writes, and returns damaged bytes.
+    Failing,
+    /// The disk is slow, and `tiered-max-disk` changes.
+    Limited,
+}
+
+fn hold(kind: Kind) {
+    seeds::hold(RUNS, LONG, &|seed| {
+        let mut run = Run::new(kind, seed);
+        let ended = seeds::catch(|| run.run());
+        ended.map_err(|why| format!("{kind:?}, seed {seed}\n{}\n{why}", run.event_log()))
+    });
+}
+
+#[test]
+fn a_slow_disk_changes_no_reply_and_loses_nothing() {
+    hold(Kind::Slow);
+}
+
+#[test]
+fn a_failing_or_full_disk_gives_errors_and_loses_nothing() {
+    hold(Kind::Failing);
+}
+
+#[test]
+fn at_the_limit_of_the_disk_only_the_policy_removes_keys() {
+    hold(Kind::Limited);
+}

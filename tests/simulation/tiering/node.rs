@@ -1,0 +1,361 @@
+//! A server process on simulated disks, whose memory is measured, and the connections to it.
+
+use crate::recovery::server::at;
+use dovetail_backends::cold::log::{LogSizes, LogStore};
+use dovetail_backends::eviction::POLICIES;
+use dovetail_backends::persistence::PERSISTENCE_MODES;
+use dovetail_backends::replication::ACK_POLICIES;
+use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_engine::{Engine, Parts, parts};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::cold::ColdStore;
+use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
+use dovetail_seam::poller::{Endpoint, Event, SocketInfo, Wake};
+use dovetail_tests::Value;
+use dovetail_tests::sim::cluster::read_config;
+use dovetail_tests::sim::{ChildPace, Meter, SimBlocks, SimDisk, SimProcess, unmeasured};
+use dovetail_tests::value::request;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The configuration of all servers. Collections leave their compact forms early, so that tests meet both forms.
+const CONFIG: &str = "dir /data\nsave \"\"\ndatabases 2\nprotected-mode no\nenable-debug-command yes\n\
+    latency-tracking no\nrdbcompression no\nauto-aof-rewrite-percentage 0\nhash-max-listpack-entries 8\n\
+    set-max-listpack-entries 8\nset-max-intset-entries 8\nzset-max-listpack-entries 8\n";
+/// The shortest time between two turns.
+const TURN: Micros = Micros(20);
+/// The time between two steps of the disk for snapshots and logs, and of a child.
+const TICK: Micros = Micros(1_000);
+/// An engine that sleeps for longer is idle. Shorter sleeps are those before a sync of the log.
+const IDLE_SLEEP: Micros = Micros(10_000);
+/// A command such as DEBUG RELOAD gets this many further turns before time passes.
+const TURNS_AT_ONCE_MAX: u32 = 16;
+/// A wait of a test that takes more turns counts as hanging.
+const TURNS_MAX: u32 = 20_000;
+/// All data are checked after one of this many turns. Everything else is checked after each turn.
+const TURNS_PER_DATA_CHECK: u64 = 32;
+
+/// Remembers that the disk for snapshots and logs has woken the event loop.
+#[derive(Debug, Default)]
+struct Bell(AtomicBool);
+
+impl Wake for Bell {
+    fn wake(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The disks of a machine, which outlive its processes.
+#[derive(Clone, Debug)]
+pub(super) struct Disks {
+    /// Has the snapshots and the log.
+    pub(super) files: SimDisk,
+    /// Has the cold values. Without it, the server keeps all values in memory.
+    pub(super) cold: Option<SimBlocks>,
+}
+
+impl Disks {
+    pub(super) fn tiered(seed: u64) -> Self {
+        Self {
+            files: SimDisk::new(seed),
+            cold: Some(SimBlocks::new(seed)),
+        }
+    }
+
+    pub(super) fn untiered(files: SimDisk) -> Self {
+        Self { files, cold: None }
+    }
+}
+
+/// A running server. Like the event loop, it runs a turn only after an event or when the engine is due.
+pub(super) struct Node {
+    pub(super) engine: Engine,
+    pub(super) process: SimProcess,
+    pub(super) disks: Disks,
+    pub(super) meter: Rc<Meter>,
+    pub(super) now: Micros,
+    /// The attempts of the engine to connect to its primary, which the test must answer.
+    pub(super) dialled: Vec<ConnectTicket>,
+    out: Outbox,
+    bell: Arc<Bell>,
+    /// When the engine wants its next turn.
+    due: Micros,
+    /// The bytes that each open connection has received and the test has not taken.
+    received: BTreeMap<ConnId, Vec<u8>>,
+    opened: u32,
+    turns: u64,
+}
+
+impl Node {
+    /// Starts a server with these lines of configuration, and lets it load its files. The clock stands still meanwhile.
+    pub(super) fn start(disks: &Disks, lines: &str, seed: u64, now: Micros) -> Self {
+        let (meter, bell) = (Rc::<Meter>::default(), Arc::<Bell>::default());
+        let process = SimProcess::new(disks.files.clone(), seed);
+        process.set_meter(Rc::clone(&meter));
+        process.set_pace(ChildPace::AtOnce {
+            reported_after: seed % 40,
+        });
+        disks.files.set_wake(Arc::<Bell>::clone(&bell));
+        let store =
+            |io| Box::new(LogStore::new(Box::new(io), LogSizes::TINY)) as Box<dyn ColdStore>;
+        let parts = || Parts {
+            config: read_config([CONFIG, lines].concat().as_bytes()),
+            host: process.host(),
+            disk: Rc::new(RefCell::new(disks.files.clone())),
+            persistence: PERSISTENCE_MODES,
+            policies: POLICIES,
+            ack_policies: ACK_POLICIES,
+            cold: disks.cold.clone().map(store),
+            ..parts(seed)
+        };
+        // The memory of an empty server does not count, so that a small `maxmemory` leaves room for values.
+        let engine = meter.ignore(|| meter.measure(|| Engine::new(parts())));
+        let mut node = Self {
+            engine: engine.expect("the server starts"),
+            process,
+            disks: disks.clone(),
+            meter,
+            now,
+            dialled: Vec::new(),
+            out: Outbox::default(),
+            bell,
+            due: now,
+            received: BTreeMap::new(),
+            opened: 0,
+            turns: 0,
+        };
+        let meter = Rc::clone(&node.meter);
+        meter.ignore(|| node.call(|engine, out| engine.start(at(now.0), "none", out)));
+        node.load();
+        node
+    }
+
+    fn load(&mut self) {
+        for _ in 0..TURNS_MAX {
+            assert_eq!(self.engine.failure(), None, "the files cannot be loaded");
+            if self.process.is_ready() {
+                return;
+            }
+            // The clock of the engine stands still, so that no key expires.
+            if let Some(cold) = &self.disks.cold {
+                let _wakes = cold.advance(cold.next_end().unwrap_or(self.now));
+            }
+            self.disks.files.tick();
+            self.turn();
+        }
+        panic!("loading hangs");
+    }
+
+    /// Calls the engine, measures its memory, and does what it asks for.
+    fn call(&mut self, work: impl FnOnce(&mut Engine, &mut Outbox)) {
+        self.meter.measure(|| work(&mut self.engine, &mut self.out));
+        while let Some(action) = self.out.actions.pop() {
+            match action {
+                Action::Connect { ticket, .. } => self.dialled.push(ticket),
+                Action::Close(conn, _) => self.close(conn),
+                Action::Options(_) | Action::Pause(..) | Action::Unlisten(_) => {}
+                Action::Fill { .. } => panic!("the clients send no large words"),
+            }
+        }
+    }
+
+    fn event(&mut self, event: Event<'_>) {
+        let now = at(self.now.0);
+        self.due = self.now;
+        self.call(|engine, out| engine.on_event(now, event, out));
+    }
+
+    /// A connection in the lowest free slot, so that it may get the slot of one that is closed.
+    fn open(&mut self) -> ConnId {
+        let is_free = |slot: &u32| self.received.keys().all(|conn| conn.slot != *slot);
+        self.opened += 1;
+        let conn = ConnId {
+            slot: (0..u32::MAX).find(is_free).expect("a slot is free"),
+            generation: self.opened,
+        };
+        self.received.insert(conn, Vec::new());
+        conn
+    }
+
+    /// Opens the connection of a client.
+    pub(super) fn connect(&mut self) -> ConnId {
+        let (conn, here) = (self.open(), Endpoint::Ip(([127, 0, 0, 1], 6379).into()));
+        let socket_info = self.meter.measure(|| {
+            Box::new(SocketInfo {
+                peer: here.clone(),
+                local: here,
+                descriptor: -1,
+            })
+        });
+        self.event(Event::Accepted {
+            conn,
+            listener: ListenerId::clients(0),
+            socket_info,
+            certificate_users: None,
+        });
+        conn
+    }
+
+    /// Lets an attempt to connect succeed.
+    pub(super) fn complete(&mut self, ticket: ConnectTicket) -> ConnId {
+        let conn = self.open();
+        self.call(|engine, _| engine.on_connect_started(ticket, Ok(conn)));
+        let result = Ok(());
+        self.event(Event::Connected { conn, result });
+        conn
+    }
+
+    pub(super) fn close(&mut self, conn: ConnId) {
+        if self.received.remove(&conn).is_some() {
+            let result = Ok(());
+            self.event(Event::Closed { conn, result });
+        }
+    }
+
+    pub(super) fn deliver(&mut self, conn: ConnId, bytes: &mut [u8]) {
+        if !bytes.is_empty() {
+            self.event(Event::Received { conn, bytes });
+        }
+    }
+
+    /// Delivers commands at once. Their words are separated by spaces.
+    pub(super) fn send(&mut self, conn: ConnId, commands: &[impl AsRef<str>]) {
+        let wire = |line: &str| request(&line.split(' ').collect::<Vec<_>>());
+        let requests: Vec<_> = commands.iter().map(|line| wire(line.as_ref())).collect();
+        self.deliver(conn, &mut requests.concat());
+    }
+
+    /// The bytes that `conn` has received since the last call; `None` if it is closed.
+    pub(super) fn take_bytes(&mut self, conn: ConnId) -> Option<Vec<u8>> {
+        self.received.get_mut(&conn).map(std::mem::take)
+    }
+
+    /// The replies that `conn` has received since the last call.
+    pub(super) fn take_replies(&mut self, conn: ConnId) -> Vec<Value> {
+        let bytes = self.take_bytes(conn).unwrap_or_default();
+        Value::decode_all(&bytes).expect("replies are well-formed")
+    }
+
+    fn has_background_work(&self) -> bool {
+        self.disks.files.is_busy() || self.process.has_child()
+    }
+
+    /// Whether the engine sleeps, and no disk or child will wake it.
+    pub(super) fn is_idle(&self) -> bool {
+        let cold = self.disks.cold.as_ref().and_then(SimBlocks::next_end);
+        let is_woken = self.bell.0.load(Ordering::Relaxed);
+        self.due > self.now.plus(IDLE_SLEEP)
+            && cold.is_none()
+            && !is_woken
+            && !self.has_background_work()
+    }
+
+    /// When something happens next without the clients.
+    pub(super) fn next_event(&self) -> Micros {
+        let cold = self.disks.cold.as_ref().and_then(SimBlocks::next_end);
+        let tick = self.has_background_work().then_some(self.now.plus(TICK));
+        let next = cold.into_iter().chain(tick).fold(self.due, Micros::min);
+        next.max(self.now.plus(TURN))
+    }
+
+    /// Moves the clock, and runs a turn if there is a reason for one.
+    pub(super) fn advance(&mut self, now: Micros) {
+        self.now = now;
+        if self.has_background_work() {
+            self.meter.measure(|| self.disks.files.tick());
+            self.process.tick();
+        }
+        let has_ended = self.disks.cold.as_ref().is_some_and(|it| it.advance(now));
+        if self.bell.0.swap(false, Ordering::Relaxed) || has_ended {
+            self.event(Event::Woken);
+        }
+        if self.due <= now && !self.engine.is_finished() {
+            self.turn();
+        }
+    }
+
+    /// Ends a turn without moving the clock.
+    pub(super) fn turn(&mut self) {
+        let (now, mut received) = (at(self.now.0), std::mem::take(&mut self.received));
+        self.meter.measure(|| {
+            self.engine.end_turn(now, &mut self.out);
+            self.engine
+                .drain_replies(&mut |conn, reply: &mut ReplyBuf| {
+                    if let Some(bytes) = received.get_mut(&conn) {
+                        let _unmeasured = unmeasured();
+                        bytes.append(&mut reply.to_vec());
+                    }
+                    reply.clear(0);
+                    0
+                });
+        });
+        self.received = received;
+        self.turns += 1;
+        match self.turns.is_multiple_of(TURNS_PER_DATA_CHECK) {
+            true => self.engine.check(),
+            false => self.engine.check_without_data(),
+        }
+        let sleep = self.engine.wait_options(now).timeout;
+        self.due = sleep.map_or(Micros::NEVER, |sleep| self.now.plus(sleep));
+        self.call(|_, _| {});
+    }
+
+    /// Lets time pass until `is_done` returns true.
+    pub(super) fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+        for _ in 0..TURNS_MAX {
+            if is_done(self) {
+                return;
+            }
+            self.advance(self.next_event());
+        }
+        panic!("this never happens: {what}");
+    }
+
+    /// Sends commands, and returns their replies. Time passes only if the engine sleeps, or needs many turns.
+    pub(super) fn ask_all(&mut self, conn: ConnId, commands: &[impl AsRef<str>]) -> Vec<Value> {
+        self.send(conn, commands);
+        self.turn();
+        let mut replies = self.take_replies(conn);
+        for _ in 0..TURNS_AT_ONCE_MAX {
+            if replies.len() < commands.len() && self.due <= self.now {
+                self.turn();
+                replies.append(&mut self.take_replies(conn));
+            }
+        }
+        self.until("all replies arrive", |node| {
+            replies.append(&mut node.take_replies(conn));
+            replies.len() >= commands.len()
+        });
+        replies
+    }
+
+    pub(super) fn ask(&mut self, conn: ConnId, command: &str) -> Value {
+        self.ask_all(conn, &[command]).remove(0)
+    }
+
+    /// A number from INFO.
+    pub(super) fn figure(&mut self, conn: ConnId, name: &str) -> u64 {
+        let sections = match name.starts_with("tiered") {
+            true => "INFO tiered",
+            false => "INFO memory stats persistence",
+        };
+        let (info, start) = (self.ask(conn, sections).text(), format!("{name}:"));
+        let text = info.lines().find_map(|line| line.strip_prefix(&start));
+        let number = text.and_then(|it| it.parse().ok());
+        number.unwrap_or_else(|| panic!("INFO has no number {name}"))
+    }
+
+    /// Ends the process at once. The files stay as they are.
+    pub(super) fn kill(self) {
+        let disks = self.disks.clone();
+        disks.files.crash_process();
+        match &disks.cold {
+            Some(cold) => cold.kill(self),
+            None => drop(self),
+        }
+        disks.files.crash_process();
+    }
+}

@@ -1,0 +1,61 @@
+//! Faults of tiering that the simulation has found, each in its smallest form.
+
+use super::behaviour::Rig;
+use dovetail_base::Micros;
+use dovetail_tests::Value;
+use dovetail_tests::sim::BlockFaults;
+
+#[test]
+fn a_stream_without_idempotent_ids_comes_back() {
+    let mut rig = Rig::new("");
+    rig.ask("XADD stream 1-1 field value");
+    let entries = rig.ask("XRANGE stream - +");
+    rig.spill_all();
+    assert_eq!(rig.ask("XRANGE stream - +"), entries);
+}
+
+#[test]
+fn cold_values_can_be_flushed_during_a_snapshot_while_memory_is_full() {
+    let mut rig = Rig::with_cold_keys("snapshot-by slices\nrdb-key-save-delay 100000");
+    rig.fill(10..20);
+    rig.ask("XADD object 1-1 field value");
+    rig.ask("BGSAVE");
+    rig.ask("FLUSHDB ASYNC");
+    rig.node.process.set_used_memory(10 << 20);
+    assert!(rig.set(0).is_error());
+    rig.node.process.set_used_memory(0);
+    rig.until("rdb_saves", 1);
+}
+
+#[test]
+fn a_value_that_is_too_long_for_the_store_does_not_keep_others_in_memory() {
+    let mut rig = Rig::new("tiered-policy exact-lru\ntiered-max-disk 500kb\nmaxmemory 1mb");
+    rig.ask("SETRANGE long 600000 end");
+    rig.fill(0..120);
+    assert!(rig.figure("tiered_entries") > 0);
+    rig.expect_values(0..120);
+}
+
+#[test]
+fn no_key_is_evicted_while_the_disk_has_failed_and_all_values_are_cold() {
+    let mut rig = Rig::new("maxmemory-policy allkeys-lru");
+    rig.cold.set_faults(BlockFaults {
+        failed_writes: 256,
+        ..BlockFaults::default()
+    });
+    rig.fill(0..1);
+    rig.ask("CONFIG SET tiered-spill-all yes");
+    rig.until("tiered_write_errors", 1);
+    rig.ask("CONFIG SET maxmemory 1");
+    assert!(rig.set(1).is_error());
+    rig.pass(Micros::from_secs(1));
+    assert_eq!(rig.ask("DBSIZE"), Value::Integer(1));
+}
+
+#[test]
+fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
+    let mut rig = Rig::with_cold_keys("");
+    assert_eq!(rig.ask("SAVE"), Value::ok());
+    rig.fill(10..30);
+    assert_eq!(rig.figure("tiered_hot_entries"), 20);
+}
