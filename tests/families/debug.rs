@@ -80,6 +80,17 @@ fn debug_object_shows_a_key_that_has_expired(setup: &Setup) -> Result<()> {
     client.expect("DEBUG OBJECT k", "-ERR no such key\r\n")
 }
 
+fn debug_object_shows_a_hash_whose_fields_have_all_expired(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("redis-version", "8.10.0").start()?;
+    let mut client = server.client()?;
+    client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
+    client.expect("HSETEX h PX 1 FIELDS 1 f v", ":1\r\n")?;
+    client.expect("DEBUG SLEEP 0.01", "+OK\r\n")?;
+    let text = client.say("DEBUG OBJECT h")?.text();
+    ensure!(text.contains(" serializedlength:0 "), "{text}");
+    Ok(())
+}
+
 fn debug_htstats_describes_hash_tables(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -305,6 +316,7 @@ fn debug_replicate_reaches_the_replicas_only(setup: &Setup) -> Result<()> {
 each_poller!(
     debug_object_describes_every_value,
     debug_object_shows_a_key_that_has_expired,
+    debug_object_shows_a_hash_whose_fields_have_all_expired,
     debug_htstats_describes_hash_tables,
     debug_listpack_and_quicklist_describe_elements,
     debug_sdslen_shows_spare_room,

@@ -7,6 +7,7 @@ use dovetail_context::command::options::{integer, is};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::dump::serialized_length;
+use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::list::{List, ListRef, StoredNode};
 use dovetail_dataset::value::{bucket_fill_of, encoding_of};
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
@@ -26,6 +27,8 @@ pub(super) fn object(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let length = match is_fast {
         true => String::new(),
+        // A collection whose elements have all expired has no serialized form.
+        false if is_hollow(entry) => " serializedlength:0".to_owned(),
         false => format!(
             " serializedlength:{}",
             serialized_length(entry, compression(ctx))
