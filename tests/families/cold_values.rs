@@ -118,6 +118,21 @@ fn labels_and_links_that_lead_to_a_cold_value_are_ignored(setup: &Setup) -> Resu
     client.expect("TS.RANGE to - +", "*0\r\n")
 }
 
+fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("tiered-store", "log");
+    let launch = launch.option("tiered-max-disk", "8mb");
+    let server = launch.option("tiered-policy", "lru").start()?;
+    let mut client = server.client()?;
+    client.expect("SETRANGE long 9000000 x", ":9000001\r\n")?;
+    let limit = figure(&mut client, "used_memory")? + (1 << 20);
+    client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")?;
+    for number in 0..300 {
+        client.expect(&format!("SETRANGE k{number} 10000 x"), ":10001\r\n")?;
+    }
+    ensure!(figure(&mut client, "tiered_entries")? > 0);
+    Ok(())
+}
+
 fn questions_about_a_key_leave_its_value_cold(setup: &Setup) -> Result<()> {
     let (_server, mut client) = start(setup)?;
     fill(
@@ -183,6 +198,7 @@ one_poller!(
     migrate_sends_cold_values_without_stopping_other_clients,
     a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps,
     labels_and_links_that_lead_to_a_cold_value_are_ignored,
+    a_value_that_is_too_long_for_the_store_does_not_keep_others_hot,
     questions_about_a_key_leave_its_value_cold,
     a_forked_debugging_session_says_why_it_cannot_read_a_cold_value,
     a_long_pipeline_of_cold_reads_does_not_overflow_the_query_buffer,
