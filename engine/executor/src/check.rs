@@ -102,6 +102,10 @@ fn check_tracking(world: &World) {
 }
 
 fn check_keys(world: &World) {
+    // After a clean shutdown, the store has its values before their records are loaded.
+    if !world.is_loading() {
+        world.keyspace.check_tier();
+    }
     let conns = world.clients.all();
     let watched = conns.flat_map(|conn| conn.session.watched.iter().map(|key| (conn.id, key)));
     world

@@ -72,6 +72,7 @@ struct State {
     /// Set if the test does not move the clock.
     wake: Option<Arc<dyn Wake>>,
     stats: BlockStats,
+    last_failure: Micros,
 }
 
 /// A simulated disk for the store `log`. Clones are handles to the same disk.
@@ -101,6 +102,7 @@ impl SimBlocks {
             is_detached: false,
             wake: None,
             stats: BlockStats::default(),
+            last_failure: Micros(0),
         })))
     }
 
@@ -144,6 +146,12 @@ impl SimBlocks {
     #[must_use]
     pub fn used(&self) -> u64 {
         self.0.borrow().used()
+    }
+
+    /// When the last request has ended with an error; 0 if none has.
+    #[must_use]
+    pub fn last_failure(&self) -> Micros {
+        self.0.borrow().last_failure
     }
 
     /// The counters.
@@ -205,6 +213,9 @@ impl State {
             Operation::Write(offset, buffer) => self.write(request.file, *offset, buffer),
             other => self.manage(request.file, other),
         };
+        if result.is_err() {
+            self.last_failure = self.now;
+        }
         self.ended.push_back(Completion { request, result });
     }
 

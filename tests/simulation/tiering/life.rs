@@ -20,6 +20,8 @@ const ACTIONS: u64 = 90;
 const PENDING_MAX: usize = 6;
 /// The client that changes the configuration and begins snapshots.
 const ADMIN: usize = 0;
+/// The store tries a failed operation again within this time. Writers may wait for that while the server sleeps.
+const RETRY_MAX: Micros = Micros::from_secs(1);
 /// A wait that takes more steps counts as hanging, or as a loop that never sleeps.
 const STEPS_MAX: u32 = 5_000;
 /// The memory of an idle server may exceed `maxmemory` by this many bytes, which INFO itself may need.
@@ -225,7 +227,8 @@ impl Life {
         }
         self.compare_snapshots()?;
         let waits = (0..FIRST_BLOCKING).find(|client| self.clients.pending(*client) > 0);
-        if let Some(client) = waits.filter(|_| self.server.is_idle() && !self.is_shutting_down) {
+        let may_wait = self.is_shutting_down || run.now < self.cold.last_failure().plus(RETRY_MAX);
+        if let Some(client) = waits.filter(|_| self.server.is_idle() && !may_wait) {
             return Err(format!(
                 "client {client} waits, but the server has nothing to do"
             ));

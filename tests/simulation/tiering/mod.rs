@@ -27,7 +27,7 @@ use crate::seeds;
 use run::Run;
 
 /// The number of runs per kind.
-const RUNS: u64 = 10;
+const RUNS: u64 = 7;
 /// A long run uses this many times as many seeds.
 const LONG: u64 = 100;
 

@@ -59,3 +59,14 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
     rig.fill(10..30);
     assert_eq!(rig.figure("tiered_hot_entries"), 20);
 }
+
+#[test]
+fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
+    let mut rig = Rig::new("tiered-max-disk 400kb\ntiered-spill-all yes");
+    for number in 0..40 {
+        let (short, long) = ("s".repeat(100), "l".repeat(4_200));
+        rig.ask(&format!("SET short{number} {short}"));
+        rig.ask(&format!("SET long{number} {long}"));
+    }
+    rig.node.until("the server sleeps", |node| node.is_idle());
+}

@@ -158,7 +158,8 @@ fn candidates(files: &Files) -> impl Iterator<Item = (FileId, &DataFile)> {
     files.iter().filter(|(_, file)| {
         // A little padding is no reason: the copy might need as much of it, and be copied again and again.
         let has_dead_bytes = file.live_bytes() * 100 <= file.record_bytes * LIVE_PERCENT_MAX;
-        let is_mostly_padding = file.record_bytes * 2 < file.len as u64 && file.len > BLOCK_BYTES;
+        // Records that fit badly into the buffers take up to three times their bytes, also in a copy.
+        let is_mostly_padding = file.record_bytes * 4 < file.len as u64 && file.len > BLOCK_BYTES;
         file.is_closed && file.values > 0 && (has_dead_bytes || is_mostly_padding)
     })
 }

@@ -28,6 +28,18 @@ impl Keyspace {
         }
     }
 
+    /// Asserts that the store for cold values has no value that no record needs.
+    ///
+    /// # Panics
+    /// When the store has more or fewer values.
+    pub fn check_tier(&self) {
+        if let Some(tier) = &self.tier {
+            let stores = self.dbs.iter().chain(&self.async_load).map(Db::store);
+            let handles = stores.map(|store| store.handles()).sum::<usize>();
+            tier.check(handles + self.flushed.handles());
+        }
+    }
+
     /// Asserts that no command has left unfinished work, and that the databases' lists of watching and blocked
     /// clients equal `watched` and `waiters`, which the caller collects from the clients.
     ///
@@ -41,11 +53,6 @@ impl Keyspace {
             noted.check();
         }
         self.flushed.check();
-        if let Some(tier) = &self.tier {
-            let stores = self.dbs.iter().chain(&self.async_load).map(Db::store);
-            let handles = stores.map(|store| store.handles()).sum::<usize>();
-            tier.check(handles + self.flushed.handles());
-        }
         for (conn, it) in watched {
             assert!(
                 self.peek_db(it.db).observers.watch.has(&it.key, *conn),

@@ -1,7 +1,7 @@
 //! Cold records and copies, against a model: each handle is in one record, or is dropped exactly once.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::{Counted, hash, key, mixed, new_store};
@@ -100,6 +100,8 @@ struct Rig {
     alive: Rc<Cell<usize>>,
     random: u64,
     next_handle: u32,
+    /// The keys whose records have become cold or hot.
+    moved: BTreeSet<Vec<u8>>,
 }
 
 impl Rig {
@@ -114,6 +116,7 @@ impl Rig {
             alive: Rc::default(),
             random: mixed(seed),
             next_handle: u32::MAX,
+            moved: BTreeSet::new(),
         }
     }
 
@@ -188,6 +191,7 @@ impl Rig {
         let object = object.map(|object| Value::Object(object.number));
         let old = item.map(|item| {
             item.copy = None;
+            self.moved.insert(name.to_vec());
             std::mem::replace(&mut item.value, Value::Cold(stub))
         });
         assert_eq!(object, old.filter(|old| matches!(old, Value::Object(_))));
@@ -202,6 +206,7 @@ impl Rig {
         let item = (self.model.get_mut(name)).filter(|item| item.is_cold() && is_right);
         assert_eq!(is_hot, item.is_some());
         if let Some(item) = item {
+            self.moved.insert(name.to_vec());
             (item.tag, item.value, item.copy) = (3, value, Some(handle));
         }
     }
@@ -296,17 +301,24 @@ fn cold_records_and_copies_agree_with_a_model() {
 }
 
 #[test]
-fn a_capture_shows_each_record_as_cold_or_hot_as_it_was() {
+fn a_capture_shows_each_record_once_while_records_become_cold_and_hot() {
     for seed in 0..8 {
         let (mut rig, shown) = (Rig::after_changes(seed), Rc::new(Shown::default()));
         let expected = rig.model.clone();
+        rig.moved.clear();
         rig.store.begin_capture(Rc::<Shown>::clone(&shown));
         while rig.store.is_capturing() {
             (0..20).for_each(|_| rig.change());
             let mut goes_on = true;
             (rig.store).capture_some(&mut || std::mem::take(&mut goes_on));
         }
-        assert!(shown.0.take() == expected, "seed {seed}");
+        let shown = shown.0.take();
+        assert!(shown.keys().eq(expected.keys()), "seed {seed}");
+        for ((name, found), expected) in shown.iter().zip(expected.values()) {
+            assert_eq!(found.deadline, expected.deadline);
+            // A record may be shown after it has become cold or hot, which is no change.
+            assert!(found == expected || rig.moved.contains(name), "seed {seed}");
+        }
         rig.check();
     }
 }
@@ -351,7 +363,7 @@ fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
 #[test]
 fn samples_of_movable_records_contain_no_others() {
     let rig = Rig::after_changes(1);
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for random in (0..100).map(mixed) {
         rig.store.sample_movable(random, &mut |_, entry| {
             assert!(rig.model[entry.key()].is_movable());
