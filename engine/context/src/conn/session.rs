@@ -240,8 +240,6 @@ pub struct Session {
     pub bytes_out: u64,
     /// Number of commands run.
     pub commands: u64,
-    /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
-    cold_waits: (u64, u8),
     /// The last turn in which the client sent something. Used to count active connections.
     pub last_turn: u64,
     /// The transaction between MULTI and EXEC.
@@ -256,6 +254,8 @@ pub struct Session {
     pub watched_bytes: usize,
     /// Memory for the arguments of a blocking command.
     pub blocked_args_bytes: usize,
+    /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
+    cold_waits: (u64, u8),
     /// Memory for the prefixes of CLIENT TRACKING.
     pub prefixes_bytes: usize,
     /// The subscriptions of the client.
