@@ -386,7 +386,8 @@ impl Life {
         self.repair(run);
         let words = self.clients.unanswered().flat_map(|it| it.split(' '));
         let mut uncertain = Uncertain(words.map(str::to_owned).collect());
-        if ending != Ending::Shutdown {
+        // A request of the last turn may have evicted keys, and the process exits before it sends the notifications.
+        if ending != Ending::Shutdown || !uncertain.0.is_empty() {
             let policy = self.server.engine.config().memory.maxmemory_policy;
             uncertain
                 .0
