@@ -263,13 +263,16 @@ impl Node {
 
     /// Moves the clock, and runs a turn if there is a reason for one.
     pub(super) fn advance(&mut self, now: Micros) {
+        // Only an event tells the engine that the clock has moved within a turn. Without one, collected requests would
+        // expire keys by the old time while TIME shows the new one.
+        let is_within_turn = self.due <= self.now;
         self.now = now;
         if self.has_background_work() {
             self.meter.measure(|| self.disks.files.tick());
             self.process.tick();
         }
         let has_ended = self.disks.cold.as_ref().is_some_and(|it| it.advance(now));
-        if self.bell.0.swap(false, Ordering::Relaxed) || has_ended {
+        if self.bell.0.swap(false, Ordering::Relaxed) || has_ended || is_within_turn {
             self.event(Event::Woken);
         }
         if self.due <= now && !self.engine.is_finished() {
