@@ -135,7 +135,7 @@ impl Config {
             .map_or_else(Self::default, Self::in_container)
     }
 
-    /// Who writes snapshots if no line sets `snapshot-by`. With tiering, a child process could double the memory.
+    /// The default of `snapshot-by`. With tiering it is `auto`, because a child process could double the memory.
     fn default_snapshot_by(&self) -> SnapshotBy {
         match self.tiered.store.as_bytes().eq_ignore_ascii_case(b"none") {
             true => SnapshotBy::Fork,

@@ -31,7 +31,7 @@ pub(super) struct Filled {
     pub(super) server: Option<Server>,
     /// Whether the server was started with a `tiered-store`.
     pub(super) has_store: bool,
-    /// What was measured while the keys were written.
+    /// The figures that the benchmark took while it filled the server, because one fill serves all parts.
     pub(super) fill: Fill,
     /// The number of parts that have run, each pass counted.
     pub(super) parts: u64,
