@@ -171,6 +171,10 @@ impl Disk for SystemDisk {
         self.with(file, "fsync", |fd| sync_now(fd, what))
     }
 
+    fn write_back(&mut self, file: FileId) -> DiskResult<()> {
+        self.with(file, "sync_file_range", file::write_back)
+    }
+
     fn start_sync(&mut self, file: FileId, what: Sync) {
         match self.len(file) {
             Ok(len) => {

@@ -173,6 +173,21 @@ pub fn sync_data(fd: BorrowedFd<'_>) -> Result<(), SystemError> {
     checked("fdatasync", unsafe { libc::fdatasync(fd.as_raw_fd()) }).map(drop)
 }
 
+/// Waits for the file's pages that are being written to the disk, and starts to write all other changed ones. Where
+/// the system cannot or may not do that, this is [`sync_data`].
+///
+/// # Errors
+/// See sync_file_range(2). After a failure, data that was not written yet may be lost.
+pub fn write_back(fd: BorrowedFd<'_>) -> Result<(), SystemError> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: takes no pointers.
+    let done = unsafe { libc::sync_file_range(fd.as_raw_fd(), 0, 0, flags) };
+    match checked("sync_file_range", done) {
+        Err(fault) if matches!(fault.errno, libc::ENOSYS | libc::EPERM) => sync_data(fd),
+        other => other.map(drop),
+    }
+}
+
 /// Waits until the file's data and all metadata are on the disk.
 ///
 /// # Errors

@@ -122,6 +122,14 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// When the bytes may be lost. Do not retry: the system may have dropped them already.
     fn sync(&mut self, file: FileId, what: Sync) -> DiskResult<()>;
+    /// Waits for the bytes of the previous call, and starts to write all later ones to the disk. That keeps the next
+    /// sync short, and the disk works while the caller goes on. It promises no durability.
+    ///
+    /// # Errors
+    /// As for [`Self::sync`]. A later sync may not report the failure again.
+    fn write_back(&mut self, file: FileId) -> DiskResult<()> {
+        self.sync(file, Sync::Data)
+    }
     /// Starts a sync on a background thread. Each file has one running sync at a time: requests that come
     /// meanwhile are combined into one further sync.
     fn start_sync(&mut self, file: FileId, what: Sync);

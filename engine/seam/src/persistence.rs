@@ -94,9 +94,9 @@ pub struct Settings {
     pub checksums: bool,
     /// Keeps the AOF files that a rewrite has replaced, instead of removing them (`aof-disable-auto-gc`).
     pub keeps_history: bool,
-    /// Sync a snapshot each time this many bytes were written.
+    /// Write a snapshot back to the disk each time this many bytes were written.
     pub snapshot_sync_bytes: Option<u64>,
-    /// Sync the base file of the log each time this many bytes were written.
+    /// Write the base file of the log back to the disk each time this many bytes were written.
     pub base_sync_bytes: Option<u64>,
 }
 
@@ -175,7 +175,7 @@ pub struct Save {
     pub temporary: PathBuf,
     /// The path to which the writer renames the file when it is complete and synced.
     pub target: PathBuf,
-    /// Sync the file each time this many bytes were written, so that the last sync is short.
+    /// Write the file back to the disk each time this many bytes were written, so that its sync is short.
     pub sync_bytes: Option<u64>,
 }
 

@@ -35,7 +35,7 @@ impl SaveFile {
         })
     }
 
-    /// Appends all of `bytes`, and syncs the file if that is due.
+    /// Appends all of `bytes`, and starts to write the file back to the disk if that is due.
     ///
     /// # Errors
     /// Those of the disk.
@@ -49,7 +49,7 @@ impl SaveFile {
         }
         if self.unsynced >= self.sync_bytes {
             self.unsynced = 0;
-            disk.sync(self.file, Sync::Data)?;
+            disk.write_back(self.file)?;
         }
         Ok(())
     }

@@ -116,6 +116,7 @@ pub(super) fn calls_with_closed_files_fail<P: TestFolder>(rig: &mut Rig<P>) {
         assert!(disk.read(file, 0, &mut [0]).is_err());
         assert!(disk.truncate(file, 0).is_err());
         assert!(disk.sync(file, Sync::Data).is_err());
+        assert!(disk.write_back(file).is_err());
     }
     assert_eq!(rig.contents("a"), b"abc");
 }
@@ -225,6 +226,7 @@ pub(super) fn only_files_are_listed<P: TestFolder>(rig: &mut Rig<P>) {
 
 pub(super) fn syncing_succeeds<P: TestFolder>(rig: &mut Rig<P>) {
     let file = rig.create("a", b"abc");
+    rig.disk().write_back(file).unwrap();
     rig.disk().sync(file, Sync::Data).unwrap();
     rig.disk().sync(file, Sync::All).unwrap();
     let folder = rig.folder_on_disk.folder().to_path_buf();

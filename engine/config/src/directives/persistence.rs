@@ -94,8 +94,8 @@ group! {
         rdb_del_sync_files: bool = false,
         "rdb-del-sync-files", Kind::Bool, Mutable, Missing(KEEPS_SYNC_FILES);
 
-        /// Whether the server syncs a snapshot to disk in small steps while writing it, instead of once at
-        /// the end.
+        /// Whether the server sends a snapshot to the disk in small steps while writing it, so that the sync at
+        /// the end is short.
         rdb_save_incremental_fsync: bool = true,
         "rdb-save-incremental-fsync", Kind::Bool, Mutable, Live;
 
@@ -163,8 +163,8 @@ group! {
         aof_checksum: bool = false,
         "aof-checksum", Kind::Bool, Mutable, Live;
 
-        /// Whether the server syncs a rewrite of the append-only file to disk in small steps, instead of
-        /// once at the end.
+        /// Whether the server sends a rewrite of the append-only file to the disk in small steps, so that the
+        /// sync at the end is short.
         aof_rewrite_incremental_fsync: bool = true,
         "aof-rewrite-incremental-fsync", Kind::Bool, Mutable, Live;
 
