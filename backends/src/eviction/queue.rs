@@ -56,9 +56,10 @@ impl List {
         self.len += 1;
     }
 
-    fn front(&self) -> Option<QueueEntry> {
-        let block = self.blocks.front()?;
-        (self.len > 0).then(|| block[self.front])
+    fn get(&self, index: usize) -> Option<QueueEntry> {
+        let at = self.front + index;
+        let block = self.blocks.get(at / BLOCK_ENTRIES)?;
+        (index < self.len).then(|| block[at % BLOCK_ENTRIES])
     }
 
     fn pop(&mut self) -> Option<QueueEntry> {
@@ -93,9 +94,12 @@ impl Queue {
         self.compacted.pop().or_else(|| self.rest.pop())
     }
 
-    /// The entry that [`Self::pop`] would return.
-    pub(super) fn front(&self) -> Option<QueueEntry> {
-        self.compacted.front().or_else(|| self.rest.front())
+    /// The entry that [`Self::pop`] would return after `index` others.
+    pub(super) fn get(&self, index: usize) -> Option<QueueEntry> {
+        match index.checked_sub(self.compacted.len) {
+            Some(index) => self.rest.get(index),
+            None => self.compacted.get(index),
+        }
     }
 
     /// Continues a compaction: checks at most `steps` entries, and drops the invalid ones. Returns whether all

@@ -6,6 +6,9 @@
 use super::queue::{Queue, QueueEntry};
 use dovetail_seam::eviction::{Locator, Pick, Resident, Residents, Victim};
 
+/// The positions in a queue of the two keys for [`Residents::expect`].
+const EXPECTED: [usize; 2] = [2, 5];
+
 /// A queue and an estimate of the bytes of its keys.
 #[derive(Debug, Default)]
 pub(super) struct SizedQueue<const HIT_BITS: u32> {
@@ -85,6 +88,9 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     pub(super) fn pop(&mut self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
         let mean = self.bytes / (self.len() as u64).max(1);
         let entry = self.queue.pop()?;
+        if let [Some(soon), Some(later)] = EXPECTED.map(|index| self.queue.get(index)) {
+            keys.expect(soon.key(), later.key());
+        }
         let found = find::<HIT_BITS>(keys, entry);
         // The size of a deleted key is unknown: assume the average.
         let bytes = found.map_or(mean, |resident| u64::from(resident.bytes));
@@ -95,7 +101,7 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     /// Returns the first entry with its key, without removing it. `None` if the queue is empty or the entry is
     /// stale.
     pub(super) fn front(&self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
-        let entry = self.queue.front()?;
+        let entry = self.queue.get(0)?;
         Some((entry, find::<HIT_BITS>(keys, entry)?))
     }
 

@@ -112,6 +112,10 @@ impl Residents for EvictableKeys<'_> {
         self.resident(self.store.find_at(key, self.among)?, key)
     }
 
+    fn expect(&self, soon: Locator, later: Locator) {
+        self.store.prefetch_located(soon, later);
+    }
+
     fn set_mark(&mut self, key: Locator, mark: u16) {
         if let Some(entry) = self.store.find_at(key, self.among) {
             entry.set_mark(mark);

@@ -79,7 +79,11 @@ impl<T> Table<T> {
     /// First step of prefetching a key: loads its bucket and access clock.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
-        let probe = Probe::new(hash);
+        self.prefetch_bucket_of(Probe::new(hash));
+    }
+
+    #[inline]
+    fn prefetch_bucket_of(&self, probe: Probe) {
         if let Some(segment) = self.directory.segment(probe) {
             let (bucket, access_clock) = segment.lines(probe);
             line(bucket);
@@ -94,7 +98,17 @@ impl<T> Table<T> {
     /// to.
     #[inline]
     pub fn prefetch_record(&self, hash: u64) {
-        let probe = Probe::new(hash);
+        self.prefetch_record_of(Probe::new(hash));
+    }
+
+    /// Both steps of prefetching for a sequence of locators: the first for `later`, the second for `soon`.
+    pub fn prefetch_located(&self, soon: Locator, later: Locator) {
+        self.prefetch_bucket_of(Probe::of_locator(later));
+        self.prefetch_record_of(Probe::of_locator(soon));
+    }
+
+    #[inline]
+    fn prefetch_record_of(&self, probe: Probe) {
         if let Some(segment) = self.directory.segment(probe)
             && let Some(place) = segment.find(probe, |_| true)
         {
