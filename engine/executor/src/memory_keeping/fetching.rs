@@ -68,11 +68,14 @@ impl Fetching {
         args: &Args<'_>,
     ) -> Values {
         let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
-        // Most requests have one key, whose hash is known and whose value is hot.
+        // Most requests have one key, whose value is hot.
         if is_plain
-            && ctx.commands.row(command).only_key > 0
-            && let Some((_, hash)) = ctx.first_key_hash
-            && !ctx.keyspace.peek_db(ctx.db).store().may_be_cold(hash)
+            && let word @ 1.. = usize::from(ctx.commands.row(command).only_key)
+            && let key = ctx.key(args.get(word))
+            && let store = ctx.keyspace.peek_db(ctx.db).store()
+            && !store
+                .find(key.hash, key.bytes)
+                .is_some_and(|it| it.is_cold())
         {
             ctx.observed.tiered.begin_request(true);
             return Values::Hot;

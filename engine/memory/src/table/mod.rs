@@ -172,15 +172,6 @@ impl<T> Table<T> {
             .unwrap_or_default()
     }
 
-    /// Whether a record with the hash `hash` is cold. It may be that of another key with nearly the same hash.
-    #[must_use]
-    #[inline]
-    pub fn may_be_cold(&self, hash: u64) -> bool {
-        let probe = Probe::new(hash);
-        let segment = self.directory.segment(probe);
-        segment.is_some_and(|it| it.find(probe, |id| self.record(id).is_cold()).is_some())
-    }
-
     #[inline]
     fn is_movable(&self, id: EntryId) -> bool {
         let record = self.record(id);

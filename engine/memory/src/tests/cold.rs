@@ -257,8 +257,6 @@ impl Rig {
         }
         let (found, item) = (self.store.find(hash(&name), &name), self.model.get(&name));
         assert_eq!(found.map(Item::of).as_ref(), item);
-        let is_cold = item.is_some_and(Item::is_cold);
-        assert_eq!(self.store.may_be_cold(hash(&name)), is_cold);
         assert_eq!(self.dropped.take(), std::mem::take(&mut self.lost));
     }
 
