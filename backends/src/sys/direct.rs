@@ -36,6 +36,9 @@ impl DirectFile {
         file::expect_regular(fd.as_fd())?;
         // Both calls also clear `O_APPEND` and `O_NONBLOCK`. Some file systems have no direct I/O.
         fcntl(&fd, libc::F_SETFL, libc::O_DIRECT).or_else(|_| fcntl(&fd, libc::F_SETFL, 0))?;
+        // Without this flag each read checks the time of the last access. Only the owner of a file may set it.
+        let flags = fcntl(&fd, libc::F_GETFL, 0)?;
+        let _ignored = fcntl(&fd, libc::F_SETFL, flags | libc::O_NOATIME);
         // select(2) can only watch low descriptors, so these are left to sockets if the limit allows it.
         let lowest = libc::c_int::try_from(libc::FD_SETSIZE).unwrap_or(0);
         let fd = match fcntl(&fd, libc::F_DUPFD_CLOEXEC, lowest) {

@@ -126,11 +126,12 @@ pub trait ColdStore: fmt::Debug {
     /// Forgets a value. Its space is reclaimed later.
     fn remove(&mut self, handle: Handle);
 
-    /// Asks for a value. The read begins with the next [`Self::turn`] at the latest, and many run at the same time.
+    /// Asks for a value. The read begins in one of the next calls of [`Self::turn`], and many run at the same time.
     /// The engine has one read at most for each value.
     fn start_read(&mut self, handle: Handle);
 
-    /// Calls `visit` once for each read that has ended since the last call, in any order.
+    /// Calls `visit` once for each read that has ended, in any order. A store should leave some for the next calls if
+    /// there are many, because all other requests wait meanwhile.
     fn take_reads(&mut self, visit: &mut ReadVisitor<'_>);
 
     /// Replaces the contents of `into` by a value, and waits for the disk.

@@ -5,13 +5,16 @@ use super::buffer::Buffer;
 use super::device::Device;
 use super::files::Files;
 use super::io::{FileId, IoResult, Operation, Request};
-use super::places::Places;
+use super::places::{Place, Places};
 use super::record;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, ReadVisitor};
 use std::collections::VecDeque;
 
 /// The number of reads in flight.
 const READS_MAX: usize = 256;
+/// One turn of the event loop starts at most this many reads, and takes at most as many results. Each costs some
+/// microseconds, for which the requests of hot values wait.
+const READS_PER_TURN: usize = 32;
 /// Marks the tokens of these reads. Below it are the record's start in the buffer, and 32 bits for the handle.
 const VALUE_TOKEN: u64 = 1 << 63;
 
@@ -36,8 +39,11 @@ struct Window {
 
 impl Window {
     /// The window for a value, and whether it is filled already because the record is still in memory.
-    fn of(handle: Handle, contents: &Contents, device: &mut Device) -> ColdResult<(Self, bool)> {
-        let place = contents.places.get(handle);
+    fn of(
+        (handle, place): (Handle, Option<Place>),
+        contents: &Contents,
+        device: &mut Device,
+    ) -> ColdResult<(Self, bool)> {
         let place = place.ok_or_else(|| ColdError(format!("there is no value {}", handle.0)))?;
         let (file, at, size) = (place.file(), place.offset(), place.rounded_size());
         let unwritten = contents.appender.unwritten(place, &contents.files);
@@ -77,7 +83,8 @@ pub(super) fn read_now(
     contents: &Contents,
     device: &mut Device,
 ) -> ColdResult<()> {
-    let (mut window, is_filled) = Window::of(handle, contents, device)?;
+    let place = contents.places.get(handle);
+    let (mut window, is_filled) = Window::of((handle, place), contents, device)?;
     if !is_filled {
         let read = (device.io).read_now(window.file, window.offset as u64, &mut window.buffer);
         read.map_err(|fault| device.error(window.file, fault))?;
@@ -92,7 +99,7 @@ pub(super) fn read_now(
 pub(super) struct Reads {
     queued: VecDeque<Handle>,
     in_flight: usize,
-    ended: Vec<(Handle, ColdResult<Window>)>,
+    ended: VecDeque<(Handle, ColdResult<Window>)>,
     /// The capacity of the buffers of all reads that are in flight or have ended.
     bytes: usize,
     bytes_max: usize,
@@ -103,7 +110,7 @@ impl Reads {
         Self {
             queued: VecDeque::new(),
             in_flight: 0,
-            ended: Vec::new(),
+            ended: VecDeque::new(),
             bytes: 0,
             bytes_max,
         }
@@ -118,20 +125,32 @@ impl Reads {
         self.queued.push_back(handle);
     }
 
-    pub(super) fn has_results(&self) -> bool {
-        !self.ended.is_empty()
+    /// Whether the next turn can take results or start reads.
+    pub(super) fn has_work(&self) -> bool {
+        !self.ended.is_empty() || (!self.queued.is_empty() && self.has_room())
     }
 
-    /// Starts queued reads, as far as the limits allow.
+    fn has_room(&self) -> bool {
+        self.in_flight < READS_MAX && self.bytes < self.bytes_max
+    }
+
+    /// Starts the queued reads of one turn, as far as the limits allow.
     pub(super) fn start_queued(&mut self, contents: &mut Contents, device: &mut Device) {
-        while self.in_flight < READS_MAX
-            && self.bytes < self.bytes_max
-            && let Some(handle) = self.queued.pop_front()
-        {
-            let window = Window::of(handle, contents, device);
+        // All places are looked up first, so that their misses of the processor's cache overlap.
+        let mut places = [None; READS_PER_TURN];
+        for (place, handle) in places.iter_mut().zip(&self.queued) {
+            *place = contents.places.get(*handle);
+        }
+        for place in places {
+            let has_room = self.has_room();
+            let Some(handle) = self.queued.pop_front_if(|_| has_room) else {
+                break;
+            };
+            let window = Window::of((handle, place), contents, device);
             self.bytes += window.as_ref().map_or(0, |(it, _)| it.buffer.capacity());
             let Ok((window, false)) = window else {
-                self.ended.push((handle, window.map(|(window, _)| window)));
+                self.ended
+                    .push_back((handle, window.map(|(window, _)| window)));
                 continue;
             };
             self.in_flight += 1;
@@ -159,12 +178,13 @@ impl Reads {
                 Err(device.error(read.file, fault))
             }
         };
-        self.ended.push((handle, window));
+        self.ended.push_back((handle, window));
     }
 
-    /// Calls `visit` for each read that has ended.
+    /// Calls `visit` for the oldest reads that have ended.
     pub(super) fn take(&mut self, visit: &mut ReadVisitor<'_>, device: &mut Device) {
-        for (handle, window) in self.ended.drain(..) {
+        let count = self.ended.len().min(READS_PER_TURN);
+        for (handle, window) in self.ended.drain(..count) {
             match window {
                 Ok(window) => {
                     visit(handle, window.value(handle, device));

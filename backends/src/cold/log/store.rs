@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 /// Compaction begins when the files take this much space, in percent of the live bytes. A lower number saves space,
 /// and causes more writes.
-const DISK_PERCENT: u64 = 146;
+const DISK_PERCENT: u64 = 143;
 /// The store is full when the live bytes are this share of the limit, in percent.
 const LIVE_PERCENT_OF_LIMIT: u64 = 65;
 /// A file is at most these fractions of the live bytes and of the limit, so that one file more or less matters little.
@@ -179,7 +179,6 @@ impl LogStore {
     fn start_requests(&mut self) -> Micros {
         self.adapt_file_bytes();
         let (contents, device) = (&mut self.contents, &mut self.device);
-        self.reads.start_queued(contents, device);
         let mut due = contents.appender.start_writes(&mut contents.files, device);
         if self.scan.is_none() {
             due = due.min(contents.files.start_removal(device));
@@ -329,6 +328,8 @@ impl ColdStore for LogStore {
 
     fn turn(&mut self, now: Micros) -> Micros {
         self.device.now = now;
+        self.reads
+            .start_queued(&mut self.contents, &mut self.device);
         let (has_moved, mut due) = self.work();
         let Contents {
             files, appender, ..
@@ -338,7 +339,7 @@ impl ColdStore for LogStore {
         if appender.queued() > queued {
             due = due.min(self.start_requests());
         }
-        match has_moved || self.reads.has_results() {
+        match has_moved || self.reads.has_work() {
             true => now,
             false => due,
         }
