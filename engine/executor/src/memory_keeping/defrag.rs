@@ -4,7 +4,7 @@
 //! `active-defrag-threshold-lower`. Above both, a pass begins: one database after the other is compacted in
 //! slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are the pauses between slices.
 //! With tiering, `maxmemory` is always reached, and large records keep making way for small ones. So a pass begins earlier,
-//! uses `active-defrag-cycle-max`, and also runs while the dataset is loaded or saved in slices.
+//! uses `active-defrag-cycle-max` or more, and also runs while the dataset is loaded or saved in slices.
 //! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
 
 use crate::NEVER;
@@ -28,6 +28,11 @@ const LITTLE_PERCENT: u64 = 95;
 /// With tiering, a pass begins when the idle memory is this percentage of the used one, or `active-defrag-threshold-lower` if that is
 /// less.
 const TIERED_PERCENT: u32 = 3;
+/// With tiering, the pauses between slices end while the idle memory is this percentage of `maxmemory`: the process
+/// would soon exceed that by a tenth.
+const URGENT_PERCENT: u64 = 5;
+/// [`PAUSE_AFTER_FAILURE`] with tiering. Spilling can leave idle memory as fast as a pass frees it.
+const TIERED_PAUSE: Micros = Micros::from_secs(1);
 
 /// A pass over all databases.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +43,8 @@ struct Pass {
     db: DbIndex,
     /// The percentage of CPU time that this pass may use.
     cpu_percent: u32,
+    /// Set while each turn has a slice; see [`URGENT_PERCENT`].
+    is_urgent: bool,
     /// The idle memory at the beginning, in bytes.
     idle_before: u64,
 }
@@ -53,7 +60,7 @@ pub(crate) struct Defrag {
 /// A pass that has returned little memory.
 #[derive(Clone, Copy, Debug)]
 struct Failure {
-    ended: Micros,
+    pause_ends: Micros,
     /// The bytes of memory that were still idle after the failed pass.
     idle: u64,
 }
@@ -61,7 +68,7 @@ struct Failure {
 impl Failure {
     /// Whether this failure still applies, so that another pass would probably free little memory too.
     fn is_current(&self, now: Micros, idle: u64) -> bool {
-        now < self.ended.plus(PAUSE_AFTER_FAILURE) && idle < self.idle * GROWN_PERCENT / 100
+        now < self.pause_ends && idle < self.idle * GROWN_PERCENT / 100
     }
 }
 
@@ -97,11 +104,15 @@ impl Defrag {
     pub(crate) fn on_cron(&mut self, world: &mut World) {
         let now = world.now.monotonic;
         let config = &world.config.memory;
-        if !config.activedefrag || self.pass.is_some() || (world.is_loading() && !is_tiered(world))
-        {
+        if !config.activedefrag || (world.is_loading() && !is_tiered(world)) {
             return;
         }
         let idle = world.keyspace.idle_memory();
+        if let Some(pass) = &mut self.pass {
+            pass.is_urgent =
+                is_tiered(world) && idle >= config.maxmemory.bytes / 100 * URGENT_PERCENT;
+            return;
+        }
         let failure = self.failure;
         if idle < config.active_defrag_ignore_bytes
             || failure.is_some_and(|failure| failure.is_current(now, idle))
@@ -126,6 +137,7 @@ impl Defrag {
             next_slice: now,
             db: DbIndex(0),
             cpu_percent,
+            is_urgent: false,
             idle_before: idle,
         });
     }
@@ -158,8 +170,12 @@ impl Defrag {
             world.observed.stats.defrag_running = 0;
             let idle = world.keyspace.idle_memory();
             let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
+            let pause = match is_tiered(world) {
+                true => TIERED_PAUSE,
+                false => PAUSE_AFTER_FAILURE,
+            };
             self.failure = has_failed.then_some(Failure {
-                ended: world.now.monotonic,
+                pause_ends: world.now.monotonic.plus(pause),
                 idle,
             });
         }
@@ -189,7 +205,10 @@ fn run_slice(world: &mut World, pass: &mut Pass) -> bool {
         }
     }
     let taken = work.finish(world);
-    let pause = slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1));
+    let pause = match pass.is_urgent {
+        true => 0,
+        false => slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1)),
+    };
     pass.next_slice = world.now.monotonic.plus(Micros(pause));
     pass.db.index() == world.keyspace.count()
 }
