@@ -221,6 +221,29 @@ impl Client {
         Ok(())
     }
 
+    /// Asks for a snapshot as `redis-cli --rdb` does, and discards it. The server must send it without a file.
+    pub(crate) fn discard_snapshot(mut self) -> Result<()> {
+        self.call(&["REPLCONF", "capa", "eof"])?;
+        self.call(&["REPLCONF", "rdb-only", "1"])?;
+        self.send_requests(b"SYNC\r\n")?;
+        let mut line = String::new();
+        while line.trim().is_empty() {
+            ensure!(self.stream.read_line(&mut line)? > 0, "no snapshot comes");
+        }
+        let mark = line.trim().strip_prefix("$EOF:");
+        let mark = mark.with_context(|| format!("a snapshot begins with {line:?}"))?;
+        let mut tail = Vec::new();
+        while !tail.ends_with(mark.as_bytes()) {
+            let bytes = self.stream.fill_buf()?;
+            let len = bytes.len();
+            ensure!(len > 0, "the snapshot is incomplete");
+            tail.drain(..tail.len().saturating_sub(mark.len()));
+            tail.extend_from_slice(&bytes[len.saturating_sub(mark.len())..]);
+            self.stream.consume(len);
+        }
+        Ok(())
+    }
+
     fn read_reply(&mut self, depth: usize) -> Result<Reply> {
         let mut line = String::new();
         self.stream

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,8 +26,6 @@ const BLOCK: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     file: Option<PlainFile>,
-    /// The bytes per second when the file was last read from front to end.
-    sequential: Option<f64>,
     /// The first result of [`Self::reads_per_second`].
     random: Option<f64>,
 }
@@ -36,7 +35,16 @@ struct PlainFile {
     file: Arc<File>,
     bytes: u64,
     /// Dropping it removes the file.
-    _directory: ScratchDir,
+    directory: ScratchDir,
+}
+
+/// The bytes per second of going through the file from front to end.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Speeds {
+    /// When it is only read.
+    pub(super) read: f64,
+    /// When it is also written to another file on the same disk.
+    pub(super) copy: f64,
 }
 
 /// The result of reading at random places.
@@ -89,33 +97,34 @@ impl Disk {
         Ok(*self.random.insert(reads.per_second))
     }
 
-    /// The bytes per second at which the file is read from front to end.
-    pub(super) fn sequential_speed(&mut self, trial: Trial<'_>) -> Result<f64> {
-        if self.sequential.is_none() {
-            self.file(trial)?;
-            self.remove_file();
-        }
-        self.sequential.context("the disk was not measured")
+    /// Reads the file from front to end, and then copies it. Removes it afterwards.
+    pub(super) fn speeds(&mut self, trial: Trial<'_>) -> Result<Speeds> {
+        let (plain, mut memory) = (self.file(trial)?, Vec::new());
+        let mut pass = |copy: Option<File>| {
+            let (buffer, begin) = (aligned(&mut memory, BLOCK), Instant::now());
+            for offset in (0..plain.bytes).step_by(BLOCK) {
+                plain.file.read_exact_at(buffer, offset)?;
+                copy.iter()
+                    .try_for_each(|copy| copy.write_all_at(buffer, offset))?;
+            }
+            copy.iter().try_for_each(File::sync_all)?;
+            anyhow::Ok(plain.bytes as f64 / begin.elapsed().as_secs_f64())
+        };
+        let speeds = Speeds {
+            read: pass(None)?,
+            copy: pass(Some(create(&plain.directory.path.join("copy"))?))?,
+        };
+        self.remove_file();
+        Ok(speeds)
     }
 
-    /// Returns the file. If it is missing, it is written, and read once from front to end.
+    /// Returns the file. If it is missing, it is written.
     fn file(&mut self, trial: Trial<'_>) -> Result<&PlainFile> {
         if let Some(plain) = self.file.take() {
             return Ok(self.file.insert(plain));
         }
         let directory = trial.stage.scratch()?;
-        let path = directory.path.join("plain");
-        let mut options = File::options();
-        options.read(true).write(true).create_new(true);
-        let file = options
-            .custom_flags(libc::O_DIRECT)
-            .open(&path)
-            .with_context(|| {
-                format!(
-                    "opening {} for direct I/O; --dir chooses another disk",
-                    path.display()
-                )
-            })?;
+        let file = create(&directory.path.join("plain"))?;
         let bytes =
             u64::from(trial.load.whole_of("keys")) * u64::from(trial.load.whole_of("bytes"));
         let (mut rng, mut memory) = (SmallRng::seed_from_u64(trial.seed), Vec::new());
@@ -129,17 +138,21 @@ impl Disk {
                 .context("writing the plain reader's file")?;
         }
         file.sync_all()?;
-        let begin = Instant::now();
-        for offset in (0..bytes).step_by(BLOCK) {
-            file.read_exact_at(buffer, offset)?;
-        }
-        self.sequential = Some(bytes as f64 / begin.elapsed().as_secs_f64());
         Ok(self.file.insert(PlainFile {
             file: Arc::new(file),
             bytes,
-            _directory: directory,
+            directory,
         }))
     }
+}
+
+/// Creates a file for direct I/O.
+fn create(path: &Path) -> Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true);
+    let file = options.custom_flags(libc::O_DIRECT).open(path);
+    let path = path.display();
+    file.with_context(|| format!("opening {path} for direct I/O; --dir chooses another disk"))
 }
 
 /// A read that is repeated, each time at another random place.

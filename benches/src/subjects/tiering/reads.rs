@@ -21,7 +21,6 @@ use crate::measure::latency::Percentiles;
 use crate::record::row::{Row, Shown};
 use crate::round::Trial;
 use crate::server::process::Server;
-use crate::server::systems::Kind;
 
 /// The names of the figures that are also compared with the server without a store.
 pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
@@ -29,15 +28,20 @@ pub(super) const TAIL: &str = "p99.9 of hot GETs beside cold GETs, us";
 
 /// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
 pub(super) const HOT_PART: u32 = 50;
-/// The reader whose waits are measured asks only for this many keys: so often for each that it stays hot.
+/// The readers whose waits are measured ask only for this many keys: so often for each that it stays hot.
 pub(super) const WATCHED_KEYS: u32 = 200;
-/// The time from one request of that reader to the next.
+/// The time from one request of these readers to the next.
 const INTERVAL: Duration = Duration::from_micros(250);
+/// The readers that take turns where overdue requests are queued. One alone would fall behind without end if each of
+/// its requests took a little longer than [`INTERVAL`], which is no wait that independent clients have.
+const READERS: u32 = 8;
 /// Keys that are to be hot are read at least the first number of times, and at most the second.
 const WARMING: (u32, u32) = (4, 30);
 /// The connections and the pipeline of the hot GETs whose CPU time is measured.
 const HOT_CLIENTS: usize = 16;
 const HOT_PIPELINE: usize = 16;
+/// The pipeline of the cold GETs that are also measured with one.
+const COLD_PIPELINE: usize = 16;
 /// The pause of the thread that sends cold GETs at a fixed rate. After a long one it would send a burst, and hot GETs
 /// would wait for that.
 const PAUSE: Duration = Duration::from_micros(50);
@@ -67,35 +71,43 @@ pub(super) fn cold(
 ) -> Result<()> {
     let (keys, depth) = (trial.load.whole_of("keys"), trial.load.size_of("depth"));
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
-    let mut gets = || gets(keys, 1, seeds.next_u64());
+    let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
     let half = disk.reads_per_second(trial)? / 2.0;
-    if has_store || trial.system.kind == Kind::Peer {
-        let (plain, run) = (
-            disk.read_at_random(trial, 1)?,
-            read(trial, server, gets()?, 1)?,
-        );
-        row.less(
-            "median of single cold GETs, us",
-            run.outcome.latencies.percentiles().p50,
-        );
-        row.detail("disk single p50 us", plain.median);
-        let plain = disk.read_at_random(trial, depth)?;
-        let run = read(trial, server, gets()?, depth)?;
-        // Other servers do not say what they fetch, so all their GETs count.
+    // Returns the results of the plain reader and of the server, and the share of the GETs that count.
+    let mut compare = |clients, pipeline| {
+        let plain = disk.read_at_random(trial, clients * pipeline)?;
+        let run = read(trial, server, gets(pipeline)?, clients)?;
+        // Other servers fetch nothing, or do not say what they fetch, so all their GETs count.
         let fetched = if has_store { run.fetched } else { 1.0 };
-        let per_second = fetched * run.outcome.per_second();
-        row.more(
-            "cold GETs per second / reads of the plain reader",
-            per_second / plain.per_second,
-        );
-        row.detail("cold GETs/s", per_second);
-        row.detail("disk reads/s", plain.per_second);
-        row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
-        row.detail("disk p50 us", plain.median);
-        row.detail("cold CPU us", run.cpu_us);
-        row.detail("fetched %", has_store.then_some(100.0 * fetched));
-        row.detail("read B/fetch", run.read_bytes / fetched);
-    }
+        anyhow::Ok((plain, run, fetched))
+    };
+    let (plain, run, _) = compare(1, 1)?;
+    row.less(
+        "median of single cold GETs, us",
+        run.outcome.latencies.percentiles().p50,
+    );
+    row.detail("disk single p50 us", plain.median);
+    let (plain, run, fetched) = compare(depth, 1)?;
+    let per_second = fetched * run.outcome.per_second();
+    row.more(
+        "cold GETs per second / reads of the plain reader",
+        per_second / plain.per_second,
+    );
+    row.detail("cold GETs/s", per_second);
+    row.detail("disk reads/s", plain.per_second);
+    row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
+    row.detail("disk p50 us", plain.median);
+    row.detail("cold CPU us", run.cpu_us);
+    row.detail("fetched %", has_store.then_some(100.0 * fetched));
+    row.detail("read B/fetch", run.read_bytes / fetched);
+    let (plain, run, fetched) = compare(depth, COLD_PIPELINE)?;
+    let per_second = fetched * run.outcome.per_second();
+    row.more(
+        "pipelined cold GETs per second / reads of the plain reader",
+        per_second / plain.per_second,
+    );
+    row.detail("pipelined GETs/s", per_second);
+    row.detail("pipelined CPU us", run.cpu_us);
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let alone = hot_waits(trial, server.addr, None)?;
     #[expect(
@@ -108,7 +120,7 @@ pub(super) fn cold(
         connections: depth,
         pause: PAUSE,
     };
-    let load = load.send_to(server.addr, gets()?)?;
+    let load = load.send_to(server.addr, gets(1)?)?;
     let beside = hot_waits(trial, server.addr, Some(&load));
     ensure_found(&load.finish()?)?;
     let beside = beside?;
@@ -132,16 +144,12 @@ pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
     Ok(())
 }
 
-/// Starts the reader of hot keys whose waits are measured.
-pub(super) fn start_hot_reader(
-    addr: SocketAddr,
-    overdue: Overdue,
-    seed: u64,
-) -> Result<Worker<Waits>> {
+/// Starts a single reader of hot keys, which skips its overdue requests.
+pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
     let pace = Pace {
         interval: INTERVAL,
         first: Duration::ZERO,
-        overdue,
+        overdue: Overdue::Skipped,
     };
     pace.send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
 }
@@ -157,17 +165,26 @@ pub(super) fn ensure_found(counts: &ReplyCounts) -> Result<()> {
     Ok(())
 }
 
-/// Measures the waits of the reader of hot keys. `load` is stopped together with the reader: if the server cannot keep
-/// up, the reader would otherwise wait for its overdue requests behind an ever longer queue.
+/// Measures the waits of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
+/// up, they would otherwise wait for their overdue requests behind an ever longer queue.
 fn hot_waits(
     trial: Trial<'_>,
     addr: SocketAddr,
     load: Option<&Worker<ReplyCounts>>,
 ) -> Result<Percentiles> {
-    let reader = start_hot_reader(addr, Overdue::Queued, trial.seed)?;
+    let start = |index: u32| {
+        let pace = Pace {
+            interval: INTERVAL * READERS,
+            first: INTERVAL * index,
+            overdue: Overdue::Queued,
+        };
+        pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
+    };
+    let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
     thread::sleep(trial.load.time_of("seconds"));
     load.into_iter().for_each(Worker::ask_to_stop);
-    let waits = reader.finish()?;
+    readers.iter().for_each(Worker::ask_to_stop);
+    let waits = Waits::of(readers)?;
     ensure_found(&waits.counts)?;
     Ok(waits.latencies.percentiles())
 }

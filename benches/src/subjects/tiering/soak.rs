@@ -15,7 +15,6 @@ use rand::{Rng as _, SeedableRng as _};
 use super::dataset::{FOLDER, ensure_reply, name, of_maxmemory, value_reply, write_set};
 use super::reads::{HOT_PART, WATCHED_KEYS, ensure_found, make_hot, start_hot_reader};
 use crate::load::client::{Client, Reply, encode};
-use crate::load::paced::Overdue;
 use crate::load::worker::Worker;
 use crate::measure::latency::Latencies;
 use crate::record::row::{Plot, Row, Shown};
@@ -76,11 +75,8 @@ fn watch(
 ) -> Result<()> {
     let (process, period) = (server.process(), trial.load.time_of("duration") / PERIODS);
     let start_readers = || {
-        let reader = start_hot_reader(server.addr, Overdue::Skipped, trial.seed)?;
-        anyhow::Ok([
-            reader,
-            start_hot_reader(probe.addr, Overdue::Skipped, trial.seed)?,
-        ])
+        let reader = start_hot_reader(server.addr, trial.seed)?;
+        anyhow::Ok([reader, start_hot_reader(probe.addr, trial.seed)?])
     };
     let (mut readers, begin) = (start_readers()?, Instant::now());
     let (mut all, mut points) = ([Latencies::new(), Latencies::new()], Vec::new());

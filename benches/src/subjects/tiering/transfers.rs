@@ -45,14 +45,27 @@ pub(super) fn copy(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<
     })
 }
 
-/// Measures a BGSAVE, beside the speed at which the disk is read from front to end.
+/// Measures a snapshot that is sent over the network and one that is saved, beside the speeds of the disk.
 pub(super) fn snapshot(
     trial: Trial<'_>,
     server: &Server,
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let (sequential, mut client) = (disk.sequential_speed(trial)?, server.client()?);
+    let (plain, mut client) = (disk.speeds(trial)?, server.client()?);
+    let begin = Instant::now();
+    server.client()?.discard_snapshot()?;
+    let speed = value_bytes(trial) / begin.elapsed().as_secs_f64();
+    row.more(
+        "speed of a sent snapshot / sequential speed of the disk",
+        speed / plain.read,
+    );
+    wait_until(COPY_TIMEOUT, "the sent snapshot does not end", || {
+        Ok(client
+            .info("persistence")?
+            .integer("rdb_bgsave_in_progress")?
+            == 0)
+    })?;
     let begin = Instant::now();
     let (took, peak) = peak_during(server.process(), || {
         PendingSave::begin(&mut client, "BGSAVE")?.await_end(&mut client)?;
@@ -60,15 +73,17 @@ pub(super) fn snapshot(
     })?;
     let speed = value_bytes(trial) / took;
     row.more(
-        "speed of a snapshot / sequential speed of the disk",
-        speed / sequential,
+        "speed of a saved snapshot / sequential speed of the disk",
+        speed / plain.read,
     );
+    row.detail("saved / plain copy", speed / plain.copy);
     row.less(
         "peak memory in a snapshot / maxmemory",
         of_maxmemory(trial, peak),
     );
     row.detail("snapshot s", took);
-    row.detail("disk MB/s", sequential / 1e6);
+    row.detail("disk MB/s", plain.read / 1e6);
+    row.detail("plain copy MB/s", plain.copy / 1e6);
     Ok(())
 }
 

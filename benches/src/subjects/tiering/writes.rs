@@ -32,7 +32,8 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
     row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
     client.configure("maxmemory", "1")?;
     wait_until(SPILL_TIMEOUT, "some values are still hot", || {
-        Ok(tiered(&mut client, "entries")? == u64::from(keys))
+        // The policy does not know the few keys that share their place in it with another one, and finds them slowly.
+        Ok(tiered(&mut client, "hot_entries")? <= u64::from(keys / 100_000))
     })?;
     let used = memory_without_buffers(&mut client);
     row.less(
@@ -49,6 +50,13 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     let (process, mut client) = (server.process(), server.client()?);
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
     let mut space = Vec::new();
+    // The bytes that the kernel has written, and those that were spilled.
+    let totals = |client: &mut Client| {
+        let written = process.fields_of("io")?.integer("write_bytes")?;
+        anyhow::Ok([written, tiered(client, "total_stashed_bytes")?].map(|it| it as f64))
+    };
+    let per_byte = |from: [f64; 2], to: [f64; 2]| (to[0] - from[0]) / (to[1] - from[1]);
+    let start = totals(&mut client)?;
     let mut run_half = |client: &mut Client| {
         for _ in 0..half {
             client.send_each(keys / READINGS, |_, out| {
@@ -62,11 +70,7 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
             // that would happen all the time.
             server.sync_files(FOLDER);
         }
-        let written = process.fields_of("io")?.integer("write_bytes")?;
-        Ok((
-            written as f64,
-            tiered(client, "total_stashed_bytes")? as f64,
-        ))
+        totals(client)
     };
     let (before, begin) = (run_half(&mut client)?, Instant::now());
     let (after, peak) = peak_during(process, || run_half(&mut client))?;
@@ -81,8 +85,9 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     if most > 0.0 {
         row.less(
             "bytes written for each byte spilled",
-            (after.0 - before.0) / (after.1 - before.1),
+            per_byte(before, after),
         );
+        row.detail("written in the first half", per_byte(start, before));
         row.less("most bytes on disk for each live byte", most);
         let plot = Plot {
             title: "space under random replacement".to_owned(),
