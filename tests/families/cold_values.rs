@@ -103,6 +103,40 @@ fn a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps(
     }
 }
 
+/// Deleted entries count towards the limits of a node, and approximate trimming removes whole nodes.
+fn a_stream_keeps_its_nodes_when_it_is_spilled(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    client.expect("CONFIG SET stream-node-max-entries 3", "+OK\r\n")?;
+    let steps: [&[&str]; 4] = [
+        &["XADD s 1 f v", "XADD s 2 f v", "XADD s 3 f v", "XDEL s 3"],
+        &["XADD s 4 f v", "XDEL s 4"],
+        &["XADD s 5 f v", "XADD s 6 f v", "XDEL s 5"],
+        &["XADD s 7 f v", "XADD s 8 f v"],
+    ];
+    for commands in steps {
+        fill(&mut client, commands, 1)?;
+    }
+    // The nodes have got the entries 1 to 3, 5 to 7, and 8.
+    client.expect("XTRIM s MINID ~ 3", ":0\r\n")?;
+    client.expect("XTRIM s MINID ~ 4", ":2\r\n")?;
+    client.expect("XTRIM s MAXLEN ~ 1", ":2\r\n")
+}
+
+fn a_stream_keeps_settings_that_equal_the_defaults_when_it_is_spilled(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = start(setup)?;
+    let commands = [
+        "CONFIG SET stream-idmp-duration 7",
+        "XADD s 1 f v",
+        "XCFGSET s IDMP-DURATION 100",
+    ];
+    fill(&mut client, &commands, 1)?;
+    let info = client.say("XINFO STREAM s")?;
+    let info = info.items().context("XINFO")?;
+    let secs = info.chunks(2).find(|it| it[0].text() == "idmp-duration");
+    ensure!(secs.and_then(|it| it[1].integer()) == Some(100), "{info:?}");
+    Ok(())
+}
+
 fn labels_and_links_that_lead_to_a_cold_value_are_ignored(setup: &Setup) -> Result<()> {
     let (_server, mut client) = start(setup)?;
     let commands = [
@@ -197,6 +231,8 @@ one_poller!(
     sort_waits_for_the_keys_of_its_patterns,
     migrate_sends_cold_values_without_stopping_other_clients,
     a_scan_finds_all_members_although_the_set_is_spilled_between_its_steps,
+    a_stream_keeps_its_nodes_when_it_is_spilled,
+    a_stream_keeps_settings_that_equal_the_defaults_when_it_is_spilled,
     labels_and_links_that_lead_to_a_cold_value_are_ignored,
     a_value_that_is_too_long_for_the_store_does_not_keep_others_hot,
     questions_about_a_key_leave_its_value_cold,

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::value::parts::PartStart;
 use crate::value::restore::{BuiltBody, BuiltValue, Limits, string_from_bytes};
+use crate::value::stream::Stream;
 use crate::value::string::INLINE_BYTES_MAX;
 use crate::value::{Value, elements_in_record};
 use bytes::Bytes;
@@ -45,7 +46,8 @@ pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
     }
 }
 
-/// Serializes a large value for this server's own use: without compression and checksum, and without any loss.
+/// Serializes a large value for this server's own use: without compression and checksum, and without any loss. Of a
+/// stream, it has only the counters and the groups: [`Stream::pack`] writes the rest.
 pub(crate) fn dump_exactly(entry: EntryRef<'_, Value>) -> Vec<u8> {
     let Ok(payload) = Writer::new(Vec::new(), WriteOptions::PLAIN).exact_payload(entry);
     payload
@@ -182,6 +184,17 @@ pub struct Restored {
 }
 
 impl Restored {
+    /// The value, if it is a stream.
+    pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
+        let BuiltBody::Object(value) = &mut self.made.body else {
+            return None;
+        };
+        match &mut **value {
+            Value::Stream(stream) => Some(stream),
+            _ => None,
+        }
+    }
+
     /// Calls `put` with the type tag and the body of a record for the restored value.
     pub fn put<R>(self, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
         let body = match self.made.body {

@@ -2,7 +2,8 @@
 //!
 //! Format: `[form, 1 B] [tag of the record, 1 B] [length of the key, 4 B, little-endian] [key] [value]`. The key is
 //! there for snapshots, which read the store from front to end. A value that was in its record is copied as it is,
-//! and so is a long string. Other values are stored as the payload of DUMP. The store detects damage.
+//! and so is a long string. Other values are stored as the payload of DUMP. A stream is `[payload with its counters
+//! and groups] [the rest, packed] [length of the payload, 8 B]`. The store detects damage.
 
 use crate::keyspace::Entry;
 use crate::rdb::VerifyChecksum;
@@ -13,15 +14,16 @@ use bytes::Bytes;
 use dovetail_memory::{Body, NewBody};
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
 
-/// The forms of a value: an integer, the bytes of a record, a long string, and the payload of DUMP.
+/// The forms of a value: an integer, the bytes of a record, a long string, the payload of DUMP, and a stream.
 const INT: u8 = 0;
 const IN_RECORD: u8 = 1;
 const LONG_STRING: u8 = 2;
 const PAYLOAD: u8 = 3;
+const STREAM: u8 = 4;
 
 /// Calls `put` with the pieces of the stored form of `entry`, and with its length. `None` if it is too long.
 pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R) -> Option<R> {
-    let (number, payload);
+    let (number, mut payload);
     let (form, value): (u8, &[u8]) = match entry.body() {
         Body::Int(value) => {
             number = value.to_le_bytes();
@@ -29,6 +31,13 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
         }
         Body::Bytes(bytes) => (IN_RECORD, bytes),
         Body::Object(Value::String(text)) => (LONG_STRING, text),
+        Body::Object(Value::Stream(stream)) => {
+            payload = dump_exactly(entry);
+            let len = payload.len() as u64;
+            stream.pack(&mut payload);
+            payload.extend(len.to_le_bytes());
+            (STREAM, &payload)
+        }
         Body::Object(_) => {
             payload = dump_exactly(entry);
             (PAYLOAD, &payload)
@@ -86,11 +95,25 @@ pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decode
                 checksum: VerifyChecksum::No,
                 ..FooterCheck::STRICT
             };
-            let restored = restore(value, limits.clone(), check).map_err(|why| damaged(&why))?;
+            let (payload, packed) = match form {
+                STREAM => split_stream(value).ok_or_else(cut)?,
+                _ => (value, &[][..]),
+            };
+            let restored = restore(payload, limits.clone(), check);
+            let mut restored = restored.map_err(|why| damaged(&why))?;
+            if let Some(stream) = restored.stream_mut() {
+                stream.unpack(packed);
+            }
             let body = DecodedBody::Restored(restored);
             return Ok(Decoded { key, body });
         }
     };
     let body = DecodedBody::Plain(tag, body);
     Ok(Decoded { key, body })
+}
+
+/// The payload and the packed rest of a stored stream.
+fn split_stream(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (both, len) = value.split_last_chunk()?;
+    both.split_at_checked(usize::try_from(u64::from_le_bytes(*len)).ok()?)
 }

@@ -59,18 +59,20 @@ impl<S: Sink> Writer<S> {
         self.end_value_payload()
     }
 
-    /// Like [`Self::payload`], in the format that keeps all that this server knows about a stream. The value must have no
-    /// elements with deadlines.
+    /// Like [`Self::payload`], in the format that keeps all that this server knows about the groups of a stream. The
+    /// entries and idempotent ids of a stream are left out. The value must have no elements with deadlines.
     pub(in crate::rdb) fn exact_payload(
         mut self,
         entry: EntryRef<'_, Value>,
     ) -> Result<S, S::Error> {
-        self.format = match entry.body() {
-            Body::Object(Value::Stream(stream)) if stream.producers().is_some() => Format::Redis86,
-            _ => Format::Redis8,
-        };
+        self.format = Format::Redis8;
         self.buffer.push(type_byte(entry, self.format));
-        self.all_parts(entry)?;
+        match entry.body() {
+            Body::Object(Value::Stream(stream)) => {
+                self.stream_without_entries(stream, entry.now_ms())?;
+            }
+            _ => self.all_parts(entry)?,
+        }
         self.end_value_payload()
     }
 

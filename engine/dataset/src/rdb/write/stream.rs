@@ -69,7 +69,7 @@ impl<S: Sink> Writer<S> {
                 if let Some(next) = self.nodes(stream, id, until)? {
                     return Ok(Some(StreamPart::Entries(next)));
                 }
-                self.counters(stream);
+                self.counters(stream, stream.len());
             }
             StreamPart::Group(number, place) => group = (number, place),
             StreamPart::Rest(_) => group.0 = stream.groups().len(),
@@ -112,9 +112,24 @@ impl<S: Sink> Writer<S> {
         })
     }
 
-    /// Writes the stream's counters, which come between the nodes and the groups.
-    fn counters(&mut self, stream: &Stream) {
-        push_length(&mut self.buffer, stream.len());
+    /// Writes a stream as if all its entries were trimmed.
+    pub(super) fn stream_without_entries(
+        &mut self,
+        stream: &Stream,
+        now_ms: u64,
+    ) -> WriteResult<S> {
+        push_length(&mut self.buffer, 0);
+        self.counters(stream, 0);
+        let mut next = Some(StreamPart::Group(0, GroupPart::Pending(StreamId::MIN)));
+        while let Some(from) = next {
+            next = self.stream_part(stream, from, now_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the stream's counters, which come between the nodes and the groups. `len` entries were written.
+    fn counters(&mut self, stream: &Stream, len: u64) {
+        push_length(&mut self.buffer, len);
         self.id(stream.last_id());
         if self.format.has_stream_counters() {
             self.id(stream.first_id());

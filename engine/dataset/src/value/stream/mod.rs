@@ -11,6 +11,7 @@ mod id;
 mod info;
 mod node;
 mod number;
+mod packed;
 mod pending;
 mod producers;
 mod rebuild;

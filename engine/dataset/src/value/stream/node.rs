@@ -357,6 +357,26 @@ impl Node {
         self.data.len() - rest.len()
     }
 
+    /// Appends this node to `out`, exactly as it is.
+    pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        number::push_id(out, self.first);
+        for count in [self.listpack_bytes, self.live.into(), self.deleted.into()] {
+            push(out, count.into());
+        }
+        push_text(out, &self.data);
+    }
+
+    /// Decodes what [`Self::pack`] has written at the beginning of `packed`, and advances past it.
+    pub(super) fn unpack(packed: &mut &[u8]) -> Self {
+        Self {
+            first: number::take_id(packed),
+            listpack_bytes: take(packed).try_into().unwrap_or(u32::MAX),
+            live: take(packed).try_into().unwrap_or(u16::MAX),
+            deleted: take(packed).try_into().unwrap_or(u16::MAX),
+            data: take_text(packed).into(),
+        }
+    }
+
     /// Asserts that the entries are in order, from the first one to `last`, and that the counts are right.
     pub(super) fn check(&self, last: StreamId) {
         assert!(!self.is_empty(), "a node without entries is left");

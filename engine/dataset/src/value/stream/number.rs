@@ -1,5 +1,7 @@
 //! Encodes numbers and strings inside a stream node: a number as a varint (LEB128), a string with its length first.
 
+use super::StreamId;
+
 /// Appends `number`.
 #[inline]
 pub(super) fn push(out: &mut Vec<u8>, mut number: u64) {
@@ -61,6 +63,20 @@ pub(super) fn take_text<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let (text, rest) = bytes.split_at(len);
     *bytes = rest;
     text
+}
+
+/// Appends `id` as two numbers.
+pub(super) fn push_id(out: &mut Vec<u8>, id: StreamId) {
+    push(out, id.ms);
+    push(out, id.seq);
+}
+
+/// Decodes an id that [`push_id`] has written at the beginning of `bytes`, and advances past it.
+pub(super) fn take_id(bytes: &mut &[u8]) -> StreamId {
+    StreamId {
+        ms: take(bytes),
+        seq: take(bytes),
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! in the future, the age counts from when the stream first notices this.
 //! Cost: logarithmic. Producers and ids are sorted by age, so expired ones come first.
 
+use super::number::{push, push_id, push_text, take, take_id, take_text};
 use super::{Stream, StreamId};
 use dovetail_memory::heap_bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,6 +246,40 @@ impl Producers {
             || newest.is_some_and(|(newest, _)| !self.retention.has_expired(*newest, now_ms))
     }
 
+    /// Appends this state to `out`, exactly as it is.
+    pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        let Retention { secs, ids } = self.retention;
+        for number in [secs.into(), ids.into(), self.added, self.duplicates] {
+            push(out, number);
+        }
+        push(out, self.by_name.len() as u64);
+        for (name, producer) in &self.by_name {
+            push_text(out, name);
+            push(out, producer.entries.len() as u64);
+            for (id, added) in &producer.entries {
+                push_text(out, id);
+                push(out, added.ms);
+                push_id(out, added.entry);
+            }
+        }
+    }
+
+    /// Decodes what [`Self::pack`] has written at the beginning of `packed`, and advances past it.
+    pub(super) fn unpack(packed: &mut &[u8]) -> Self {
+        let [secs, ids] = [(); 2].map(|()| take(packed).try_into().unwrap_or(u32::MAX));
+        let mut all = Self::new(Retention { secs, ids });
+        (all.added, all.duplicates) = (take(packed), take(packed));
+        for _ in 0..take(packed) {
+            all.edit(take_text(packed), |producer| {
+                for _ in 0..take(packed) {
+                    let (id, ms, entry) = (take_text(packed), take(packed), take_id(packed));
+                    producer.remember(id.into(), Added { ms, entry });
+                }
+            });
+        }
+        all
+    }
+
     pub(super) fn memory(&self) -> usize {
         // A name or id costs its bytes plus the two counts of its `Arc`. It is in two B-trees, each about two thirds
         // full.
@@ -350,6 +385,17 @@ mod tests {
             assert!(producers.find(name, b"a", 6999).is_some());
             assert_eq!(producers.find(name, b"a", 7000), None);
         }
+    }
+
+    #[test]
+    fn packed_ids_keep_their_age() {
+        let (mut producers, mut packed) = (producers(2, 10), Vec::new());
+        producers.remember(b"p", b"a", id(4000), 4000);
+        producers.remember(b"p", b"b", id(90_000), 5000);
+        producers.remember(b"q", b"a", id(90_001), 5500);
+        producers.duplicates = 7;
+        producers.pack(&mut packed);
+        assert_eq!(Producers::unpack(&mut &packed[..]), producers);
     }
 
     #[test]

@@ -64,14 +64,32 @@ fn reloaded(stream: &Stream) -> Stream {
         });
         from = next.expect("a stream reads its own nodes");
     }
+    let counters = counters(stream);
+    loader.set_counters(counters).expect("the counters fit");
+    loader.finish()
+}
+
+/// Copies the stream as the store for cold values does.
+fn repacked(stream: &Stream) -> Stream {
+    let mut loader = StreamLoader::default();
     let counters = Counters {
+        len: 0,
+        ..counters(stream)
+    };
+    loader.set_counters(counters).expect("the counters fit");
+    let (mut copy, mut packed) = (loader.finish(), Vec::new());
+    stream.pack(&mut packed);
+    copy.unpack(&packed);
+    copy
+}
+
+fn counters(stream: &Stream) -> Counters {
+    Counters {
         len: stream.len(),
         last_id: stream.last_id(),
         entries_added: Some(stream.entries_added()),
         max_deleted_id: stream.max_deleted_id(),
-    };
-    loader.set_counters(counters).expect("the counters fit");
-    loader.finish()
+    }
 }
 
 fn next_id(last: StreamId, ms: u64, seq: u64) -> Option<StreamId> {
@@ -186,6 +204,25 @@ proptest! {
         let mut backwards: Vec<_> = stream.reverse_range(from, to).map(|entry| entry.id).collect();
         backwards.reverse();
         prop_assert_eq!(backwards, expected);
+    }
+
+    #[test]
+    fn packed_nodes_come_back_as_they_were(
+        steps in proptest::collection::vec(step(), 0..120),
+        bytes in prop_oneof![Just(0u64), 30u64..600],
+        entries in 0u64..12,
+    ) {
+        let (mut stream, mut model) = (Stream::default(), BTreeMap::new());
+        let nodes = |it: &Stream| format!("{:?}", (&it.full, &it.tail, it.last_added()));
+        for step in steps {
+            run(&mut stream, &mut model, step, Limits { bytes, entries });
+            let copy = repacked(&stream);
+            prop_assert_eq!(nodes(&copy), nodes(&stream));
+            // `LowerLastId` may go below the highest deleted id. XSETID refuses that, and the loader corrects it.
+            let max_deleted_id = stream.max_deleted_id().min(stream.last_id());
+            prop_assert_eq!(counters(&copy), Counters { max_deleted_id, ..counters(&stream) });
+            prop_assert!(copy.memory() <= stream.memory());
+        }
     }
 
     #[test]
