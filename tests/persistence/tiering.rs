@@ -19,6 +19,7 @@ use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 one_poller! {
     a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value,
     a_resumed_log_goes_on_and_is_replayed_after_a_kill,
+    a_log_with_a_failing_command_is_replayed_until_it_is_rewritten,
     a_resume_file_is_not_used_in_any_doubt,
     keys_that_expire_between_shutdown_and_start_give_up_their_values,
     redis_loads_the_snapshots_of_a_child_and_of_slices,
@@ -126,6 +127,26 @@ fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<(
     let server = start_in_dir(&launch, dir)?;
     ensure_logged(&server, NOT_RESUMED)?;
     server.client()?.expect("GET appended", "$1\r\n1\r\n")
+}
+
+fn a_log_with_a_failing_command_is_replayed_until_it_is_rewritten(setup: &Setup) -> Result<()> {
+    let launch = with_little_memory(setup.launch()).option("appendonly", "yes");
+    let launch = launch.option("auto-aof-rewrite-percentage", "0");
+    let mut dir = stop(start_filled(&launch)?)?;
+    let path = last_increment(dir.path())?;
+    let more = records(&["SELECT 0", "LSET missing 0 x"]);
+    fs::write(&path, [fs::read(&path)?, more].concat())?;
+    for is_rewritten in [false, true] {
+        let server = start_in_dir(&launch, dir)?;
+        ensure_logged(&server, "'LSET' at byte")?;
+        if is_rewritten {
+            let mut client = server.client()?;
+            ensure!(!client.say("BGREWRITEAOF")?.is_error());
+            await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+        }
+        dir = stop(server)?;
+    }
+    ensure_logged(&start_in_dir(&launch, dir)?, RESUMED)
 }
 
 /// Changes one byte of the resume file, `percent` of the way through it.

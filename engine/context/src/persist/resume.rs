@@ -24,7 +24,7 @@ use dovetail_seam::persistence::{
     self, FileRole, LogEnd, Save, SaveKind, StoredFile, unfinished_stem,
 };
 use dovetail_seam::save_file::SaveFile;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The name of the auxiliary fields that hold cold keys.
 pub const COLD_KEYS_FIELD: &[u8] = b"cold-keys";
@@ -63,6 +63,9 @@ pub struct Resuming {
     pub found: Option<Result<Resumable, String>>,
     /// Set by a shutdown after which the stored files have all changes: counters that show any later change.
     pub stored_at: Option<[u64; 3]>,
+    /// The last file of the log in which a command has failed while it was loaded. Until a rewrite replaces this file,
+    /// each start must replay it, because the failure must be reported, or must stop the start.
+    pub faulty_file: Option<PathBuf>,
 }
 
 impl Persist {
@@ -150,6 +153,12 @@ impl Persist {
         let files = self.stored().map_err(|error| error.to_string())?.files;
         if files.is_empty() {
             return Err("there is no snapshot and no append-only file".to_owned());
+        }
+        let faulty = self.resuming.faulty_file.as_ref();
+        if let Some(StoredFile { name, .. }) = files.iter().find(|it| Some(&it.path) == faulty) {
+            return Err(format!(
+                "a command in {name} has failed while it was loaded. BGREWRITEAOF replaces that file"
+            ));
         }
         let mut all = format!("{} {}", self.name(), config.limits.databases).into_bytes();
         for file in &files {

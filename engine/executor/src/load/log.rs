@@ -262,6 +262,7 @@ fn report_failure(
     error: &[u8],
 ) -> LoadResult<()> {
     loading.failed += 1;
+    ctx.persist.resuming.faulty_file = Some(loading.parts[loading.index].path.clone());
     let behavior = ctx.config.replication.propagation_error_behavior;
     let stops = behavior == PropagationError::Panic;
     if !stops && loading.failed > FAILURES_LOGGED_MAX {
