@@ -1,14 +1,14 @@
 //! `kill -9` at random moments while most values are cold: after the restart each value must be whole, and have all
 //! acknowledged changes.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{seed, setup, start_in_dir, stop};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::{ShortError, is_long};
-use dovetail_tests::{Client, Server};
+use dovetail_tests::{Client, Server, until};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -32,8 +32,14 @@ fn value(key: usize, version: u32) -> String {
 }
 
 /// Changes random keys until the server is gone. Most changes need the old value. `first` is the number of the key of
-/// `keys[0]`.
-fn write(mut client: Client, first: usize, keys: &mut [Versions], mut rng: SmallRng) -> Result<()> {
+/// `keys[0]`. Counts the acknowledged changes in `writes`.
+fn write(
+    mut client: Client,
+    first: usize,
+    keys: &mut [Versions],
+    mut rng: SmallRng,
+    writes: &AtomicU32,
+) -> Result<()> {
     loop {
         let at = rng.random_range(0..keys.len());
         keys[at].sent += 1;
@@ -45,6 +51,7 @@ fn write(mut client: Client, first: usize, keys: &mut [Versions], mut rng: Small
         let Ok(reply) = reply else { return Ok(()) };
         ensure!(!reply.is_error(), "{key}: {reply}");
         keys[at].acknowledged = keys[at].sent;
+        writes.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -52,19 +59,22 @@ fn write(mut client: Client, first: usize, keys: &mut [Versions], mut rng: Small
 fn run_until_killed(server: &Server, keys: &mut [Versions], rng: &mut SmallRng) -> Result<()> {
     let mut admin = server.client()?;
     let clients = [server.client()?, server.client()?];
+    let writes = &AtomicU32::new(0);
     thread::scope(|scope| {
         let halves = (0..).step_by(KEYS / 2).zip(keys.chunks_mut(KEYS / 2));
         let writers = halves.zip(clients).map(|((first, keys), client)| {
             let rng = SmallRng::seed_from_u64(rng.random());
-            scope.spawn(move || write(client, first, keys, rng))
+            scope.spawn(move || write(client, first, keys, rng, writes))
         });
         let writers: Vec<_> = writers.collect();
         let saved = (0..rng.random_range(1..40)).try_for_each(|_| {
             // The server refuses these while another save runs.
             let save = ["BGSAVE", "BGREWRITEAOF"][rng.random_range(0..2)];
-            let reply = admin.say(save);
-            thread::sleep(Duration::from_millis(rng.random_range(0..40)));
-            reply.map(drop)
+            admin.say(save)?;
+            let goal = writes.load(Ordering::Relaxed) + rng.random_range(0..60);
+            until("more writes are acknowledged", || {
+                Ok((writes.load(Ordering::Relaxed) >= goal).then_some(()))
+            })
         });
         let killed = server.signal("KILL");
         for writer in writers {
