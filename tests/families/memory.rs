@@ -5,10 +5,15 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::has_io_threads;
 use dovetail_tests::value::request;
 use dovetail_tests::{Client, Setup, each_poller, setup, until};
+use std::collections::BTreeSet;
 
 /// A numeric field of INFO.
 fn info(client: &mut Client, section: &str, name: &str) -> Result<i64> {
-    let text = client.call(&["INFO", section])?.text();
+    number(&client.call(&["INFO", section])?.text(), name)
+}
+
+/// A numeric field in the `text` of INFO.
+fn number(text: &str, name: &str) -> Result<i64> {
     let value = text
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
@@ -16,11 +21,15 @@ fn info(client: &mut Client, section: &str, name: &str) -> Result<i64> {
     Ok(value.trim().parse()?)
 }
 
-/// The bytes in use for data, without those of clients.
+/// The bytes in use for data, without those of clients. Other threads, such as those of a store for cold values, may
+/// allocate while the server reads the two figures. So the result counts only if it comes twice.
 fn data_bytes(client: &mut Client) -> Result<i64> {
-    let used = info(client, "memory", "used_memory")?;
-    let passing = info(client, "memory", "mem_not_counted_for_evict")?;
-    Ok(used - passing)
+    let mut seen = BTreeSet::new();
+    until("the memory of the data is steady", || {
+        let text = client.say("INFO memory")?.text();
+        let bytes = number(&text, "used_memory")? - number(&text, "mem_not_counted_for_evict")?;
+        Ok((!seen.insert(bytes)).then_some(bytes))
+    })
 }
 
 /// The line of a client in CLIENT LIST, if it is connected.
