@@ -12,7 +12,7 @@ use dovetail_tests::replicas::{
 };
 use dovetail_tests::setup::Setup;
 use dovetail_tests::writes::{DATABASES, make_all_writes, request_of};
-use dovetail_tests::{Client, Launch, Server, Value, one_poller};
+use dovetail_tests::{Client, Launch, Server, Value, one_poller, tiered};
 
 one_poller! {
     other_servers_have_the_same_data_after_every_command_that_writes,
@@ -126,7 +126,11 @@ fn try_reader(ours: &Launch, reader: &Launch) -> Result<()> {
     ensure!(!replica.log().contains("CRITICAL"), "{}", replica.log());
     let loaded = start_in_dir(&logging(reader), stop(primary)?)?;
     compare(&requests, &expected, &dataset(&loaded)?).context("from the log")?;
-    let rewriting = logging(ours).option("aof-use-rdb-preamble", "no");
+    let mut rewriting = logging(ours).option("aof-use-rdb-preamble", "no");
+    if tiered::is_on() {
+        // Only a child process writes commands, and it cannot read the other stores.
+        rewriting = rewriting.option("tiered-store", "log");
+    }
     let rewriter = start_in_dir(&rewriting, stop(loaded)?)?;
     let mut client = rewriter.client()?;
     client.say("BGREWRITEAOF")?;

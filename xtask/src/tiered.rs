@@ -47,6 +47,47 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     ),
 ];
 
+/// The tests that are also left out for the [`LIBRARIES`], by their suites.
+const NEED_A_CHILD: &[(&str, &[&str])] = &[
+    ("families", &["forks_are_reported_to_the_latency_monitor"]),
+    (
+        "persistence",
+        &[
+            "a_log_that_must_wait_for_a_snapshot_is_shown_as_scheduled",
+            "a_rewrite_keeps_writes_made_during_it",
+            "a_server_killed_while_appendonly_is_switched_on_starts_without_a_log",
+            "aof_use_rdb_preamble_can_change_at_runtime",
+            "attempts_to_begin_a_log_are_mentioned_in_the_output",
+            "automatic_rewrites_pause_after_three_failures",
+            "no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends",
+            "append_only_log::on_one_poller::replies_are_correct",
+            "info_shows_the_progress_and_result_of_a_snapshot",
+            "info_shows_the_state_of_the_log",
+            "a_signal_stops_the_server_when_the_new_log_has_its_base",
+            "shutdown_fails_while_a_new_log_has_no_base",
+            "shutdown_kills_a_running_child",
+            "a_child_that_is_ended_on_purpose_is_no_failure",
+            "a_snapshot_is_finished_although_the_server_is_killed",
+            "flushall_aborts_a_running_snapshot",
+            "snapshots::on_one_poller::replies_are_correct",
+            "redis_and_dovetail_load_each_others_rewritten_logs_of_commands",
+            "a_killed_rewrite_leaves_the_old_files",
+            "a_killed_snapshot_leaves_the_old_one",
+            "rewritten_logs_keep_values_and_blocks",
+        ],
+    ),
+    (
+        "replication",
+        &[
+            "a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies",
+            "a_replica_that_does_not_read_is_disconnected_when_the_child_dies",
+            "the_child_ends_when_the_last_replica_that_needs_its_snapshot_has_gone",
+        ],
+    ),
+];
+
+const NO_CHILD: &str =
+    "it needs a child process or a base file of commands, and a child cannot read this store";
 const NO_SPARE_ROOM: &str = "a string loses its spare room when it is spilled";
 const MEASURES_MEMORY: &str = "it measures the memory of values";
 
@@ -60,13 +101,17 @@ pub(crate) fn apply(
     mut log: impl Write,
 ) -> io::Result<()> {
     command.env("DOVETAIL_TIERED", store);
+    let mut left_out = LEFT_OUT.to_vec();
     if LIBRARIES.contains(&store) {
+        for (suite, names) in NEED_A_CHILD {
+            left_out.extend(names.iter().map(|name| (*suite, *name, NO_CHILD)));
+        }
         let folder = workspace.root.join(LIBRARIES_TARGET);
         command.env("DOVETAIL_SERVER", folder.join("debug/dovetail-server"));
     }
     let runs = |suite: &str| words.windows(2).any(|pair| pair == ["--test", suite]);
     let mut has_separator = words.contains(&"--");
-    for (_, name, reason) in LEFT_OUT.iter().filter(|(suite, ..)| runs(suite)) {
+    for (_, name, reason) in left_out.iter().filter(|(suite, ..)| runs(suite)) {
         if !std::mem::replace(&mut has_separator, true) {
             command.arg("--");
         }
