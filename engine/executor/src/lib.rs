@@ -171,6 +171,12 @@ impl Engine {
         &self.world.config
     }
 
+    /// The databases, with the state of tiering.
+    #[must_use]
+    pub fn keyspace(&self) -> &dovetail_dataset::keyspace::Keyspace {
+        &self.world.keyspace
+    }
+
     /// Turns on or off the recording of writes, in the form that the log and the replicas get.
     pub fn set_recording(&mut self, is_wanted: bool) {
         self.world.set_recording(is_wanted);

@@ -6,8 +6,10 @@
 //! Invariant: each handle that a record loses is added to [`Dropped`] exactly once.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
+use crate::radix_queue::Locator;
 use crate::record::{Kind, Plan};
 
 /// The handles that no record has any longer. The owner of the stores empties this list.
@@ -26,6 +28,20 @@ pub struct ColdCounts {
     pub movable: usize,
 }
 
+/// [`Unchecked::records`] may hold this many records, and one more for each so many records of the store. Beyond that, a
+/// new scan costs little for each change since the last one.
+const UNCHECKED_SHARE: usize = 64;
+
+/// The records that the owner has not looked at since they last changed. With it, the owner finds the few bodies that
+/// it can move out among many that must stay, and never looks twice at one that is as it was.
+#[derive(Debug)]
+pub struct Unchecked {
+    /// The cursor of the owner's scan, which has not reached the records after it. `None` when the scan has ended.
+    pub cursor: Option<u64>,
+    /// The store appends each record that is inserted, is opened for a change, or gets its body back.
+    pub records: VecDeque<Locator>,
+}
+
 /// The state of a store whose records may be cold.
 #[derive(Debug)]
 pub(crate) struct Cold {
@@ -33,9 +49,24 @@ pub(crate) struct Cold {
     pub(crate) min_bytes: usize,
     pub(crate) dropped: Dropped,
     pub(crate) counts: ColdCounts,
+    /// `None` if all records count as unchecked.
+    pub(crate) unchecked: Option<Box<Unchecked>>,
 }
 
 impl Cold {
+    /// Notes that the record at `locator` may change. The store has `len` records.
+    #[cold]
+    pub(crate) fn note_unchecked(&mut self, locator: Locator, len: usize) {
+        let Some(Unchecked { records, .. }) = self.unchecked.as_deref_mut() else {
+            return;
+        };
+        if records.len() > UNCHECKED_SHARE + len / UNCHECKED_SHARE {
+            self.unchecked = None;
+        } else if records.back() != Some(&locator) {
+            records.push_back(locator);
+        }
+    }
+
     #[inline]
     pub(crate) fn is_movable(&self, plan: &Plan) -> bool {
         match plan.kind() {

@@ -60,7 +60,7 @@ mod tests;
 
 pub use capture::Capture;
 pub use chunked_vec::heap_bytes;
-pub use cold::{ColdCounts, Dropped};
+pub use cold::{ColdCounts, Dropped, Unchecked};
 pub use crc16::crc16_without;
 pub use entry_ref::EntryRef;
 pub use groups::place_in_group;

@@ -21,6 +21,7 @@ mod node;
 mod regressions;
 mod replica;
 mod run;
+mod search;
 mod workload;
 
 use crate::seeds;

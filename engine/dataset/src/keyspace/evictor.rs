@@ -342,6 +342,11 @@ impl Db {
             entry.prefetch();
             let named = resident(keys.access, entry, victim.key, keys.weighs);
             evictor.candidate = Some((victim, named));
+            if policy.spills && !may_spill(entry) {
+                // As the candidate, it would keep those of other databases from being chosen.
+                self.pass_over_candidate();
+                return Pick::OutOfSteps;
+            }
         }
         pick
     }
@@ -355,12 +360,14 @@ impl Db {
 
     /// Gives the key that [`Self::candidate`] has chosen back to the policy, because its value must stay in memory.
     pub(super) fn pass_over_candidate(&mut self) {
-        if let (store, Some(evictor), _) = self.eviction_parts()
+        if let (store, Some(evictor), common) = self.eviction_parts()
             && let Some((victim, resident)) = evictor.candidate.take()
             && let Some(entry) = store.find_at(victim.key, Among::Movable)
             && evictor.enters
         {
-            entry.set_mark(evictor.policy.enter(resident));
+            // With its old time, `exact-lru` would offer the same key again and again.
+            let clock = common.access.now();
+            entry.set_mark(evictor.policy.enter(Resident { clock, ..resident }));
         }
     }
 

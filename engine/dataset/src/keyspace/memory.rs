@@ -28,6 +28,10 @@ impl Keyspace {
         self.eviction.configure(&config.memory, tiered, dbs);
         if let Some(tier) = &self.tier {
             tier.configure(self.limits(&config.encodings), config.tiered.max_disk);
+            // A value that was too long for the store may fit now.
+            self.dbs
+                .iter_mut()
+                .for_each(|db| db.store_mut().uncheck_all());
         }
     }
 

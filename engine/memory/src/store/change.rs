@@ -90,6 +90,9 @@ impl<'a, T> EntryMut<'a, T> {
         place: Place,
     ) -> Self {
         // SAFETY: by the caller's promise.
+        let locator = || unsafe { segment.as_ref() }.locator(place);
+        store.table.note_unchecked(locator);
+        // SAFETY: by the caller's promise.
         let mut entry = unsafe { Self::with_copy(store, segment, place) };
         if entry.record().has_copy() {
             entry.drop_copy();

@@ -3,10 +3,11 @@
 //! Neither counts as a change for a running capture, which may get the record in either form. Otherwise each body that
 //! leaves memory would be copied into the capture first.
 
+use std::collections::VecDeque;
 use std::ptr::NonNull;
 
 use super::{EntryMut, Store};
-use crate::cold::Dropped;
+use crate::cold::{Dropped, Unchecked};
 use crate::hash::Probe;
 use crate::radix_queue::Locator;
 use crate::record::{NewBody, Plan, Stub};
@@ -18,6 +19,24 @@ impl<T> Store<T> {
     pub fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
         debug_assert!(self.is_empty(), "these records would not be counted");
         self.table.allow_cold(min_bytes, dropped);
+    }
+
+    /// The records that the owner has not looked at; `None` without [`Self::allow_cold`]. These are all records at
+    /// first, and again after many changes that the owner has not taken.
+    pub fn unchecked(&mut self) -> Option<&mut Unchecked> {
+        let all = || Unchecked {
+            cursor: Some(0),
+            records: VecDeque::new(),
+        };
+        let unchecked = &mut self.table.cold_mut()?.unchecked;
+        Some(unchecked.get_or_insert_with(|| Box::new(all())))
+    }
+
+    /// Makes all records [`Self::unchecked`].
+    pub fn uncheck_all(&mut self) {
+        if let Some(cold) = self.table.cold_mut() {
+            cold.unchecked = None;
+        }
     }
 
     /// Replaces the body of the record that [`Table::find_at`](crate::Table::find_at) finds among the movable ones.
@@ -62,6 +81,7 @@ impl<T> Store<T> {
             record.write_body(&new, body);
             record.write_copy(&new, handle);
         });
+        self.table.note_unchecked(|| probe.locator());
         true
     }
 }

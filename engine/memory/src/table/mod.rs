@@ -25,6 +25,7 @@ use crate::directory::Directory;
 use crate::entry_ref::EntryRef;
 use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, scale, share};
 use crate::pages::{ChunkKind, PageSource};
+use crate::radix_queue::Locator;
 use crate::record::{Kind, NewBody, Plan, Record, RecordMut};
 use crate::segment::{BUCKET_SLOTS, Place, SEGMENT_BYTES, SLOTS, Segment};
 use crate::slab::{EntryId, Room, Slab};
@@ -159,7 +160,20 @@ impl<T> Table<T> {
             min_bytes,
             dropped,
             counts,
+            unchecked: None,
         });
+    }
+
+    pub(crate) fn cold_mut(&mut self) -> Option<&mut Cold> {
+        self.cold.as_mut()
+    }
+
+    /// Notes that a record may change, if the owner has asked for that. `locator` returns its locator.
+    #[inline]
+    pub(crate) fn note_unchecked(&mut self, locator: impl FnOnce() -> Locator) {
+        if let Some(cold) = self.cold.as_mut().filter(|it| it.unchecked.is_some()) {
+            cold.note_unchecked(locator(), self.len);
+        }
     }
 
     /// The numbers of cold, copied and movable records. All are 0 without [`Store::allow_cold`](crate::Store::allow_cold).
@@ -308,6 +322,7 @@ impl<T> Table<T> {
             cold.count_record(&plan);
             if cold.is_movable(&plan) {
                 self.note_newcomer(Newcomers::Movable, probe.locator());
+                self.note_unchecked(|| probe.locator());
             }
         }
         position

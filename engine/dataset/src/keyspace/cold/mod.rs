@@ -58,6 +58,8 @@ pub struct TierStats {
     pub read_errors: u64,
     /// Values that were removed from the store.
     pub removed: u64,
+    /// The steps of all searches for values to spill.
+    pub search_steps: u64,
 }
 
 /// The store for cold values, and the state that all databases share about it.
@@ -77,8 +79,10 @@ pub struct Tier {
     is_stuck: Cell<bool>,
     /// The values that were fetched while no other value could be spilled. They need no write, so they go first.
     borrowed: RefCell<VecDeque<(DbIndex, Locator)>>,
-    /// The steps that the policy has used since it last found a value that could be spilled.
+    /// The steps in which the policy has found no value that could be spilled, less some for each one that it has found.
     vain_steps: Cell<usize>,
+    /// Set while `vain_steps` is at its limit.
+    has_given_up: Cell<bool>,
     /// The hashes of keys whose values must not be spilled; see [`Self::pin`].
     pins: RefCell<Vec<u64>>,
     /// The rules for decoding values.
@@ -119,6 +123,7 @@ impl Tier {
             is_stuck: Cell::default(),
             borrowed: RefCell::default(),
             vain_steps: Cell::default(),
+            has_given_up: Cell::default(),
             pins: RefCell::default(),
             limits: RefCell::new(bytes::keeping_large(limits)),
             scratch: RefCell::new(scratch),
@@ -201,6 +206,10 @@ impl Tier {
     /// turns: a value that is spilled and fetched is equal, but its elements may be in another order.
     pub fn pin(&self, hash: u64) {
         self.pins.borrow_mut().push(hash);
+    }
+
+    fn is_pinned(&self, hash: u64) -> bool {
+        self.pins.borrow().contains(&hash)
     }
 
     /// Undoes one call of [`Self::pin`].

@@ -1,4 +1,8 @@
 //! Moves values to the store: those that the eviction policy chooses, or given ones.
+//!
+//! Shape: a policy may never offer the few values that can be spilled among many that cannot. So when it has searched
+//! in vain for long, a scan of the table follows. Afterwards only the records that change are looked at again.
+//! Invariant: the result is [`Spilled::Nothing`] only if no value can be spilled.
 
 use super::{Tier, Tiering, bytes};
 use crate::keyspace::evict::Evicted;
@@ -6,14 +10,15 @@ use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring::is_expiring_tag;
 use crate::value::{TAG_MODULE, Value, module};
 use dovetail_base::DbIndex;
-use dovetail_memory::{Among, Body, Locator, Store, Stub};
+use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
 use dovetail_seam::cold::{Refusal, VALUE_BYTES_MAX};
+use std::cell::Cell;
 
-/// The steps of one search for a value to spill. After a search that has given up, the next ones get fewer.
+/// The steps of one search for a value to spill. After the policy has given up, it gets fewer.
 const STEPS_PER_SEARCH: u32 = 64;
-const STEPS_WHEN_STUCK: u32 = 8;
-/// A search gives up when the policy has had enough steps to look at each hot value, or at each part of the table,
-/// about this many times.
+const STEPS_AFTER_GIVING_UP: u32 = 8;
+/// The policy gives up when it has had enough steps to look at each hot value, or at each part of the table, about this
+/// many times.
 const PASSES_MAX: usize = 8;
 
 /// The result of an attempt to spill a value.
@@ -54,13 +59,17 @@ impl Tiering<'_> {
         if self.tier.is_debug_child.get() {
             return Spilled::Nothing;
         }
-        let spilled = self.spill_chosen(steps, is_used);
+        let before = *steps;
+        let spilled = match self.spill_chosen(steps, is_used) {
+            Spilled::Nothing => self.spill_unchecked(steps, is_used),
+            other => other,
+        };
         let tier = &*self.tier;
+        tier.stats.borrow_mut().search_steps += u64::from(before - *steps);
         match spilled {
             Spilled::NotYet => {}
             Spilled::Value if tier.is_stuck.get() && tier.refusal().is_some() => {}
             Spilled::Value => {
-                tier.vain_steps.set(0);
                 if tier.is_stuck.replace(false) {
                     tier.borrowed.take();
                 }
@@ -78,6 +87,7 @@ impl Tiering<'_> {
         spilled
     }
 
+    /// Spills the value that the policy chooses. Returns [`Spilled::Nothing`] if the policy gives up.
     fn spill_chosen(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
         let movable = |dbs: &[Db]| {
@@ -89,8 +99,8 @@ impl Tiering<'_> {
             true => &mut keyspace.async_load,
             false => &mut keyspace.dbs,
         };
-        let given = (*steps).min(if tier.is_stuck.get() {
-            STEPS_WHEN_STUCK
+        let given = (*steps).min(if tier.has_given_up.get() {
+            STEPS_AFTER_GIVING_UP
         } else {
             STEPS_PER_SEARCH
         });
@@ -113,10 +123,14 @@ impl Tiering<'_> {
             Err(Evicted::OutOfSteps) => Spilled::Nothing,
             Err(_) => return Spilled::Nothing,
         };
+        let vain_steps = tier.vain_steps.get();
         if spilled == Spilled::Value {
+            // One lucky find must not allow another long search.
+            let fewer = vain_steps.saturating_sub(STEPS_PER_SEARCH as usize);
+            tier.vain_steps.set(fewer);
+            tier.has_given_up.set(false);
             return spilled;
         }
-        tier.vain_steps.set(tier.vain_steps.get() + used as usize);
         let pass = match keyspace.eviction.policy() {
             Some(policy) if !policy.entry.enters => {
                 let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
@@ -124,10 +138,28 @@ impl Tiering<'_> {
             }
             _ => dbs.iter().map(|db| db.store().newcomers()).sum::<usize>() + movable(dbs),
         };
-        match tier.vain_steps.get() > PASSES_MAX * (pass + STEPS_PER_SEARCH as usize) {
+        let most = PASSES_MAX * (pass + STEPS_PER_SEARCH as usize);
+        tier.vain_steps.set(most.min(vain_steps + used as usize));
+        tier.has_given_up.set(tier.vain_steps.get() == most);
+        match tier.has_given_up.get() {
             true => Spilled::Nothing,
             false => Spilled::NotYet,
         }
+    }
+
+    /// Spills any value that the policy has not found.
+    fn spill_unchecked(
+        &mut self,
+        steps: &mut u32,
+        is_used: &dyn Fn(DbIndex, u64) -> bool,
+    ) -> Spilled {
+        let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
+        let all = [&mut keyspace.async_load, &mut keyspace.dbs].into_iter();
+        all.flat_map(|dbs| (0..).map(DbIndex).zip(dbs))
+            .filter(|(_, db)| db.store().cold_counts().movable > 0)
+            .map(|(index, db)| spill_unchecked_in(tier, db, steps, &|hash| is_used(index, hash)))
+            .find(|spilled| *spilled != Spilled::Nothing)
+            .unwrap_or(Spilled::Nothing)
     }
 
     /// Spills the value of `key`, whatever the policy says.
@@ -138,6 +170,57 @@ impl Tiering<'_> {
         let locator = Store::<Value>::locator(key.hash);
         spill_at(&self.tier, self.keyspace.db(db), locator, &|_| false)
     }
+}
+
+/// Spills a value of `db` that has changed since it was last looked at. Without one, scans the next records.
+fn spill_unchecked_in(
+    tier: &Tier,
+    db: &mut Db,
+    steps: &mut u32,
+    is_used: &dyn Fn(u64) -> bool,
+) -> Spilled {
+    let Some(unchecked) = db.store_mut().unchecked() else {
+        return Spilled::Nothing;
+    };
+    let (mut records, mut cursor) = (std::mem::take(&mut unchecked.records), unchecked.cursor);
+    let (mut spilled, mut used) = (Spilled::Nothing, 0);
+    // Values that are in use stay in the list, because the end of their use is no change of their record.
+    let (mut in_use, is_in_use) = (Vec::new(), Cell::new(false));
+    let is_used = |hash| {
+        is_in_use.set(is_used(hash) || tier.is_pinned(hash));
+        is_in_use.get()
+    };
+    while spilled == Spilled::Nothing {
+        if used >= STEPS_PER_SEARCH {
+            spilled = Spilled::NotYet;
+        } else if let Some(locator) = records.pop_front() {
+            spilled = spill_at(tier, db, locator, &is_used);
+            match is_in_use.take() {
+                true => in_use.push(locator),
+                false => used += 1,
+            }
+            if let Spilled::Refused(_) = spilled {
+                records.push_front(locator);
+            }
+        } else if let Some(from) = cursor {
+            used += 1;
+            let next = db.store().scan(from, &mut |entry| {
+                used += 1;
+                if !entry.is_cold() && may_spill(entry) {
+                    records.push_back(Store::<Value>::locator(db.hasher().hash(entry.key())));
+                }
+            });
+            cursor = (next != 0).then_some(next);
+        } else {
+            break;
+        }
+    }
+    *steps = steps.saturating_sub(used);
+    records.extend(in_use);
+    if let Some(unchecked) = db.store_mut().unchecked() {
+        *unchecked = Unchecked { cursor, records };
+    }
+    spilled
 }
 
 /// Spills the movable value at `locator`, unless `is_used` returns true for the hash of its key.
@@ -151,7 +234,7 @@ pub(super) fn spill_at(
         return Spilled::Nothing;
     };
     let hash = db.hasher().hash(entry.key());
-    if !may_spill(entry) || is_used(hash) || tier.pins.borrow().contains(&hash) {
+    if !may_spill(entry) || is_used(hash) || tier.is_pinned(hash) {
         return Spilled::Nothing;
     }
     let handle = match entry.copy() {
