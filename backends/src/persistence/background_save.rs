@@ -56,14 +56,15 @@ pub(super) struct JobSave {
     /// The file's writer. `None` while a running job owns it.
     writer: Option<Box<FileWriter>>,
     is_cancelled: Arc<AtomicBool>,
-    /// The number of bytes that the running job was given to write.
-    lent_bytes: usize,
+    /// The memory of the packer, and of the data that the running job was given to write.
+    memory: usize,
 }
 
 impl JobSave {
     /// Creates the writer. The file does not exist until the first write.
     pub(super) fn new(files: &Files, save: &Save, packer: Box<dyn Packer>) -> Self {
         let is_cancelled = Arc::new(AtomicBool::new(false));
+        let memory = packer.memory_for(&RawData::default());
         let writer = FileWriter {
             disk: files.new_handle(),
             save: save.clone(),
@@ -75,7 +76,7 @@ impl JobSave {
             jobs: Jobs::new(files.new_handle()),
             writer: Some(Box::new(writer)),
             is_cancelled,
-            lent_bytes: 0,
+            memory,
         }
     }
 }
@@ -83,7 +84,8 @@ impl JobSave {
 impl BackgroundSave for JobSave {
     fn is_ready(&mut self) -> DiskResult<bool> {
         if let Some((writer, result)) = self.jobs.take_result() {
-            (self.writer, self.lent_bytes) = (Some(writer), 0);
+            self.memory = writer.packer.memory_for(&RawData::default());
+            self.writer = Some(writer);
             result?;
         }
         Ok(self.writer.is_some())
@@ -91,7 +93,7 @@ impl BackgroundSave for JobSave {
 
     fn write(&mut self, raw: RawData, part: Part) {
         let mut writer = self.writer.take().expect("the last data were written");
-        self.lent_bytes = raw.pieces.len();
+        self.memory = raw.memory() + writer.packer.memory_for(&raw);
         self.jobs.start(move || {
             let result = writer.write(raw, part);
             (writer, result)
@@ -99,7 +101,7 @@ impl BackgroundSave for JobSave {
     }
 
     fn memory(&self) -> usize {
-        self.lent_bytes
+        self.memory
     }
 
     fn cancel(&mut self) {

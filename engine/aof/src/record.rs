@@ -259,6 +259,12 @@ impl Reader {
         }
     }
 
+    /// The bytes of memory in the reader's buffer.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.buf.capacity()
+    }
+
     /// Raises the limit for words to `bytes`. The reader must accept every word that `proto-max-bulk-len`
     /// lets clients send.
     #[must_use]

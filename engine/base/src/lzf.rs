@@ -36,6 +36,9 @@ impl Default for Compressor {
 }
 
 impl Compressor {
+    /// The memory that a compressor allocates.
+    pub const MEMORY_BYTES: usize = size_of::<u32>() << TABLE_BITS;
+
     /// A compressor with an empty table.
     #[must_use]
     pub fn new() -> Self {

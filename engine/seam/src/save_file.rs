@@ -92,15 +92,22 @@ const COPIED_BYTES: usize = PIECE_BYTES / 4;
 pub struct Pieces {
     pieces: VecDeque<Vec<u8>>,
     len: usize,
+    /// The capacity of all pieces but the last, which may still grow.
+    closed_capacity: usize,
 }
 
 impl Pieces {
+    fn push(&mut self, piece: Vec<u8>) {
+        self.closed_capacity = self.memory();
+        self.len += piece.len();
+        self.pieces.push_back(piece);
+    }
+
     /// Appends `bytes` to the last piece, or to a new one if they do not fit.
     pub fn append(&mut self, bytes: &[u8]) {
         let has_room = |piece: &Vec<u8>| piece.len() + bytes.len() <= piece.capacity();
         if !self.pieces.back().is_some_and(has_room) {
-            self.pieces
-                .push_back(Vec::with_capacity(PIECE_BYTES.max(bytes.len())));
+            self.push(Vec::with_capacity(PIECE_BYTES.max(bytes.len())));
         }
         self.append_to_last(bytes);
     }
@@ -128,8 +135,7 @@ impl Pieces {
             if piece.len() < COPIED_BYTES {
                 self.append(&piece);
             } else {
-                self.len += piece.len();
-                self.pieces.push_back(piece);
+                self.push(piece);
             }
         }
     }
@@ -138,7 +144,22 @@ impl Pieces {
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         let piece = self.pieces.pop_front()?;
         self.len -= piece.len();
+        if !self.pieces.is_empty() {
+            self.closed_capacity -= piece.capacity();
+        }
         Some(piece)
+    }
+
+    /// The bytes of memory, which include the free room of each piece. Cost: O(1).
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.closed_capacity + self.pieces.back().map_or(0, Vec::capacity)
+    }
+
+    /// The length of the longest piece.
+    #[must_use]
+    pub fn longest(&self) -> usize {
+        self.pieces.iter().map(Vec::len).max().unwrap_or(0)
     }
 
     /// The number of bytes.
@@ -172,6 +193,14 @@ pub struct RawData {
     pub long_texts: Vec<LongText>,
 }
 
+impl RawData {
+    /// The bytes of memory.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.pieces.memory() + self.long_texts.capacity() * size_of::<LongText>()
+    }
+}
+
 /// The last step in encoding a file: compression and the checksum. The thread that writes the file does this.
 pub trait Packer: fmt::Debug + Send {
     /// Tells the packer which strings in the next pieces may be compressed.
@@ -180,6 +209,9 @@ pub trait Packer: fmt::Debug + Send {
     fn pack(&mut self, piece: &[u8]) -> &[u8];
     /// Returns the bytes that end the file, after the last piece.
     fn end(&mut self) -> &[u8];
+    /// The most memory that the packer has from now until it has packed `raw`, in bytes. Nobody can ask it meanwhile,
+    /// because another thread has it.
+    fn memory_for(&self, raw: &RawData) -> usize;
 }
 
 /// Tells a background save whether a write is the last one, which completes the file.
@@ -201,7 +233,7 @@ pub trait BackgroundSave: fmt::Debug {
     fn is_ready(&mut self) -> DiskResult<bool>;
     /// Compresses and writes `raw`. Call it only when [`Self::is_ready`].
     fn write(&mut self, raw: RawData, part: Part);
-    /// Bytes of memory of the data that are being written.
+    /// Bytes of memory of the data that are being written, and of the packer. It may be too high, but not too low.
     fn memory(&self) -> usize;
     /// Stops writing, and waits until the background thread no longer uses the file. The caller must remove the
     /// file.

@@ -61,6 +61,29 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
 }
 
 #[test]
+fn the_buffers_of_a_save_in_slices_evict_no_key() {
+    for command in ["BGSAVE", "BGREWRITEAOF"] {
+        for compression in ["yes", "no"] {
+            let mut rig = Rig::new(&format!(
+                "maxmemory-policy allkeys-lru\nsnapshot-by slices\nappendonly yes\nrdbcompression {compression}"
+            ));
+            rig.fill(0..300);
+            rig.node.disks.files.set_job_steps(3..=3);
+            assert!(!rig.ask(command).is_error());
+            let mut least_hot = u64::MAX;
+            while rig.figure("rdb_bgsave_in_progress") + rig.figure("aof_rewrite_in_progress") > 0 {
+                rig.fill(0..1);
+                least_hot = least_hot.min(rig.figure("tiered_hot_entries"));
+                rig.pass(Micros::from_millis(1));
+            }
+            let case = format!("{command}, compression {compression}");
+            assert_eq!(rig.figure("evicted_keys"), 0, "{case}");
+            assert!((20..300).contains(&least_hot), "{case}: {least_hot} hot");
+        }
+    }
+}
+
+#[test]
 fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
     let mut rig = Rig::new("tiered-max-disk 400kb\ntiered-spill-all yes");
     for number in 0..40 {

@@ -166,7 +166,8 @@ impl OpenLog {
         progress.size = self.total_bytes();
         progress.base_size = self.size_after_rewrite;
         progress.buffered += self.held_bytes();
-        progress.buffer_memory += self.held_bytes();
+        let held = self.rotations.iter().map(|held| held.records.capacity());
+        progress.buffer_memory += held.sum::<usize>();
         progress.pending_syncs = u32::from(self.syncs.is_running());
         progress.slowest_sync = if is_always { slowest_sync } else { Micros(0) };
         progress

@@ -84,6 +84,8 @@ pub(super) struct Writer {
     jobs: Jobs<(Batch, DiskResult<()>)>,
     /// Size of the batch that a job is writing.
     job_bytes: usize,
+    /// The memory of the batch that the job has.
+    job_memory: usize,
     written: u64,
     failure: Option<DiskError>,
     long_delays: u64,
@@ -109,6 +111,7 @@ impl Writer {
             batch: Batch::default(),
             write_at: None,
             job_bytes: 0,
+            job_memory: 0,
             written: offset,
             failure: None,
             long_delays: 0,
@@ -147,7 +150,7 @@ impl Writer {
             failure: self.failure.clone().map(LogFailure::Write),
             next_deadline: self.write_at,
             buffered: self.waiting_bytes() + self.job_bytes,
-            buffer_memory: self.batch.bytes.capacity() + self.job_bytes,
+            buffer_memory: self.batch.bytes.capacity() + self.job_memory,
             delayed_fsyncs: self.long_delays,
             longest_write_delay: self.longest_delay,
             ..Progress::default()
@@ -200,6 +203,7 @@ impl Writer {
     /// Starts a background job that writes the batch.
     pub(super) fn start_job(&mut self) {
         (self.write_at, self.job_bytes) = (None, self.waiting_bytes());
+        self.job_memory = self.batch.bytes.capacity();
         let mut batch = std::mem::take(&mut self.batch);
         let (files, file, len) = (self.files.clone(), self.increment.file, self.increment.len);
         self.jobs.start(move || {
@@ -211,7 +215,7 @@ impl Writer {
     /// Takes the result of the job, if it has ended.
     pub(super) fn poll_job(&mut self, now: Micros) {
         if let Some((batch, result)) = self.jobs.take_result() {
-            self.job_bytes = 0;
+            (self.job_bytes, self.job_memory) = (0, 0);
             self.end_write(now, batch, result);
         }
     }

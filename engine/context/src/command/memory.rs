@@ -4,7 +4,7 @@ use super::ctx::ProcessStats;
 use super::{Ctx, Propagation};
 use crate::conn::Clients;
 use crate::persist::Persist;
-use crate::replication::Replication;
+use crate::replication::{PrimaryConn, Replication};
 use dovetail_dataset::keyspace::Keyspace;
 
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
@@ -23,9 +23,25 @@ pub fn transient_bytes(
 ) -> u64 {
     let records =
         propagation.memory() + persist.progress().buffer_memory + replication.backlog.memory();
-    let cold = keyspace.tier().map_or(0, |tier| tier.buffer_memory());
+    let cold = (keyspace.tier()).map_or(0, |tier| {
+        tier.buffer_memory() + bytes_in_transit(clients, replication)
+    });
     let bytes = clients.transient_memory() + records + persist.save_memory() + cold;
     bytes as u64 + keyspace.flushed_memory()
+}
+
+/// The snapshots and changes that are on their way to replicas, or have come from the primary. With tiering they do not
+/// count towards `maxmemory`, because there are few hot values that could make room for them.
+fn bytes_in_transit(clients: &Clients, replication: &Replication) -> usize {
+    let sent = replication
+        .replicas
+        .iter()
+        .map(|it| clients.shared_memory_of(it.conn));
+    let received = match replication.primary.as_deref().map(|it| &it.conn) {
+        Some(PrimaryConn::Online(_, stream)) => stream.memory(),
+        _ => 0,
+    };
+    sent.sum::<usize>() + received
 }
 
 impl Ctx<'_> {

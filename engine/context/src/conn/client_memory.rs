@@ -141,6 +141,13 @@ impl Clients {
         totals.kept.saturating_sub(totals.shared + totals.queued) + totals.replies + totals.spare
     }
 
+    /// The bytes in the unsent output of a connection that [`Self::transient_memory`] leaves out, because they are
+    /// shared.
+    #[must_use]
+    pub fn shared_memory_of(&self, id: ConnId) -> usize {
+        self.get(id).map_or(0, |conn| conn.counted_memory.shared)
+    }
+
     /// Updates the count of this turn's replies: a connection's reply buffer grew from `before` to `now`
     /// bytes.
     #[inline]

@@ -270,7 +270,7 @@ impl Persist {
         }
     }
 
-    /// The memory in bytes that the running save uses for data that the disk or the replicas have not taken yet.
+    /// The memory in bytes that the running save uses for its buffers.
     #[must_use]
     pub fn save_memory(&self) -> usize {
         match self.running.as_ref().map(|running| &running.by) {

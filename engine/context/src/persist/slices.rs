@@ -134,6 +134,16 @@ impl Encoded {
         Some(writer)
     }
 
+    /// The bytes of memory in all buffers.
+    fn memory(&mut self) -> usize {
+        let writers = self
+            .writer
+            .iter_mut()
+            .chain(self.long.iter_mut().map(|it| &mut it.0));
+        let of_writers: usize = writers.map(|it| it.memory() + it.sink().memory()).sum();
+        of_writers + self.rest.memory() + self.cold.as_ref().map_or(0, |cold| cold.memory())
+    }
+
     /// How many bytes of the unfinished long value are encoded so far.
     fn long_bytes(&mut self) -> usize {
         let long = self.long.as_mut();
@@ -163,6 +173,8 @@ pub(super) struct Slices {
     file: Option<Box<dyn BackgroundSave>>,
     /// The encoded data that are being handed to the replicas, piece by piece.
     sending: Bytes,
+    /// The length that `sending` had at first. It has that memory until its last part is sent.
+    sending_memory: usize,
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
     module_blocks: Rc<[ModuleBlock]>,
     is_captured: bool,
@@ -221,6 +233,7 @@ impl Slices {
             encoder,
             file,
             sending: Bytes::new(),
+            sending_memory: 0,
             module_blocks: Rc::clone(&options.module_blocks),
             is_captured: false,
             waits_for_store: false,
@@ -241,10 +254,11 @@ impl Slices {
         self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
     }
 
-    /// The memory in bytes of the encoded data that the disk or the replicas have not taken yet.
+    /// The bytes of memory in all buffers, whether they are filled or not. What is missing here counts towards
+    /// `maxmemory`, and costs keys.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
-        of_file + self.encoded_bytes()
+        of_file + self.sending_memory + self.encoder.0.borrow_mut().memory()
     }
 
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
@@ -321,7 +335,9 @@ impl Slices {
         debug_assert!(self.file.is_none(), "the file would lack this piece");
         if self.sending.is_empty() {
             let piece = self.encoder.0.borrow_mut().pieces().pop();
-            self.sending = piece.unwrap_or_default().into();
+            let piece = piece.unwrap_or_default().into_boxed_slice();
+            self.sending_memory = piece.len();
+            self.sending = piece.into();
         }
         let piece = self.sending.split_to(self.sending.len().min(PIECE_BYTES));
         (!piece.is_empty()).then_some(piece)

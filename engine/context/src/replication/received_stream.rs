@@ -21,6 +21,8 @@ pub struct Stream {
     /// Received bytes that are not in the backlog yet.
     pending: Vec<u8>,
     has_news: bool,
+    /// The memory of the stream that [`Self::lend`] has returned.
+    lent_memory: usize,
 }
 
 impl Default for Stream {
@@ -41,7 +43,22 @@ impl Stream {
             is_paused: false,
             pending: Vec::new(),
             has_news: false,
+            lent_memory: 0,
         }
+    }
+
+    /// Returns the stream, and leaves an empty one that reports its memory until the caller puts it back.
+    #[must_use]
+    pub fn lend(&mut self) -> Self {
+        let stream = std::mem::take(self);
+        self.lent_memory = stream.memory();
+        stream
+    }
+
+    /// The bytes of memory in the buffers.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.reader.memory() + self.pending.capacity() + self.lent_memory
     }
 
     /// Adds received bytes.

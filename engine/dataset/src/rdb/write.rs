@@ -195,6 +195,17 @@ impl<S: Sink> Writer<S> {
         self.written + self.buffer.len() as u64
     }
 
+    /// The bytes of memory in the writer's buffers, without the sink.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        let long_texts = match &self.long_texts {
+            LongTexts::Plain => 0,
+            LongTexts::Compressed(_) => Compressor::MEMORY_BYTES,
+            LongTexts::Noted(notes) => notes.capacity() * size_of::<LongText>(),
+        };
+        self.buffer.capacity() + self.packed.capacity() + self.blob.capacity() + long_texts
+    }
+
     /// The sink.
     pub fn sink(&mut self) -> &mut S {
         &mut self.sink

@@ -56,7 +56,7 @@ impl Follower {
         {
             return;
         }
-        let mut stream = std::mem::take(&mut **stream);
+        let mut stream = stream.lend();
         debug_assert!(
             !world.is_loading_any(),
             "these changes belong to the snapshot that is being loaded"

@@ -17,11 +17,18 @@ const BLOCK_ITEMS: usize = 1024;
 
 /// An array in which blocks of default values take no memory.
 #[derive(Debug, Default)]
-struct Sparse<T>(Vec<Option<Box<[T; BLOCK_ITEMS]>>>);
+struct Sparse<T> {
+    blocks: Vec<Option<Box<[T; BLOCK_ITEMS]>>>,
+    /// The number of blocks that take memory.
+    allocated: usize,
+}
 
 impl<T: Copy + Default + PartialEq> Sparse<T> {
     fn get(&self, index: usize) -> T {
-        let block = self.0.get(index / BLOCK_ITEMS).and_then(Option::as_ref);
+        let block = self
+            .blocks
+            .get(index / BLOCK_ITEMS)
+            .and_then(Option::as_ref);
         block
             .map(|block| block[index % BLOCK_ITEMS])
             .unwrap_or_default()
@@ -30,10 +37,17 @@ impl<T: Copy + Default + PartialEq> Sparse<T> {
     fn set(&mut self, index: usize, item: T) {
         if self.get(index) != item {
             let number = index / BLOCK_ITEMS;
-            self.0.resize_with(self.0.len().max(number + 1), || None);
-            let block = self.0[number].get_or_insert_with(|| Box::new([T::default(); BLOCK_ITEMS]));
+            self.blocks
+                .resize_with(self.blocks.len().max(number + 1), || None);
+            self.allocated += usize::from(self.blocks[number].is_none());
+            let block =
+                self.blocks[number].get_or_insert_with(|| Box::new([T::default(); BLOCK_ITEMS]));
             block[index % BLOCK_ITEMS] = item;
         }
+    }
+
+    fn memory(&self) -> usize {
+        self.allocated * size_of::<[T; BLOCK_ITEMS]>() + self.blocks.capacity() * size_of::<usize>()
     }
 }
 
@@ -96,6 +110,14 @@ impl ColdSnapshot {
             noted: is_first.then(RefCell::default),
             had_cold_values: keyspace.cold_counts().cold > 0,
             has_scan: Cell::new(false),
+        })
+    }
+
+    /// The bytes of memory for the cold records that are noted.
+    pub fn memory(&self) -> usize {
+        let noted = self.noted.as_ref().map(RefCell::borrow);
+        noted.map_or(0, |it| {
+            it.bits.memory() + it.dbs.memory() + it.deadlines.memory()
         })
     }
 

@@ -5,7 +5,9 @@
 //! uncompressed and records their positions. The packer copies the writer's output, compresses these strings, and
 //! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer.
 
-use super::{Compression, LongTexts, Sink, WriteOptions, WriteResult, Writer, push_length};
+use super::{
+    CHUNK_BYTES, Compression, LongTexts, Sink, WriteOptions, WriteResult, Writer, push_length,
+};
 use dovetail_seam::save_file::{LongText, Packer, Pieces, RawData};
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -112,6 +114,8 @@ impl Packer for FilePacker {
 
     fn pack(&mut self, piece: &[u8]) -> &[u8] {
         self.clear();
+        // The writer's buffer has less than a chunk from the last piece, and compression makes nothing longer.
+        self.writer.sink.reserve_exact(piece.len() + CHUNK_BYTES);
         let Ok(()) = self.add(piece);
         &self.writer.sink
     }
@@ -120,5 +124,20 @@ impl Packer for FilePacker {
         self.clear();
         let Ok(()) = self.writer.end();
         &self.writer.sink
+    }
+
+    fn memory_for(&self, raw: &RawData) -> usize {
+        // A buffer that grows to some length may get twice as much room.
+        let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
+        let (writer, notes) = (&self.writer, &self.long_texts);
+        let (piece, texts) = (raw.pieces.longest(), notes.iter().chain(&raw.long_texts));
+        let text = texts.map(|it| it.len).max().unwrap_or(0);
+        let note_count =
+            notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());
+        writer.memory()
+            + writer.sink.capacity().max(piece + CHUNK_BYTES)
+            + growth(writer.buffer.capacity(), piece.min(2 * CHUNK_BYTES))
+            + growth(writer.packed.capacity(), text)
+            + note_count * size_of::<LongText>()
     }
 }
