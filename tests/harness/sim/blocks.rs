@@ -120,6 +120,15 @@ impl SimBlocks {
         self.0.borrow_mut().faults = faults;
     }
 
+    /// Changes one bit for good, in the first place of each file that has the bytes `text`.
+    pub fn damage(&self, text: &[u8]) {
+        for file in self.0.borrow_mut().files.values_mut() {
+            if let Some(at) = file.bytes.windows(text.len()).position(|it| it == text) {
+                file.bytes[at] ^= 1;
+            }
+        }
+    }
+
     /// Sets the longest time that a later request takes.
     pub fn set_delay(&self, most: Micros) {
         self.0.borrow_mut().delay_us_max = most.0;

@@ -16,6 +16,7 @@
 mod behaviour;
 mod clients;
 mod contents;
+mod damage;
 mod life;
 mod node;
 mod regressions;

@@ -4,7 +4,7 @@ use super::device::Device;
 use super::io::{BlockIo, Operation};
 use super::reads::{Contents, EndedRead};
 use super::walk::{Step, Walk};
-use dovetail_seam::cold::{ColdResult, Handle, Scanned};
+use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned};
 use std::collections::VecDeque;
 
 /// The bytes that one step passes.
@@ -16,6 +16,8 @@ pub(super) struct Scan {
     pub(super) walk: Walk,
     /// The number of values that each remaining file had when the scan began.
     expected: VecDeque<u32>,
+    /// Why a value was not found. It is reported last, because the caller may not need that value.
+    failure: Option<ColdError>,
     /// The reader of a forked child, once the child has asked for one.
     child_reader: Option<Option<Box<dyn BlockIo>>>,
 }
@@ -28,6 +30,7 @@ impl Scan {
         Self {
             walk: Walk::new(token, files().map(|(id, file)| (id, file.len)), ahead_bytes),
             expected: files().map(|(_, file)| file.values).collect(),
+            failure: None,
             child_reader: None,
         }
     }
@@ -73,10 +76,12 @@ impl Scan {
                 Step::FileEnd(file, found) => {
                     let expected = self.expected.pop_front().unwrap_or(0);
                     let expected = expected.min(contents.files[file].values);
-                    (self.walk).check_file(file, expected.saturating_sub(found), device)?;
+                    let checked =
+                        (self.walk).check_file(file, expected.saturating_sub(found), device);
+                    self.failure = self.failure.take().or(checked.err());
                 }
                 Step::Waiting => break,
-                Step::End => return Ok(Scanned::End),
+                Step::End => return self.failure.take().map_or(Ok(Scanned::End), Err),
             }
         }
         Ok(Scanned::More)

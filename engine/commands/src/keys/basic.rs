@@ -14,6 +14,7 @@ const REMOVED: &[Keys] = &[Keys::all(KeyFlags::RM.union(KeyFlags::DELETE))];
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::new("del", -2, del)
+        .traits(Traits::ONLY_DELETES)
         .of(
             Group::Generic,
             "1.0.0",
@@ -24,6 +25,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(SUMMED)
         .doc("key [key ...]", "Removes keys."),
     Spec::new("unlink", -2, del)
+        .traits(Traits::ONLY_DELETES)
         .of(
             Group::Generic,
             "4.0.0",

@@ -4,6 +4,7 @@ use crate::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
+use dovetail_context::command::spec::Traits;
 use dovetail_context::command::spec::{Categories, Databases};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Keyspace};
@@ -17,6 +18,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .doc("", "Counts the keys of the selected database."),
     Spec::new("flushall", -1, flushall)
+        .traits(Traits::ONLY_DELETES)
         .of(Group::Server, "1.0.0", PER_KEY)
         .flags(Flags::WRITE)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
@@ -25,6 +27,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .databases(Databases::All)
         .doc("[ASYNC | SYNC]", "Removes all keys of all databases."),
     Spec::new("flushdb", -1, flushdb)
+        .traits(Traits::ONLY_DELETES)
         .of(Group::Server, "1.0.0", PER_KEY)
         .flags(Flags::WRITE)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))

@@ -90,6 +90,8 @@ bit_set! {
         CONCERNS_REPLICAS = 13, "concerns_replicas";
         /// Looks only at the names, types and deadlines of its keys, so cold values stay on disk: EXISTS, TTL.
         IGNORES_VALUES = 14, "ignores_values";
+        /// Does nothing but delete keys, so it may run while a damaged cold value fails the snapshots: DEL, FLUSHDB.
+        ONLY_DELETES = 15, "only_deletes";
     }
 }
 

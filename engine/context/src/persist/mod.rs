@@ -539,6 +539,15 @@ impl Persist {
             && self.snapshots.failure.is_some()
     }
 
+    /// Whether keys may be deleted in spite of [`PersistRestriction::ReadOnly`]. That is so if its only cause is a cold
+    /// value that the last snapshot could not read: no snapshot succeeds while its key exists.
+    #[must_use]
+    pub fn allows_deletions(&self) -> bool {
+        let failure = self.snapshots.failure.as_ref();
+        self.progress.failure.is_none()
+            && failure.is_some_and(|it| it.contains(write_dataset::UNREADABLE_VALUE))
+    }
+
     /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
     #[must_use]
     pub fn restriction_error(&self) -> String {

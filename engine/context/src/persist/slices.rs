@@ -7,7 +7,7 @@
 //! are captured. 2. the file has its final name only when it is complete.
 //! Not here: when a slice runs, and for how long (`executor::durability::saves`).
 
-use super::write_dataset::{SnapshotOptions, write_head};
+use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::script::Functions;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
@@ -357,12 +357,7 @@ impl Slices {
             if let Some(file) = &mut self.file {
                 file.cancel();
             }
-            return (
-                progress,
-                Some(ChildEnd::Failed(format!(
-                    "a cold value cannot be read: {error}"
-                ))),
-            );
+            return (progress, Some(ChildEnd::Failed(unreadable_value(error))));
         }
         let Some(file) = &mut self.file else {
             let is_over = self.is_captured && waiting == 0;

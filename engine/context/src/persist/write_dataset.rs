@@ -285,6 +285,17 @@ impl Dataset<'_> {
     }
 }
 
+/// Stands in the error of each save that fails because of a cold value. A child reports its error only as a text.
+pub(super) const UNREADABLE_VALUE: &str = "a cold value cannot be read";
+
+/// The error of a save that cannot read a cold value. The store does not know its key.
+pub(super) fn unreadable_value(error: &ColdError) -> String {
+    format!(
+        "{UNREADABLE_VALUE}: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies IOERR; \
+         docs/operations/tiering.md has a command that lists them"
+    )
+}
+
 /// An error of a sink that can also say that a cold value cannot be read.
 trait ColdFailure {
     fn of(error: ColdError) -> Self;
@@ -292,7 +303,7 @@ trait ColdFailure {
 
 impl ColdFailure for String {
     fn of(error: ColdError) -> Self {
-        format!("a cold value cannot be read: {error}")
+        unreadable_value(&error)
     }
 }
 

@@ -280,7 +280,9 @@ fn check_persistence(
         PersistRestriction::ReadOnly => {
             let traits = ctx.commands.row(command).spec.traits;
             let reports = traits.intersects(Traits::REPORTS_DISK_ERRORS);
-            if reports || request.any.intersects(Flags::WRITE) {
+            let may_help =
+                traits.intersects(Traits::ONLY_DELETES) && ctx.persist.allows_deletions();
+            if reports || (request.any.intersects(Flags::WRITE) && !may_help) {
                 return Err(CmdError::text(ctx.persist.restriction_error()));
             }
             false

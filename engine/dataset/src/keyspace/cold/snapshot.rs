@@ -104,6 +104,8 @@ impl ColdSnapshot {
     /// dataset must not change until the new one is complete.
     pub fn begin(keyspace: &Keyspace) -> Option<Self> {
         let tier = Rc::clone(keyspace.tier()?);
+        // The key of a damaged value may have been deleted in this turn, so that this snapshot can succeed.
+        tier.remove_dropped(super::REMOVALS_PER_TURN);
         let is_first = !tier.is_scanning.replace(true);
         Some(Self {
             tier,
@@ -193,7 +195,12 @@ impl ColdSnapshot {
                     Err(error) => failure = Some(error),
                 }
             }
-        })?;
+        });
+        // The store may fail for values that this snapshot does not need, such as the copies of hot ones.
+        let scanned = match noted.count {
+            0 => Scanned::End,
+            _ => scanned?,
+        };
         if scanned == Scanned::End && noted.count > 0 {
             return Err(ColdError(format!(
                 "{} values are missing in the store",

@@ -1,0 +1,76 @@
+//! A damaged cold value fails snapshots, and the operator gets out of that by deleting its key.
+
+use super::behaviour::{Rig, value};
+use dovetail_tests::Value;
+use dovetail_tests::sim::Call;
+
+const WAYS: [&str; 2] = ["slices", "fork"];
+
+/// A server with save points, whose cold key `k3` is damaged.
+fn damaged(way: &str) -> Rig {
+    let rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-by {way}"));
+    rig.cold.damage(value(3).as_bytes());
+    rig
+}
+
+/// Waits for the end of the running snapshot. Returns whether it has succeeded.
+fn is_saved(rig: &mut Rig) -> bool {
+    rig.until("rdb_bgsave_in_progress", 0);
+    let info = rig.ask("INFO persistence").text();
+    info.contains("rdb_last_bgsave_status:ok")
+}
+
+fn is_refused(rig: &mut Rig, command: &str) -> bool {
+    let reply = rig.ask(command);
+    reply.is_error() && reply.text().starts_with("MISCONF")
+}
+
+#[test]
+fn after_a_snapshot_has_met_a_damaged_value_only_deletions_are_accepted() {
+    for way in WAYS {
+        for deletion in ["DEL k3", "UNLINK k3", "FLUSHDB", "FLUSHALL"] {
+            let mut rig = damaged(way);
+            rig.ask("BGSAVE");
+            assert!(!is_saved(&mut rig), "{way}");
+            let lines = rig.node.process.take_lines();
+            let has_remedy = |line: &str| line.contains("saving error") && line.contains("DUMP");
+            assert!(lines.iter().any(|it| has_remedy(&it.1)), "{lines:?}");
+            assert!(is_refused(&mut rig, "SET k3 new"), "{way}");
+            let error = rig.ask("DUMP k3").text();
+            assert!(error.starts_with("IOERR the value of the key 'k3'"));
+
+            let conn = rig.send(&[deletion, "BGSAVE"]);
+            let replies = rig.replies(conn);
+            assert!(["1", "OK"].contains(&&*replies[0]), "{way}: {replies:?}");
+            assert!(is_saved(&mut rig), "{way}, {deletion}");
+            assert_eq!(rig.set(3), Value::ok());
+        }
+    }
+}
+
+#[test]
+fn deletions_are_refused_if_the_snapshot_has_failed_for_another_reason() {
+    for way in WAYS {
+        let mut rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-by {way}"));
+        let files = &rig.node.disks.files;
+        files.fail_often(Call::Write, 256, libc::EIO);
+        rig.ask("BGSAVE");
+        assert!(
+            !is_saved(&mut rig) && is_refused(&mut rig, "DEL k3"),
+            "{way}"
+        );
+    }
+}
+
+#[test]
+fn a_damaged_copy_of_a_hot_value_fails_no_snapshot() {
+    for way in WAYS {
+        let mut rig = Rig::new(&format!("snapshot-by {way}"));
+        rig.fill(0..100);
+        rig.spill_all();
+        rig.expect_values(11..12);
+        rig.cold.damage(value(11).as_bytes());
+        rig.ask("BGSAVE");
+        assert!(is_saved(&mut rig), "{way}");
+    }
+}
