@@ -18,6 +18,7 @@ mod clients;
 mod contents;
 mod damage;
 mod life;
+mod no_room;
 mod node;
 mod regressions;
 mod replica;

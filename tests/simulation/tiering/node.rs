@@ -10,7 +10,7 @@ use dovetail_engine::{Engine, Parts, parts};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Endpoint, Event, SocketInfo, Wake};
+use dovetail_seam::poller::{Endpoint, Event, Reading, SocketInfo, Wake};
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::read_config;
 use dovetail_tests::sim::{ChildPace, Meter, SimBlocks, SimDisk, SimProcess, unmeasured};
@@ -79,6 +79,8 @@ pub(super) struct Node {
     pub(super) now: Micros,
     /// The attempts of the engine to connect to its primary, which the test must answer.
     pub(super) dialled: Vec<ConnectTicket>,
+    /// The connections from which the engine wants no bytes now.
+    pub(super) paused: Vec<ConnId>,
     out: Outbox,
     bell: Arc<Bell>,
     /// When the engine wants its next turn.
@@ -120,6 +122,7 @@ impl Node {
             meter,
             now,
             dialled: Vec::new(),
+            paused: Vec::new(),
             out: Outbox::default(),
             bell,
             due: now,
@@ -156,7 +159,9 @@ impl Node {
             match action {
                 Action::Connect { ticket, .. } => self.dialled.push(ticket),
                 Action::Close(conn, _) => self.close(conn),
-                Action::Options(_) | Action::Pause(..) | Action::Unlisten(_) => {}
+                Action::Pause(conn, Reading::Off) => self.paused.extend([conn]),
+                Action::Pause(conn, Reading::On) => self.paused.retain(|it| *it != conn),
+                Action::Options(_) | Action::Unlisten(_) => {}
                 Action::Fill { .. } => panic!("the clients send no large words"),
             }
         }

@@ -5,7 +5,15 @@ use super::{Ctx, Propagation};
 use crate::conn::Clients;
 use crate::persist::Persist;
 use crate::replication::{PrimaryConn, Replication};
+use dovetail_config::MaxmemoryPolicy;
 use dovetail_dataset::keyspace::Keyspace;
+use dovetail_seam::cold::Refusal;
+
+/// A replica whose store takes no values goes on until memory exceeds `maxmemory` by this fraction of it. The next
+/// changes may be deletions, with which its primary makes room.
+const REPLICA_EXCESS_SHARE: u64 = 10;
+/// It never stops for an excess of fewer bytes.
+const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
 /// the buffers of the append-only file and of the store for cold values, and a running forkless snapshot with the flushed databases that it still
@@ -104,6 +112,21 @@ impl Ctx<'_> {
     pub fn ignores_maxmemory(&self) -> bool {
         let this = &self.config.replication;
         this.import_mode || (this.replica_ignore_maxmemory && self.replication.is_replica())
+    }
+
+    /// The refusal of the store for cold values, if this is a replica that must take no more data from its primary
+    /// because of it. A replica cannot refuse a change, so it can only stay near `maxmemory` by falling behind.
+    #[must_use]
+    #[inline]
+    pub fn reason_to_stop_replica(&mut self) -> Option<Refusal> {
+        let refusal = self.keyspace.tier()?.refusal()?;
+        let memory = &self.config.memory;
+        let evicts =
+            !self.ignores_maxmemory() && memory.maxmemory_policy != MaxmemoryPolicy::NoEviction;
+        let ends_by_itself = refusal == Refusal::Busy || (refusal == Refusal::Full && evicts);
+        let tolerated = (memory.maxmemory.bytes / REPLICA_EXCESS_SHARE).max(REPLICA_EXCESS_MIN);
+        (self.replication.is_replica() && !ends_by_itself && self.excess_memory() > tolerated)
+            .then_some(refusal)
     }
 
     /// Returns the statistics of the process. Free space in the keyspace's pages does not count as used memory.

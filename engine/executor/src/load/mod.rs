@@ -17,7 +17,7 @@ mod spilling;
 pub(crate) use end::record_expired;
 pub(crate) use snapshot::check_snapshot;
 
-use crate::memory_keeping::{ReadAhead, is_store_busy};
+use crate::memory_keeping::{ReadAhead, is_store_refusing};
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros, Now};
@@ -302,7 +302,7 @@ impl Loader {
     /// When [`Self::turn`] must run next. A snapshot that arrives from the primary may need more bytes first.
     pub(crate) fn due(&self, world: &World) -> Micros {
         let can_go_on = self.loading.as_ref().is_some_and(|it| {
-            let lacks_room = it.needs_room && is_store_busy(&world.keyspace);
+            let lacks_room = it.needs_room && is_store_refusing(&world.keyspace);
             !it.needs_input && !lacks_room && !it.ahead.is_waiting(&world.keyspace)
         });
         match can_go_on || may_reload(world) {
@@ -524,11 +524,16 @@ fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     Ok(false)
 }
 
-/// Spills values if memory is full. Returns whether loading must pause until the store has written some.
+/// Spills values if memory is full. Returns whether loading must pause until the store takes values again.
 fn must_pause(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     if world.keyspace.tier().is_some() {
         let mut server = world.server();
-        loading.needs_room = (loading.spilling).make_room(&mut server.ctx, server.eviction)?;
+        let is_from_primary = matches!(
+            loading.reason,
+            LoadReason::PrimaryStream | LoadReason::PrimaryFile
+        );
+        loading.needs_room =
+            (loading.spilling).make_room(&mut server.ctx, server.eviction, is_from_primary)?;
     }
     Ok(loading.needs_room)
 }

@@ -62,11 +62,13 @@ impl Spilling {
     /// Spills values as far as necessary. Returns whether loading must pause until the store takes values again.
     ///
     /// # Errors
-    /// When memory is far over its limit, and the store is full or has failed.
+    /// When memory is far over its limit, and the store is full or has failed. A snapshot that `is_from_primary`
+    /// pauses then, too: the primary would only have to send it again.
     pub(super) fn make_room(
         &mut self,
         ctx: &mut Ctx<'_>,
         eviction: &mut Eviction,
+        is_from_primary: bool,
     ) -> LoadResult<bool> {
         let Some(mut tiering) = Tiering::of(ctx.keyspace) else {
             return Ok(false);
@@ -78,6 +80,9 @@ impl Spilling {
             self.victims.pop();
         }
         eviction.spill_some(ctx);
+        if is_from_primary && ctx.reason_to_stop_replica().is_some() {
+            return Ok(true);
+        }
         let cause = match ctx.keyspace.tier().and_then(|tier| tier.refusal()) {
             None | Some(Refusal::Busy) => return Ok(is_store_behind(ctx)),
             Some(Refusal::Full) => {

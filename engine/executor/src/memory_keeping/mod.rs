@@ -19,5 +19,5 @@ pub(crate) use expiry::Expiry;
 pub(crate) use fetching::{Fetching, Values, fetch_ahead, fetch_now};
 pub(crate) use freeing::{free_memory, has_memory_to_free};
 pub(crate) use held_value::{HeldValue, fetch_soon};
-pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_busy};
+pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_refusing};
 pub(crate) use tiering::StoreTurns;

@@ -118,8 +118,13 @@ impl ReadAhead {
     }
 }
 
+/// Whether there is a store for cold values, and it takes none now.
+pub(crate) fn is_store_refusing(keyspace: &Keyspace) -> bool {
+    keyspace.tier().is_some_and(|tier| tier.refusal().is_some())
+}
+
 /// Whether there is a store for cold values, and it must write those that it has before it takes more.
-pub(crate) fn is_store_busy(keyspace: &Keyspace) -> bool {
+fn is_store_busy(keyspace: &Keyspace) -> bool {
     let tier = keyspace.tier();
     tier.is_some_and(|tier| tier.refusal() == Some(Refusal::Busy))
 }

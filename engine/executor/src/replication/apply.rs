@@ -9,7 +9,7 @@
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::follow::{BEHIND_BYTES_MAX, Follower};
 use crate::admission::Source;
-use crate::memory_keeping::ReadAhead;
+use crate::memory_keeping::{ReadAhead, is_store_refusing};
 use crate::monitoring::error_text;
 use crate::run::{ReplayError, Runner, find_command, replay_change, shown};
 use crate::world::{Shutdown, World};
@@ -37,9 +37,15 @@ enum StreamError {
 impl Follower {
     /// Whether the changes of the primary have waited for the store for cold values, and can go on now.
     pub(super) fn can_continue_stream(&self, world: &World) -> bool {
-        self.ahead.has_stopped()
+        self.has_stopped()
             && !self.ahead.is_waiting(&world.keyspace)
+            && !(self.lacks_room && is_store_refusing(&world.keyspace))
             && !world.must_stream_wait()
+    }
+
+    /// Whether the last changes that have arrived wait for the store for cold values.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.lacks_room || self.ahead.has_stopped()
     }
 
     /// Executes the changes that were received from the primary.
@@ -49,11 +55,10 @@ impl Follower {
         }
         let primary = world.replication.primary.as_deref_mut();
         let Some(PrimaryConn::Online(_, stream)) = primary.map(|primary| &mut primary.conn) else {
-            self.ahead = ReadAhead::default();
+            (self.ahead, self.lacks_room) = (ReadAhead::default(), false);
             return;
         };
-        if !stream.has_news() && !self.ahead.has_stopped() || self.ahead.is_waiting(&world.keyspace)
-        {
+        if !stream.has_news() && !self.has_stopped() || self.ahead.is_waiting(&world.keyspace) {
             return;
         }
         let mut stream = stream.lend();
@@ -65,7 +70,7 @@ impl Follower {
         let changes = world.keyspace.change_count();
         let mut replies = ReplyBuf::new();
         let mut runner = world.runner(PRIMARY, &mut replies);
-        let done = apply_commands(&mut runner, &mut stream, &mut self.ahead);
+        let done = apply_commands(&mut runner, &mut stream, self);
         drop(runner);
         world.keyspace.suspend_expiry(false);
         let executed = match (&done, &stream.postponed) {
@@ -91,7 +96,7 @@ impl Follower {
         if let Some(primary) = world.replication.primary.as_deref_mut()
             && let PrimaryConn::Online(ticket, place) = &mut primary.conn
         {
-            let is_behind = self.ahead.has_stopped() && stream.pending_bytes() > BEHIND_BYTES_MAX;
+            let is_behind = self.has_stopped() && stream.pending_bytes() > BEHIND_BYTES_MAX;
             if !is_behind && std::mem::take(&mut stream.is_paused) {
                 world
                     .outbound
@@ -135,7 +140,7 @@ fn stop_following(world: &mut World, error: StreamError) {
 fn apply_commands(
     runner: &mut Runner<'_>,
     stream: &mut Stream,
-    ahead: &mut ReadAhead,
+    follower: &mut Follower,
 ) -> Result<(), StreamError> {
     if let Some((start, args)) = stream.postponed.take()
         && apply_lone_change(runner, start, &args.args())?
@@ -151,7 +156,12 @@ fn apply_commands(
                 shown(&word)
             )));
         }
-        if ahead.must_wait(&mut runner.ctx, &stream.reader) {
+        follower.lacks_room = runner.ctx.reason_to_stop_replica().is_some();
+        if follower.lacks_room {
+            follower.ahead = ReadAhead::default();
+            return Ok(());
+        }
+        if follower.ahead.must_wait(&mut runner.ctx, &stream.reader) {
             return Ok(());
         }
         let item = stream.reader.next_item().map_err(|error| {

@@ -33,6 +33,8 @@ pub(super) const BEHIND_BYTES_MAX: usize = 256 << 10;
 const READABLE_VERSION: &str = "9.0.0";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(20);
+/// How often a replica that is not connected because it lacks room checks whether it has room again.
+const ROOM_PERIOD: Micros = Micros::from_millis(100);
 
 /// Follows the primary of this server.
 #[derive(Debug, Default)]
@@ -43,6 +45,8 @@ pub(super) struct Follower {
     pub(super) received_file: Option<(PathBuf, u64)>,
     /// Fetches the cold values for the primary's changes.
     pub(super) ahead: ReadAhead,
+    /// Set while the primary's changes wait because memory is full, and the store is full or has failed.
+    pub(super) lacks_room: bool,
     /// The connection that is not read at the moment, because its snapshot arrives faster than it is loaded.
     pub(super) slowed: Option<ConnectTicket>,
 }
@@ -184,7 +188,7 @@ impl Follower {
     ) -> Result<(), PrimaryLost> {
         let pending_max = match world.must_stream_wait() {
             true => PENDING_BYTES_MAX,
-            false if self.ahead.has_stopped() => BEHIND_BYTES_MAX,
+            false if self.has_stopped() => BEHIND_BYTES_MAX,
             false => usize::MAX,
         };
         while !bytes.is_empty() {
@@ -241,9 +245,15 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
     if world.is_loading_any() {
         return;
     }
+    let lacks_room = world.ctx().reason_to_stop_replica().is_some();
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return;
     };
+    if lacks_room {
+        // The primary might send a snapshot, for which this replica would give up its data in vain.
+        primary.conn = PrimaryConn::Down(world.now.monotonic.plus(ROOM_PERIOD));
+        return;
+    }
     let (name, port) = (primary.host.to_text(), primary.port);
     if name == LINK_HOST {
         return follow_link(world, links);

@@ -16,6 +16,7 @@ use crate::persist::PersistRestriction;
 use crate::replication::ReplicationRestriction;
 use dovetail_base::Micros;
 use dovetail_config::MaxmemoryPolicy;
+use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
 /// The time between two checks of all conditions.
@@ -41,6 +42,8 @@ struct Look<'a, 'c> {
     used_memory: u64,
     /// The earliest expiry time of the server's TLS certificates, in unix seconds.
     certificate: Option<u64>,
+    /// See [`Ctx::reason_to_stop_replica`].
+    replica_stop: Option<Refusal>,
 }
 
 type Check = fn(&Look<'_, '_>) -> Option<String>;
@@ -49,6 +52,7 @@ type Check = fn(&Look<'_, '_>) -> Option<String>;
 const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
+    ("tiered-replica-stopped", tiering::replica_stopped),
     ("tiered-failed", tiering::failed),
     ("tiered-read-errors", tiering::read_errors),
     ("tiered-full", tiering::full),
@@ -86,7 +90,7 @@ pub fn look(ctx: &mut Ctx<'_>, used_memory: u64) {
         .into_iter()
         .flat_map(|all| [all.server, all.client, all.authority]);
     let certificate = certificates.flatten().map(|it| it.expires_unix_secs).min();
-    let now = Counters::read(ctx);
+    let (now, replica_stop) = (Counters::read(ctx), ctx.reason_to_stop_replica());
     let history = &mut ctx.observed.conditions.history;
     let before = *history.front().unwrap_or(&now);
     history.push_back(now);
@@ -99,6 +103,7 @@ pub fn look(ctx: &mut Ctx<'_>, used_memory: u64) {
         before,
         used_memory,
         certificate,
+        replica_stop,
     };
     let holds =
         |(name, check): &(&'static str, Check)| check(&view).map(|text| Condition { name, text });

@@ -14,6 +14,20 @@ const SLOW_WAIT_MILLIS: u64 = 50;
 /// Reads for which all clients wait are reported if they take this percentage of the last minute.
 const BLOCKING_PERCENT: u64 = 10;
 
+pub(super) fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
+    let cause = match view.replica_stop.as_ref()? {
+        Refusal::Failed(error) => {
+            format!("cannot be written: {error}. Free some space in tiered-dir, or repair its disk")
+        }
+        Refusal::Full | Refusal::Busy => {
+            "have reached tiered-max-disk. Raise that, or maxmemory".to_owned()
+        }
+    };
+    Some(format!(
+        "This replica takes no data from its primary and falls behind, because memory is full and cold values {cause}"
+    ))
+}
+
 /// On a full disk the store works again whenever it has reclaimed some space, so a failure stays listed for a minute.
 pub(super) fn failed(view: &Look<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Free some space in tiered-dir, or repair its disk";
