@@ -153,6 +153,16 @@ impl<J> FileRing<J> {
     }
 }
 
+#[cfg(test)]
+impl<J> FileRing<J> {
+    /// Makes all later system calls on the ring fail.
+    pub(crate) fn break_for_test(&self) {
+        let other = std::fs::File::open("/dev/null").unwrap();
+        // SAFETY: both descriptors are open, and that of the ring stays open. Its memory stays mapped.
+        assert!(unsafe { libc::dup2(other.as_raw_fd(), self.ring.as_raw_fd()) } >= 0);
+    }
+}
+
 impl<J> AsFd for FileRing<J> {
     /// The descriptor of the ring. It is readable while [`FileRing::pop`] has a job.
     fn as_fd(&self) -> BorrowedFd<'_> {

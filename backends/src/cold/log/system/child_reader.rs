@@ -1,6 +1,6 @@
 //! Reads ahead in a forked child, with a ring of its own. It needs no thread and no lock.
 
-use super::super::buffer::Buffer;
+use super::super::buffer::{Buffer, Pool};
 use super::super::io::{BlockIo, Completion, FileId, IoResult, Operation, Request};
 use super::OpenFiles;
 use super::folder::NOT_OPEN;
@@ -11,6 +11,8 @@ use dovetail_seam::poller::SystemError;
 
 /// The number of reads in the ring. A scan has fewer in flight.
 const RING_ENTRIES: u32 = 16;
+/// The error of the reads that were running when the ring broke.
+const BROKEN: SystemError = SystemError::described("io_uring does not work any more");
 
 /// Reads the files that the child has inherited.
 #[derive(Debug)]
@@ -19,6 +21,8 @@ pub(super) struct ChildReader {
     files: OpenFiles,
     /// The reads that the ring has not taken.
     refused: Vec<Job>,
+    /// The token, the file and the offset of each read that has not ended.
+    running: Vec<(u64, FileId, u64)>,
 }
 
 impl ChildReader {
@@ -27,7 +31,22 @@ impl ChildReader {
             ring: FileRing::open(RING_ENTRIES)?,
             files,
             refused: Vec::new(),
+            running: Vec::new(),
         })
+    }
+
+    /// Ends a running read with an error. It gets another buffer, because the kernel may still use the first one.
+    fn give_up_read(&mut self) -> Completion {
+        let (token, file, offset) = self.running.pop().expect("the caller waits for a read");
+        let operation = Operation::Read(offset, Pool::new(0).empty(1));
+        Completion {
+            request: Request {
+                token,
+                file,
+                operation,
+            },
+            result: Err(BROKEN),
+        }
     }
 }
 
@@ -37,6 +56,9 @@ impl BlockIo for ChildReader {
     }
 
     fn start(&mut self, request: Request) {
+        if let Operation::Read(offset, _) = request.operation {
+            self.running.push((request.token, request.file, offset));
+        }
         let file = self.files.get(&request.file).cloned();
         self.refused
             .extend(self.ring.push(Job { request, file }).err());
@@ -49,6 +71,12 @@ impl BlockIo for ChildReader {
     fn poll(&mut self) -> Option<Completion> {
         let refused = self.refused.pop().map(|job| (job, false));
         let (Job { mut request, .. }, is_complete) = refused.or_else(|| self.ring.pop())?;
+        if let Operation::Read(offset, _) = request.operation {
+            let read = (request.token, request.file, offset);
+            // A read that was given up has ended already.
+            let at = self.running.iter().position(|it| *it == read)?;
+            self.running.swap_remove(at);
+        }
         let result = match &mut request.operation {
             _ if is_complete => Ok(()),
             Operation::Read(offset, buffer) => self.read_now(request.file, *offset, buffer),
@@ -62,7 +90,9 @@ impl BlockIo for ChildReader {
             if let Some(completion) = self.poll() {
                 return completion;
             }
-            self.ring.wait();
+            if !self.ring.wait() {
+                return self.give_up_read();
+            }
         }
     }
 
@@ -71,5 +101,35 @@ impl BlockIo for ChildReader {
             .get(&file)
             .ok_or(NOT_OPEN)?
             .read_all_at(offset, into)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::direct::DirectFile;
+    use std::sync::Arc;
+
+    #[test]
+    fn reads_end_with_an_error_when_the_ring_breaks() {
+        let path = std::env::temp_dir().join(format!("dovetail-ring-{}", std::process::id()));
+        let files = [(FileId(0), Arc::new(DirectFile::create(&path).unwrap()))];
+        std::fs::remove_file(&path).unwrap();
+        // Without io_uring, no child has such a reader.
+        let Ok(mut reader) = ChildReader::new(files.into()) else {
+            return;
+        };
+        reader.ring.break_for_test();
+        for token in [1, 2] {
+            let (file, operation) = (FileId(0), Operation::Read(0, Pool::new(0).of_len(512)));
+            reader.start(Request {
+                token,
+                file,
+                operation,
+            });
+        }
+        reader.submit();
+        let ended = [reader.wait(), reader.wait()].map(|it| (it.request.token, it.result));
+        assert_eq!(ended, [(2, Err(BROKEN)), (1, Err(BROKEN))]);
     }
 }
