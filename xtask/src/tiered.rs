@@ -36,11 +36,6 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "a snapshot records a cold value as long unused",
     ),
     (
-        "simulation",
-        "recovery::",
-        "their model assumes that a write runs in the turn in which it arrives",
-    ),
-    (
         "process",
         "evicting::",
         "these tests expect values to fill the memory, and their keys to be evicted",

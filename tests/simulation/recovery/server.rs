@@ -119,6 +119,17 @@ impl SimServer {
         self.engine.is_finished()
     }
 
+    /// Whether the engine spills its values; see [`dovetail_tests::tiered`].
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.engine.keyspace().tier().is_some()
+    }
+
+    /// Whether a request waits for cold values.
+    pub(crate) fn has_waiting_request(&self) -> bool {
+        let tier = self.engine.keyspace().tier();
+        tier.is_some_and(|tier| !tier.waiting_clients().is_empty())
+    }
+
     /// The current offset of the change stream.
     pub(crate) fn feed_end(&mut self) -> u64 {
         self.engine.propagation().end_offset()

@@ -161,7 +161,11 @@ impl RecoveryRun {
         }
     }
 
-    fn write(&mut self, server: &mut SimServer, ops: Vec<(usize, Op)>) -> Result<(), String> {
+    fn write(&mut self, server: &mut SimServer, mut ops: Vec<(usize, Op)>) -> Result<(), String> {
+        if server.is_tiered() {
+            // A write that waits for a cold value would be overtaken by others, in an order that the model cannot know.
+            ops.truncate(1);
+        }
         let is_logged = server.engine.config().persistence.appendonly;
         let is_clear = self.clients.iter().all(|client| client.asked.is_empty());
         if ops.is_empty() || !(is_logged || is_clear) {
@@ -368,6 +372,23 @@ impl RecoveryRun {
         work: impl FnOnce(&mut Self, &mut SimServer),
     ) -> Result<(), String> {
         self.us += 1 + self.rng.below(TURN_US_MAX);
+        if server.is_tiered() {
+            // A write that waits for a cold value runs among the duties. Let keys expire in a turn of their own, so that
+            // only the write can make the stream of changes grow.
+            self.turn_now(server, |_, _| {})?;
+            if self.disk.is_dead() || server.engine.failure().is_some() {
+                return Ok(());
+            }
+        }
+        self.turn_now(server, work)
+    }
+
+    /// Like [`Self::turn`], without moving the clock.
+    fn turn_now(
+        &mut self,
+        server: &mut SimServer,
+        work: impl FnOnce(&mut Self, &mut SimServer),
+    ) -> Result<(), String> {
         let persistence = &server.engine.config().persistence;
         let before = Before {
             appendonly: persistence.appendonly,
@@ -375,8 +396,16 @@ impl RecoveryRun {
             is_loose: persistence.no_appendfsync_on_rewrite && may_be_saving(server),
             failed_syncs: self.disk.stats().failed_syncs,
         };
+        let feed_end = server.feed_end();
         work(self, server);
         let received = server.turn(at(self.us));
+        assert!(
+            !server.has_waiting_request(),
+            "the store `memory` reads within a turn"
+        );
+        if let Some((_, Some(is_done))) = self.sent.as_mut().filter(|_| server.is_tiered()) {
+            *is_done = server.feed_end() > feed_end;
+        }
         self.apply_writes(&received);
         let is_dead = self.disk.is_dead();
         let is_on = server.engine.config().persistence.appendonly;
