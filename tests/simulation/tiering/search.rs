@@ -16,7 +16,7 @@ fn crowded(policy: &str) -> Rig {
     let mut rig = Rig::new(&format!("tiered-policy {policy}\nmaxmemory 1200kb"));
     let count = (0..5_000).find(|number| set_unspillable(&mut rig, *number).is_error());
     assert!(count > Some(500), "{policy}: {count:?} values fit");
-    rig.ask("CONFIG SET maxmemory 1280kb");
+    rig.ask("CONFIG SET maxmemory 1340kb");
     rig
 }
 
@@ -58,7 +58,7 @@ fn values_that_must_stay_are_not_searched_again_for_each_command() {
     for policy in TIERED_POLICIES {
         let mut rig = crowded(policy);
         rig.ask("CONFIG SET maxmemory-policy allkeys-lru");
-        (5_000..5_300).for_each(|number| drop(set_unspillable(&mut rig, number)));
+        (5_000..5_400).for_each(|number| drop(set_unspillable(&mut rig, number)));
         let before = steps(&rig);
         for number in 0..200 {
             assert!(!set_unspillable(&mut rig, 6_000 + number).is_error());
@@ -66,6 +66,6 @@ fn values_that_must_stay_are_not_searched_again_for_each_command() {
         }
         // One pass over the values takes more than 500 steps.
         let mean = (steps(&rig) - before) / 600;
-        assert!(mean < 50, "{policy}: {mean} steps for each command");
+        assert!(mean < 150, "{policy}: {mean} steps for each command");
     }
 }

@@ -113,7 +113,12 @@ impl Tiering<'_> {
                 let db = &mut dbs[index.index()];
                 let spilled = spill_at(tier, db, victim.key, &|hash| is_used(index, hash));
                 match spilled {
-                    Spilled::Value => keyspace.eviction.choose_ahead(db, steps),
+                    Spilled::Value => {
+                        // If this was the last value to spill, the policy uses all steps that it gets.
+                        let mut ahead = given;
+                        keyspace.eviction.choose_ahead(db, &mut ahead);
+                        *steps = steps.saturating_sub(given - ahead);
+                    }
                     Spilled::Nothing => db.pass_over_candidate(),
                     // The policy offers the same value again.
                     _ => return spilled,
