@@ -86,6 +86,8 @@ pub(crate) struct RecoveryRun {
     is_spoiled: bool,
     /// The log may contain damage after a power loss, because a sync had failed or the disk leaves garbage.
     is_damaged: bool,
+    /// The server's log has the beginning of a rewrite, and not its end. That comes some turns after the child's exit.
+    is_rewriting: bool,
     event_log: Vec<String>,
     words: u64,
     /// The writes of this turn.
@@ -121,6 +123,7 @@ impl RecoveryRun {
             has_lost_sync: false,
             is_spoiled: false,
             is_damaged: false,
+            is_rewriting: false,
             event_log: Vec::new(),
             words: 0,
             sent: None,
@@ -372,6 +375,7 @@ impl RecoveryRun {
 
     fn end_life(&mut self) {
         self.clients.clear();
+        self.is_rewriting = false;
         self.crash = Crash::Process;
         self.die();
     }

@@ -393,7 +393,7 @@ impl RecoveryRun {
         let before = Before {
             appendonly: persistence.appendonly,
             fsync: persistence.appendfsync,
-            is_loose: persistence.no_appendfsync_on_rewrite && may_be_saving(server),
+            is_loose: persistence.no_appendfsync_on_rewrite && self.may_be_saving(server),
             failed_syncs: self.disk.stats().failed_syncs,
         };
         let feed_end = server.feed_end();
@@ -435,10 +435,12 @@ impl RecoveryRun {
     fn apply_log_lines(&mut self, lines: Vec<Line>, before: &Before) {
         for (_, line) in lines {
             self.log_event(format!("log: {line}"));
+            self.is_rewriting &= !line.contains("AOF rewrite");
             if line.starts_with("Background saving started") {
                 self.storage.save_begins();
             } else if line.starts_with("Background append only file rewriting started") {
                 self.storage.rewrite_begins();
+                self.is_rewriting = true;
                 self.failed_at_fork = before.failed_syncs;
             } else if line == "Background saving terminated with success" {
                 self.storage.save_done();
@@ -463,7 +465,7 @@ impl RecoveryRun {
         let persistence = &server.engine.config().persistence;
         let policies = [before.fsync, persistence.appendfsync];
         let is_loose =
-            before.is_loose || persistence.no_appendfsync_on_rewrite && may_be_saving(server);
+            before.is_loose || persistence.no_appendfsync_on_rewrite && self.may_be_saving(server);
         let is_always = policies == [AppendFsync::Always; 2] && !is_loose;
         let is_weak = policies.contains(&AppendFsync::No)
             || is_loose
@@ -594,12 +596,12 @@ impl RecoveryRun {
         }
         Ok(())
     }
-}
 
-/// Whether a snapshot or base file may be being written.
-fn may_be_saving(server: &SimServer) -> bool {
-    let by = server.engine.config().persistence.snapshot_by;
-    by == SnapshotBy::Slices || server.process.has_child()
+    /// Whether a snapshot or base file may be being written.
+    fn may_be_saving(&self, server: &SimServer) -> bool {
+        let by = server.engine.config().persistence.snapshot_by;
+        by == SnapshotBy::Slices || server.process.has_child() || self.is_rewriting
+    }
 }
 
 fn contains(bytes: &[u8], what: &[u8]) -> bool {
