@@ -62,13 +62,10 @@ impl BacklogSizer {
     pub fn backlog_bytes(&self, end: u64, memory: u64) -> u64 {
         let time = Micros(self.last_sync.0.saturating_mul(2)).max(DISCONNECTED_MIN);
         let wanted = self.peak_rate.saturating_mul(time.as_secs());
-        // Always keep the bytes written since the last sample: they may be a burst that the rate does not show yet.
+        let wanted = wanted.min(self.dataset_bytes.max(DATASET_BYTES_MIN));
+        // The bytes written since the last sample may be a burst that the rate and the dataset do not show yet.
         let newest = end.saturating_sub(self.last_sample.0);
-        let most = self
-            .dataset_bytes
-            .max(DATASET_BYTES_MIN)
-            .min(memory / MEMORY_SHARE);
-        wanted.min(most).max(BYTES_MIN).max(newest)
+        wanted.max(newest).min(memory / MEMORY_SHARE).max(BYTES_MIN)
     }
 }
 
@@ -126,8 +123,9 @@ mod tests {
     }
 
     #[test]
-    fn bytes_since_the_last_sample_are_kept() {
+    fn bytes_since_the_last_sample_are_kept_within_the_share_of_memory() {
         let sizer = at_rates(&[1000]);
         assert_eq!(sizer.backlog_bytes(50_001_000, 10 * GIB), 50_000_000);
+        assert_eq!(sizer.backlog_bytes(50_001_000, GIB), GIB / 100);
     }
 }
