@@ -133,6 +133,17 @@ fn a_replica_without_room_stops_loading_a_snapshot_until_its_store_works_again()
 }
 
 #[test]
+fn a_replica_without_room_asks_for_snapshots_more_and_more_seldom() {
+    let mut pair = Pair::new(Cause::Limit, "repl-timeout 3");
+    pair.primary.fill(0..VALUES);
+    (0..15).for_each(|_| pair.pass(Micros::from_secs(10)));
+    let lines = pair.replica.node.process.take_lines();
+    let count = |text: &str| lines.iter().filter(|it| it.1.contains(text)).count();
+    assert!(count("does not fit") > 0, "{lines:?}");
+    assert!((2..=8).contains(&count("Full resync from")), "{lines:?}");
+}
+
+#[test]
 fn a_replica_without_room_stops_loading_a_file_until_its_store_works_again() {
     let mut pair = Pair::new(Cause::FailedDisk, "replica-read-only no");
     // A replica that has data receives the snapshot into a file.

@@ -94,8 +94,8 @@ const RETRY: Micros = Micros::from_secs(1);
 pub enum FailureKind {
     /// The connection was lost, or a resync has failed. The next attempt may succeed.
     Transient,
-    /// The primary has data or commands that this version does not support. That rarely changes soon, and each
-    /// attempt costs the primary a snapshot.
+    /// The primary has data or commands that this version does not support, or more data than fit here. That rarely
+    /// changes soon, and each attempt costs the primary a snapshot.
     Unsupported,
 }
 

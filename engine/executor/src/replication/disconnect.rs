@@ -3,8 +3,11 @@
 use super::failover::on_failover_target_lost;
 use crate::run::as_server;
 use crate::world::World;
-use dovetail_context::replication::{FailureKind, ReplicationId};
+use dovetail_context::replication::{FailureKind, PrimaryConn, ReplicationId};
 use dovetail_seam::log_event::{self, LogLevel};
+
+const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full, and the store takes no cold values. Raise \
+                       maxmemory or tiered-max-disk, or repair the disk. The pauses between attempts grow";
 
 /// Why the connection to the primary was lost.
 pub(super) struct PrimaryLost {
@@ -36,9 +39,18 @@ pub(super) fn disconnect_replicas(world: &mut World) {
 
 /// Handles the loss of the connection to the primary: logs why, and plans the next attempt.
 pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
-    let now = world.now;
+    let (now, lacks_room) = (world.now, world.ctx().reason_to_stop_replica().is_some());
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return;
+    };
+    // Without the loaded part of the snapshot there is room again, but the next snapshot will not fit either.
+    let no_room = PrimaryLost {
+        kind: FailureKind::Unsupported,
+        ..PrimaryLost::new(NO_ROOM)
+    };
+    let lost = match primary.conn {
+        PrimaryConn::Receiving(..) if lacks_room => &no_room,
+        _ => lost,
     };
     let (wait, is_news) = primary.note_failure(now.monotonic, lost.kind, &lost.line);
     let connection = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
