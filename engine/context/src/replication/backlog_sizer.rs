@@ -64,8 +64,14 @@ impl BacklogSizer {
         let wanted = self.peak_rate.saturating_mul(time.as_secs());
         let wanted = wanted.min(self.dataset_bytes.max(DATASET_BYTES_MIN));
         // The bytes written since the last sample may be a burst that the rate and the dataset do not show yet.
-        let newest = end.saturating_sub(self.last_sample.0);
-        wanted.max(newest).min(memory / MEMORY_SHARE).max(BYTES_MIN)
+        let wanted = wanted.max(self.newest_bytes(end));
+        wanted.min(memory / MEMORY_SHARE).max(BYTES_MIN)
+    }
+
+    /// The bytes that were written since the last sample, to a stream of length `end`.
+    #[must_use]
+    pub fn newest_bytes(&self, end: u64) -> u64 {
+        end.saturating_sub(self.last_sample.0)
     }
 }
 

@@ -128,14 +128,18 @@ pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
 }
 
 /// The bytes of output that use memory only for this connection: its `unsent` bytes and, for a replica, the unsent
-/// changes that exceed the normal size of the backlog.
+/// changes that exceed the normal size of the backlog. If that is `auto`, the changes of the last second never count.
 fn unshared_output_bytes(world: &World, id: ConnId, unsent: u64) -> u64 {
     let replication = &world.replication;
     let row = replication.replicas.iter().find(|row| row.conn == id);
     row.and_then(Replica::needed_offset)
         .map_or(unsent, |place| {
             let lacks = replication.backlog.end().saturating_sub(place) + unsent;
-            lacks.saturating_sub(replication.backlog_bytes(&world.config))
+            let burst = match world.config.replication.repl_backlog_size.0 {
+                None => (replication.backlog_sizer).newest_bytes(replication.backlog.end()),
+                Some(_) => 0,
+            };
+            lacks.saturating_sub(replication.backlog_bytes(&world.config).max(burst))
         })
 }
 
