@@ -4,7 +4,7 @@ use super::ctx::ProcessStats;
 use super::{Ctx, Propagation};
 use crate::conn::Clients;
 use crate::persist::Persist;
-use crate::replication::{PrimaryConn, Replication};
+use crate::replication::{PrimaryConn, Replication, Stage};
 use dovetail_config::MaxmemoryPolicy;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::cold::Refusal;
@@ -38,18 +38,17 @@ pub fn transient_bytes(
     bytes as u64 + keyspace.flushed_memory()
 }
 
-/// The snapshots and changes that are on their way to replicas, or have come from the primary. With tiering they do not
+/// The snapshots that are on their way to replicas, and the changes that have come from the primary. With tiering they do not
 /// count towards `maxmemory`, because there are few hot values that could make room for them.
 fn bytes_in_transit(clients: &Clients, replication: &Replication) -> usize {
-    let sent = replication
-        .replicas
-        .iter()
-        .map(|it| clients.shared_memory_of(it.conn));
+    // The output of an online replica is a part of the backlog, and the others share the pieces of one snapshot.
+    let syncing = (replication.replicas.iter()).filter(|it| it.stage != Stage::Online);
+    let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
     let received = match replication.primary.as_deref().map(|it| &it.conn) {
         Some(PrimaryConn::Online(_, stream)) => stream.memory(),
         _ => 0,
     };
-    sent.sum::<usize>() + received
+    sent.unwrap_or(0) + received
 }
 
 impl Ctx<'_> {
