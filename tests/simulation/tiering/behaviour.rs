@@ -154,23 +154,6 @@ fn the_reads_of_a_pipeline_overlap_and_clients_share_them() {
 }
 
 #[test]
-fn a_turn_fetches_few_values_so_that_requests_for_hot_ones_do_not_wait_long() {
-    let mut rig = Rig::new("maxmemory 10mb");
-    rig.fill(0..200);
-    rig.spill_all();
-    rig.stall(true);
-    let keys: String = (0..200).map(|number| format!(" k{number}")).collect();
-    let waiting = rig.send(&[&format!("MGET{keys}")]);
-    assert_eq!(rig.replies(waiting), NONE);
-    rig.stall(false);
-    rig.node.advance(rig.node.now.plus(Micros::from_secs(1)));
-    rig.node.turn();
-    assert!((1..200).contains(&rig.figure("tiered_total_fetches")));
-    rig.until("tiered_total_fetches", 200);
-    assert_eq!(rig.replies(waiting).len(), 1);
-}
-
-#[test]
 fn a_waiting_request_sees_what_others_have_done_meanwhile() {
     for (change, expected) in [
         ("SET k1 new", "new".to_owned()),

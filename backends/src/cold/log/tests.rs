@@ -289,6 +289,23 @@ fn damaged_index_or_missing_data_gives_an_empty_store() {
 }
 
 #[test]
+fn many_reads_are_spread_over_turns_so_that_other_requests_do_not_wait_long() {
+    let mut rig = Rig::with_values(LogSizes::DEFAULT, 100);
+    for &(handle, _) in &rig.values {
+        rig.store.start_read(handle);
+    }
+    let mut taken = Vec::new();
+    while rig.store.turn(rig.now) == rig.now {
+        let mut count = 0;
+        rig.store.take_reads(&mut |_, _| count += 1);
+        taken.push(count);
+    }
+    rig.store.take_reads(&mut |_, _| taken.push(1));
+    assert_eq!(taken.iter().sum::<usize>(), 100, "{taken:?}");
+    assert_eq!(taken.iter().max(), Some(&32));
+}
+
+#[test]
 fn ended_read_makes_the_eventfd_of_the_loop_readable() {
     let folder = std::env::temp_dir().join(format!("dovetail-log-{}", std::process::id()));
     let waker = Arc::new(Waker::new().unwrap());
