@@ -30,9 +30,9 @@ const INDEX: &[u8] = b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02\x01\
 const EMPTY: &[u8] = b"\xf7\x81\xb1\xc7\x6d\xca\x97\xb4\xd0\x01\x02\x01\x00";
 /// A block of `scdtype00` after the keys, with the items 1 and "d".
 const WORDS: &[u8] = b"\xf7\x81\xb1\xc7\x6d\xca\x97\xb4\xd0\x01\x02\x02\x02\x01\x05\x01d\x00";
-/// The key `v` with a value of the type `vectorset`, which has one item of each kind.
-const VECTORS: &[u8] =
-    b"\x07\x01v\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00\x01\x07\x02\x08\x03\x00\x00\xc0\x3f\
+/// The key `v` with a value of the type `graphdata`, which has one item of each kind.
+const GRAPH: &[u8] =
+    b"\x07\x01v\x81\x82\xb6\xa9\x85\xd6\xad\x68\x00\x01\x07\x02\x08\x03\x00\x00\xc0\x3f\
     \x04\x00\x00\x00\x00\x00\x00\xf8\x3f\x05\x02ab\x00";
 /// The key `j` with a value of the type `ReJSON-RL` in version 99.
 const FUTURE: &[u8] = b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x63\x05\x02{}\x00";
@@ -47,7 +47,7 @@ fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
 
 /// A folder with a snapshot that has all blocks, the key `v`, and the string `s`.
 fn folder() -> Result<TempDir> {
-    let parts = [EMPTY, INDEX, b"\xfe\x00", VECTORS, b"\x00\x01s\x01x", WORDS];
+    let parts = [EMPTY, INDEX, b"\xfe\x00", GRAPH, b"\x00\x01s\x01x", WORDS];
     folder_with(&snapshot_of(&parts))
 }
 
@@ -64,7 +64,7 @@ fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
 /// Checks that the snapshot at `path` has the value between its two blocks, and not the empty block.
 fn ensure_complete(path: &Path) -> Result<()> {
     let bytes = fs::read(path)?;
-    let found = [EMPTY, INDEX, VECTORS, WORDS].map(|part| position(&bytes, part));
+    let found = [EMPTY, INDEX, GRAPH, WORDS].map(|part| position(&bytes, part));
     let is_right = matches!(found, [None, Some(a), Some(b), Some(c)] if a < b && b < c);
     ensure!(is_right, "{found:?} in {}", bytes.escape_ascii());
     Ok(())
@@ -84,7 +84,7 @@ fn has_blocks(server: &Server) -> Result<bool> {
 fn snapshots_keep_values_and_blocks_in_their_order(setup: &Setup) -> Result<()> {
     for way in ["fork", "slices"] {
         let mut server = start_in_dir(&setup.launch().option("snapshot-by", way), folder()?)?;
-        server.wait_log("values of the type vectorset of the module 'vectorset'")?;
+        server.wait_log("values of the type graphdata of the module 'graph'")?;
         server.wait_log("data beside the keys, of the type ft_index0 of the module 'search'")?;
         ensure!(has_blocks(&server)?);
         let mut client = server.client()?;
@@ -150,44 +150,43 @@ fn ensure_redis_loads(path: &Path) -> Result<()> {
 }
 
 fn errors_name_the_module_that_a_value_needs(setup: &Setup) -> Result<()> {
-    let dir = folder_with(&snapshot_of(&[VECTORS, FUTURE]))?;
+    let dir = folder_with(&snapshot_of(&[GRAPH, FUTURE]))?;
     let server = start_in_dir(&setup.launch(), dir)?;
     let mut client = server.client()?;
     let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
-    let module = "the module 'vectorset', which this server does not have";
-    let holds = format!("(the key holds a value of the type vectorset of {module})");
+    let module = "the module 'graph', which this server does not have";
+    let holds = format!("(the key holds a value of the type graphdata of {module})");
     let unknown =
         |name: &str| format!("-ERR unknown command '{name}', with args beginning with: 'v' ");
-    client.expect("TYPE v", "+vectorset\r\n")?;
+    client.expect("TYPE v", "+graphdata\r\n")?;
     client.expect("GET v", &format!("{wrong} {holds}\r\n"))?;
     client.expect("SUNION missing v", &format!("{wrong} {holds}\r\n"))?;
     client.expect(
-        "vcard v",
-        &format!("{}(it needs {module})\r\n", unknown("vcard")),
+        "graph.explain v",
+        &format!("{}(it needs {module})\r\n", unknown("graph.explain")),
     )?;
     client.expect(
-        "VECTOR.NEW v",
-        &format!("{}{holds}\r\n", unknown("VECTOR.NEW")),
+        "OTHER.NEW v",
+        &format!("{}{holds}\r\n", unknown("OTHER.NEW")),
     )?;
     let reply = client.say("JSON.GET j")?.text();
     let version = "the type ReJSON-RL in format version 99, which this server cannot read)";
     ensure!(reply.ends_with(version), "{reply}");
     // A client that may not read the key learns nothing about it.
     client.expect("ACL SETUSER default resetkeys", "+OK\r\n")?;
-    client.expect("VECTOR.NEW v", &format!("{}\r\n", unknown("VECTOR.NEW")))
+    client.expect("OTHER.NEW v", &format!("{}\r\n", unknown("OTHER.NEW")))
 }
 
 fn a_change_of_a_carried_value_is_not_skipped(setup: &Setup) -> Result<()> {
     let why = "'JSON.SET' at byte 0, but the key holds a value of the type ReJSON-RL in format version 99";
-    let vectors =
-        "it needs the module 'vectorset', which this server does not have; run BGREWRITEAOF";
+    let graph = "it needs the module 'graph', which this server does not have; run BGREWRITEAOF";
     for (command, reason) in [
         ("JSON.SET j $.a 1", why),
         (
             "TS.MADD s 1 1 j 1 1",
             "'TS.MADD' at byte 0, but the key holds",
         ),
-        ("VREM v a", vectors),
+        ("GRAPH.DELETE v", graph),
     ] {
         let dir = TempDir::new()?;
         let (base, changes) = (snapshot_of(&[FUTURE]), records(&[command]));
@@ -205,7 +204,7 @@ fn the_operator_is_told_that_a_replica_of_redis_needs_a_module(setup: &Setup) ->
         |launch: Launch| launch.config(&format!("replicaof 127.0.0.1 {}\n", primary.port()));
     let _replica = follows(launch_redis7()?).spawn(dovetail_tests::process::free_port()?)?;
     primary.wait_log(
-        "needs the modules for these types: vectorset (module 'vectorset'), ft_index0 (module 'search')",
+        "needs the modules for these types: graphdata (module 'graph'), ft_index0 (module 'search')",
     )
 }
 
@@ -226,10 +225,10 @@ fn the_checker_shows_converts_and_drops_the_data_of_modules(_: &Setup) -> Result
     let index = "ft_index0 search before keys no: version 23 is kept as it is 1 20";
     check(
         "dump.rdb",
-        &[index, "vectorset vectorset in keys", "v 0 vectorset"],
+        &[index, "graphdata graph in keys", "v 0 graphdata"],
     )?;
     check("--json dump.rdb", &["\"place\": \"after_keys\""])?;
-    let needed = "needs a module: 1 key of the type vectorset (module 'vectorset')";
+    let needed = "needs a module: 1 key of the type graphdata (module 'graph')";
     check("--convert redis7 dump.rdb all.rdb", &[needed])?;
     ensure_complete(&dir.path().join("all.rdb"))?;
     let dropped = "left out: 1 block of the type ft_index0";
@@ -238,8 +237,8 @@ fn the_checker_shows_converts_and_drops_the_data_of_modules(_: &Setup) -> Result
         &[needed, dropped],
     )?;
     check(
-        "--convert redis7 --drop-type VectorSet dump.rdb same.rdb",
-        &[needed, "--drop-type VectorSet had no effect"],
+        "--convert redis7 --drop-type GraphData dump.rdb same.rdb",
+        &[needed, "--drop-type GraphData had no effect"],
     )?;
     check(
         "--convert redis7 --drop-type all dump.rdb plain.rdb",

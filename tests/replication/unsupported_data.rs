@@ -53,9 +53,9 @@ fn a_replica_stops_before_a_command_that_it_does_not_support(setup: &Setup) -> R
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     // The primary sends it to its replicas as if it had executed it.
-    client.expect("DEBUG REPLICATE VADD key element", "+OK\r\n")?;
+    client.expect("DEBUG REPLICATE GRAPH.QUERY key query", "+OK\r\n")?;
     client.expect("SET key later", "+OK\r\n")?;
-    let line = "MASTER has sent the command 'VADD' of the module 'vectorset', which this server does not have";
+    let line = "MASTER has sent the command 'GRAPH.QUERY' of the module 'graph', which this server does not have";
     replica.wait_log(line)?;
     let mut reader = replica.client()?;
     await_field(&mut reader, "master_link_status", "down")?;
