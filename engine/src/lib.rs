@@ -29,11 +29,12 @@ pub use dovetail_seam as seam;
 
 pub use dovetail_executor::{Engine, Parts, embed};
 
-/// The modules that come with Dovetail: JSON, sketches and time series.
+/// The modules that come with Dovetail: JSON, sketches, time series and vector sets.
 pub static MODULES: &[&context::command::Module] = &[
     &dovetail_json::MODULE,
     &dovetail_sketches::MODULE,
     &dovetail_series::MODULE,
+    &dovetail_vectors::MODULE,
 ];
 
 /// The parts of an engine with all commands, but without a disk and a server process; its memory

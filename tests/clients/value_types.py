@@ -1,4 +1,4 @@
-"""The interfaces of redis-py to JSON, sketches and time series, in RESP2 and RESP3: argv is the port."""
+"""The interfaces of redis-py to JSON, sketches, time series and vector sets, in RESP2 and RESP3: argv is the port."""
 
 import sys
 
@@ -22,7 +22,7 @@ def refused(call, part):
 
 def modules(r):
     names = {module["name"] for module in r.module_list()}
-    assert names >= {"ReJSON", "bf", "timeseries"}, names
+    assert names >= {"ReJSON", "bf", "timeseries", "vectorset"}, names
 
 
 def documents(r):
@@ -138,6 +138,18 @@ def series(r):
     check((info.total_samples, info.retention_msecs, info.duplicate_policy, info.labels["floor"]), (3, 9000, "last", "1"), "info")
 
 
+def vector_sets(r):
+    vs = r.vset()
+    check((vs.vadd("films", [1, 0], "east", attributes={"year": 1950}), vs.vadd("films", [0, 2], "north")), (1, 1), "add")
+    check((vs.vcard("films"), vs.vdim("films"), vs.vemb("films", "north")), (2, 2, [0, 2]), "sizes and a vector")
+    check(vs.vsim("films", [3, 0], with_scores=True), {"east": 1, "north": 0.5}, "scores")
+    check(vs.vsim("films", "north", filter=".year < 1960"), ["east"], "a filter")
+    check((vs.vsetattr("films", "north", {"a": 1}), vs.vgetattr("films", "north")), (1, {"a": 1}), "attributes")
+    check(vs.vlinks("films", "east", with_scores=True)[-1], {"north": 0.5}, "links")
+    check((vs.vrem("films", "east"), vs.vrandmember("films"), vs.vinfo("films")["size"]), (1, "north", 1), "remove")
+    refused(lambda: vs.vadd("films", [1, 2, 3], "up"), "dimension mismatch")
+
+
 def pipelines(r):
     for transaction in (False, True):
         r.flushall()
@@ -156,7 +168,8 @@ def main():
     for options, protocol in (({"protocol": 2}, "2"), ({}, "3")):
         r = connect(PORT, **options)
         check(r.client_info()["resp"], protocol, "the protocol")
-        for test in (modules, documents, bloom_filters, cuckoo_filters, filters_in_chunks, counters, digests, series, pipelines):
+        for test in (modules, documents, bloom_filters, cuckoo_filters, filters_in_chunks, counters, digests, series,
+                     vector_sets, pipelines):
             r.flushall()
             test(r)
     print("all is well")

@@ -37,6 +37,7 @@ mod streams;
 mod strings;
 mod tracking;
 mod transactions;
+mod vectors;
 mod zsets;
 
 use anyhow::{Result, bail};
@@ -142,6 +143,11 @@ fn newer_commands_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, newer::events::CASES)
 }
 
+fn vector_sets_reply_as_written(setup: &Setup) -> Result<()> {
+    run_cases(setup, vectors::CASES)?;
+    run_cases(setup, vectors::OWN_CASES)
+}
+
 fn time_series_reply_as_written(setup: &Setup) -> Result<()> {
     run_cases(setup, series::CASES)?;
     run_cases(setup, series::OWN_CASES)
@@ -221,6 +227,7 @@ each_poller!(
     streams_reply_as_written,
     newer_commands_reply_as_written,
     time_series_reply_as_written,
+    vector_sets_reply_as_written,
     sorting_replies_as_written,
     transactions_reply_as_written,
     scripts_reply_as_written,

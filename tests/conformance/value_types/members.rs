@@ -352,3 +352,34 @@ pub(super) fn long_series() -> Member {
         repeated(" k #0 0.#1234567#", 20_000)
     ))
 }
+
+/// A vector set of `count` elements. Each VADD has the words `before` and `after` around its vector and element.
+fn vectors_with(count: usize, before: &str, after: &str) -> Member {
+    let add = |rest: &str| format!("VADD k {before}VALUES 3 {rest} {after}; ");
+    member(
+        "vectorset",
+        &repeated(&add("# -7 0.# e# SETATTR {\"n\":#}"), count),
+        "VINFO k; VSIM k VALUES 3 9 -7 1 WITHSCORES EF 1 COUNT 3; VSIM k ELE e2 WITHATTRIBS FILTER .n%2; VEMB k e2; \
+         VLINKS k e2 WITHSCORES; VRANGE k (e1 + 5",
+        &format!(
+            "{}{}VSETATTR k e2 x; VREM k e3",
+            add("1 2 3 new"),
+            add("3 2 1 e1")
+        ),
+    )
+}
+
+pub(super) fn vector_set() -> Member {
+    vectors_with(12, "", "M 4")
+}
+
+pub(super) fn reduced_vector_set() -> Member {
+    vectors_with(5, "REDUCE 2 ", "BIN")
+}
+
+pub(super) fn long_vector_set() -> Member {
+    Member {
+        is_long: true,
+        ..vectors_with(1_200, "", "NOQUANT M 4 EF 4")
+    }
+}

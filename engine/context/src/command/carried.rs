@@ -28,11 +28,6 @@ const FOREIGN: &[Foreign] = &[
         commands: "FT. _FT.",
     },
     Foreign {
-        name: "vectorset",
-        types: "vectorset",
-        commands: "VADD VCARD VDIM VEMB VGETATTR VINFO VISMEMBER VLINKS VRANDMEMBER VRANGE VREM VSETATTR VSIM",
-    },
-    Foreign {
         name: "graph",
         types: "graphdata graphmeta",
         commands: "GRAPH.",

@@ -42,19 +42,6 @@ const LEFT_OUT: &[&str] = &[
     "phprefixes",
     "phscan",
     "phset",
-    "vadd",
-    "vcard",
-    "vdim",
-    "vemb",
-    "vgetattr",
-    "vinfo",
-    "vismember",
-    "vlinks",
-    "vrandmember",
-    "vrange",
-    "vrem",
-    "vsetattr",
-    "vsim",
 ];
 
 /// Whether Redis or Valkey have a command `name` that this server does not have yet, ignoring case.

@@ -1,0 +1,192 @@
+//! The commands that change a vector set: VADD, VREM and VSETATTR.
+
+use super::arguments::{
+    INVALID_VECTOR, components, ef, is_finite, number, take_with_value, wrong_dimension,
+    wrong_input,
+};
+use super::wrong_arity;
+use crate::index::{Form, Quantization, Vector};
+use crate::projection::{ENTRIES_MAX, Projection};
+use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, M_DEFAULT, M_RANGE, Put, VectorSet};
+use dovetail_context::command::collections::{notify_write, remove_emptied};
+use dovetail_context::command::options::Options;
+use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_dataset::keyspace::{Deadline, EventClasses};
+use dovetail_dataset::value::module::boxed_mut;
+use dovetail_resp::Args;
+
+/// The number of candidates for the links of an element, if EF is not given.
+const EF_DEFAULT: usize = 200;
+
+/// The arguments of VADD.
+struct Addition<'a> {
+    /// REDUCE: the dimension after the projection.
+    reduced: Option<usize>,
+    components: Vec<f32>,
+    name: &'a [u8],
+    quantization: Quantization,
+    ef: usize,
+    attributes: Option<&'a [u8]>,
+    m: usize,
+    /// Whether the log or the primary has sent it. Redis accepts more than clients may send here, and a replica must
+    /// not lose such elements.
+    is_replayed: bool,
+}
+
+impl<'a> Addition<'a> {
+    fn parse(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
+        let mut options = Options::from(args, 2);
+        let reduced = options
+            .take("reduce")
+            .then(|| number(options.next(), 1..=DIMENSION_MAX).ok_or(INVALID_VECTOR));
+        let mut wanted = Self {
+            reduced: reduced.transpose()?,
+            components: components(&mut options).ok_or(INVALID_VECTOR)?,
+            name: options.next().ok_or_else(|| wrong_arity(ctx))?,
+            quantization: Quantization::Q8,
+            ef: EF_DEFAULT,
+            attributes: None,
+            m: M_DEFAULT,
+            is_replayed: ctx.replays_records(),
+        };
+        while options.left() > 0 {
+            if options.take("noquant") {
+                wanted.quantization = Quantization::None;
+            } else if options.take("q8") {
+                wanted.quantization = Quantization::Q8;
+            } else if options.take("bin") {
+                wanted.quantization = Quantization::Binary;
+            } else if take_with_value(&mut options, "ef") {
+                wanted.ef = ef(options.next())?;
+            } else if take_with_value(&mut options, "m") {
+                wanted.m =
+                    number(options.next(), M_RANGE).ok_or(CmdError::fixed("ERR invalid M"))?;
+            } else if take_with_value(&mut options, "setattr") {
+                wanted.attributes = options.next();
+            } else if !options.take("cas") {
+                // CAS only lets Redis search in another thread.
+                return Err(CmdError::fixed("ERR invalid option after element"));
+            }
+        }
+        Ok(wanted)
+    }
+
+    /// The empty set that these options describe.
+    fn new_set(&self) -> Result<VectorSet, CmdError> {
+        let input = self.components.len();
+        if self
+            .reduced
+            .is_some_and(|output| input.saturating_mul(output) > ENTRIES_MAX)
+        {
+            return Err(CmdError::text(format!(
+                "ERR the matrix of REDUCE would have more than {ENTRIES_MAX} entries"
+            )));
+        }
+        let form = Form {
+            dimension: self.reduced.unwrap_or(input),
+            quantization: self.quantization,
+        };
+        let projection = self.reduced.map(|output| Projection::new(input, output));
+        Ok(VectorSet::new(form, self.m, projection))
+    }
+
+    /// The vector in the form of `set`. Fails unless the options are those with which the set was made.
+    fn vector_for(&self, set: &VectorSet) -> Result<Vec<u8>, CmdError> {
+        let (form, given) = (set.form(), self.components.len());
+        if self.quantization != form.quantization {
+            return Err(CmdError::fixed(
+                "ERR asked quantization mismatch with existing vector set",
+            ));
+        }
+        if self.m != set.m() {
+            return Err(CmdError::fixed(
+                "ERR asked M value mismatch with existing vector set",
+            ));
+        }
+        match set.projection() {
+            None if given != form.dimension => Err(wrong_dimension(given, form)),
+            None if self.reduced.is_some() => Err(CmdError::fixed(
+                "ERR cannot add projection to existing set without projection",
+            )),
+            None => Ok(form.encode(&self.components)),
+            Some(_) if self.reduced != Some(form.dimension) => Err(wrong_dimension(given, form)),
+            Some(it) if given != it.input() => Err(wrong_input(given, it.input())),
+            Some(it) => Ok(form.encode(&it.apply(&self.components))),
+        }
+    }
+
+    /// Adds or changes the element. A change of only its attributes counts as [`Put::Replaced`].
+    fn apply(&self, set: &mut VectorSet) -> Result<Put, CmdError> {
+        let vector = self.vector_for(set)?;
+        if !is_finite(&vector) && !self.is_replayed {
+            return Err(INVALID_VECTOR);
+        }
+        if set.len() == ELEMENTS_MAX && set.find(self.name).is_none() {
+            return Err(CmdError::fixed("ERR the vector set is full"));
+        }
+        let (node, put) = set.put(self.name, Vector(&vector), self.ef);
+        let has_changed = self
+            .attributes
+            .is_some_and(|it| set.set_attributes(node, it));
+        Ok(if has_changed && put == Put::Unchanged {
+            Put::Replaced
+        } else {
+            put
+        })
+    }
+}
+
+/// Replies: whether the element is new.
+pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (wanted, key) = (Addition::parse(ctx, args)?, ctx.key(args.get(1)));
+    let db = ctx.keyspace.db(ctx.db);
+    if let Some(mut entry) = db.edit(&key) {
+        let put = wanted.apply(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?)?;
+        if put != Put::Unchanged {
+            module::changed(ctx, &key, "vadd");
+        }
+        ctx.reply.boolean(put == Put::Added);
+    } else {
+        let mut set = wanted.new_set()?;
+        wanted.apply(&mut set)?;
+        let stored = db.put_module(&key, Box::new(set), Deadline::Clear);
+        notify_write(ctx, &key, stored, EventClasses::MODULE, "vadd");
+        ctx.reply.boolean(true);
+    }
+    Ok(())
+}
+
+/// Replies: whether the element existed.
+pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
+        ctx.reply.boolean(false);
+        return Ok(());
+    };
+    let set: &mut VectorSet = boxed_mut(&mut entry).ok_or(CmdError::WrongType)?;
+    let (existed, is_empty) = (set.remove(args.get(2)), set.len() == 0);
+    if existed {
+        module::changed(ctx, &key, "vrem");
+    }
+    if is_empty {
+        remove_emptied(ctx, &key);
+    }
+    ctx.reply.boolean(existed);
+    Ok(())
+}
+
+/// Replies: whether the element exists.
+pub(super) fn set_attributes(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
+        ctx.reply.boolean(false);
+        return Ok(());
+    };
+    let set: &mut VectorSet = boxed_mut(&mut entry).ok_or(CmdError::WrongType)?;
+    let node = set.find(args.get(2));
+    if node.is_some_and(|node| set.set_attributes(node, args.get(3))) {
+        module::changed(ctx, &key, "vsetattr");
+    }
+    ctx.reply.boolean(node.is_some());
+    Ok(())
+}

@@ -1,0 +1,236 @@
+//! Reads the text of a filter, and puts its operators behind their operands (the shunting-yard algorithm).
+
+use super::Step;
+use super::value::{Operator, Value};
+use dovetail_base::number::parse_double;
+
+/// The most tokens and items of lists that an expression may have. It bounds the memory for the steps.
+const TERMS_MAX: usize = 100_000;
+
+/// The operators between two values. A spelling comes before those that it begins with.
+const OPERATORS: &[(&str, Operator)] = &[
+    ("or", Operator::Or),
+    ("||", Operator::Or),
+    ("and", Operator::And),
+    ("&&", Operator::And),
+    ("==", Operator::Equal),
+    ("!=", Operator::Unequal),
+    ("<=", Operator::AtMost),
+    ("<", Operator::Less),
+    (">=", Operator::AtLeast),
+    (">", Operator::Greater),
+    ("in", Operator::In),
+    ("+", Operator::Plus),
+    ("-", Operator::Minus),
+    ("**", Operator::Power),
+    ("*", Operator::Times),
+    ("/", Operator::Divided),
+    ("%", Operator::Remainder),
+];
+
+/// Why a text is no expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Invalid<'t> {
+    /// A syntax error. As in Redis, it holds the text after a wrong token, or the whole text if that would be empty
+    /// or the tokens are in a wrong order.
+    Near(&'t [u8]),
+    /// It has more than [`TERMS_MAX`] terms.
+    TooLong,
+}
+
+/// A part of the text.
+enum Token<'t> {
+    Step(Step<'t>),
+    Open,
+    Close,
+}
+
+/// The steps of the expression `text`, in postfix order.
+pub(super) fn steps(text: &[u8]) -> Result<Vec<Step<'_>>, Invalid<'_>> {
+    let (mut lexer, mut tokens) = (
+        Lexer {
+            text,
+            rest: text,
+            terms: 0,
+        },
+        Vec::new(),
+    );
+    while lexer.peek().is_some() {
+        let wants_operand = tokens.last().is_none_or(precedes_operand);
+        tokens.push(lexer.token(wants_operand)?);
+    }
+    in_postfix_order(tokens).ok_or(Invalid::Near(text))
+}
+
+/// Whether an operand must begin after `token`.
+fn precedes_operand(token: &Token<'_>) -> bool {
+    matches!(
+        token,
+        Token::Open | Token::Step(Step::Not | Step::Binary(_))
+    )
+}
+
+/// `None` if operands and operators do not alternate, or the parentheses do not match.
+fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
+    // The operators that wait for their right operand; `None` stands for an open parenthesis.
+    let (mut steps, mut waiting, mut wants_operand) = (Vec::new(), Vec::new(), true);
+    for token in tokens {
+        let follows_operand = matches!(token, Token::Close | Token::Step(Step::Binary(_)));
+        if follows_operand == wants_operand {
+            return None;
+        }
+        wants_operand = precedes_operand(&token);
+        match token {
+            Token::Open => waiting.push(None),
+            Token::Close => {
+                while let Some(step) = waiting.pop()? {
+                    steps.push(step);
+                }
+            }
+            Token::Step(Step::Not) => waiting.push(Some(Step::Not)),
+            Token::Step(Step::Binary(next)) => {
+                while let Some(step) =
+                    waiting.pop_if(|it| it.as_ref().is_some_and(|it| runs_before(it, next)))
+                {
+                    steps.extend(step);
+                }
+                waiting.push(Some(Step::Binary(next)));
+            }
+            Token::Step(operand) => steps.push(operand),
+        }
+    }
+    for step in waiting.into_iter().rev() {
+        steps.push(step?);
+    }
+    (!wants_operand).then_some(steps)
+}
+
+/// Whether the operator `earlier` takes the operand between it and `next`. Only powers are grouped from the right.
+fn runs_before(earlier: &Step<'_>, next: Operator) -> bool {
+    match earlier {
+        Step::Binary(earlier) => {
+            earlier.precedence() >= next.precedence() && next != Operator::Power
+        }
+        _ => true,
+    }
+}
+
+/// Splits a text into tokens.
+struct Lexer<'t> {
+    text: &'t [u8],
+    rest: &'t [u8],
+    terms: usize,
+}
+
+impl<'t> Lexer<'t> {
+    /// Skips white space, and returns the next byte.
+    fn peek(&mut self) -> Option<u8> {
+        self.rest = self.rest.trim_ascii_start();
+        self.rest.first().copied()
+    }
+
+    /// Reads `word`, if it comes next.
+    fn take(&mut self, word: &str) -> bool {
+        self.peek();
+        let after = self.rest.strip_prefix(word.as_bytes());
+        self.rest = after.unwrap_or(self.rest);
+        after.is_some()
+    }
+
+    /// Reads the bytes that `is_part` accepts. It gets each byte with the one before it, or with a space.
+    fn take_while(&mut self, mut is_part: impl FnMut(u8, u8) -> bool) -> &'t [u8] {
+        let mut before = b' ';
+        let parts = self
+            .rest
+            .iter()
+            .take_while(|it| is_part(std::mem::replace(&mut before, **it), **it));
+        let taken;
+        (taken, self.rest) = self.rest.split_at(parts.count());
+        taken
+    }
+
+    fn error(&self) -> Invalid<'t> {
+        Invalid::Near(if self.rest.is_empty() {
+            self.text
+        } else {
+            self.rest
+        })
+    }
+
+    fn count_term(&mut self) -> Result<(), Invalid<'t>> {
+        self.terms += 1;
+        (self.terms <= TERMS_MAX)
+            .then_some(())
+            .ok_or(Invalid::TooLong)
+    }
+
+    /// Reads the next token. A minus is the sign of a number if the expression `wants_operand` here.
+    fn token(&mut self, wants_operand: bool) -> Result<Token<'t>, Invalid<'t>> {
+        self.count_term()?;
+        let rest = self.rest;
+        let step = match rest {
+            [b'0'..=b'9' | b'"' | b'\'', ..] => Step::Constant(self.constant()?),
+            [b'-', b'0'..=b'9', ..] if wants_operand => Step::Constant(self.constant()?),
+            _ if self.take("(") => return Ok(Token::Open),
+            _ if self.take(")") => return Ok(Token::Close),
+            _ if self.take("[") => Step::List(self.list()?),
+            _ if self.take(".") => Step::Attribute(
+                self.take_while(|_, it| it.is_ascii_alphanumeric() || b"_-".contains(&it)),
+            ),
+            _ if self.take("null") => Step::Constant(Value::Null),
+            _ => self.operator()?,
+        };
+        Ok(Token::Step(step))
+    }
+
+    fn operator(&mut self) -> Result<Step<'t>, Invalid<'t>> {
+        if let Some((_, operator)) = OPERATORS.iter().find(|(spelling, _)| self.take(spelling)) {
+            return Ok(Step::Binary(*operator));
+        }
+        if self.take("!") || self.take("not") {
+            return Ok(Step::Not);
+        }
+        self.take_while(|_, it| it.is_ascii_alphabetic() || b"+-*%/!()<>=|&".contains(&it));
+        Err(self.error())
+    }
+
+    /// Reads a number or a text.
+    fn constant(&mut self) -> Result<Value<'t>, Invalid<'t>> {
+        match self.peek() {
+            Some(quote @ (b'"' | b'\'')) => self.quoted(quote),
+            Some(b'-' | b'0'..=b'9') => {
+                let is_sign = |before, it| b"+-".contains(&it) && b" eE".contains(&before);
+                let digits = self
+                    .take_while(|before, it| b"0123456789.eE".contains(&it) || is_sign(before, it));
+                parse_double(digits).map(Value::Number).ok_or(self.error())
+            }
+            _ => Err(self.error()),
+        }
+    }
+
+    /// Reads a text. A quote after a backslash does not end it; as in Redis, the backslash stays a part of the text.
+    fn quoted(&mut self, quote: u8) -> Result<Value<'t>, Invalid<'t>> {
+        self.rest = &self.rest[1..];
+        let mut is_escaped = false;
+        let text = self.take_while(|_, it| {
+            let is_part = is_escaped || it != quote;
+            is_escaped = !is_escaped && it == b'\\';
+            is_part
+        });
+        self.rest = self.rest.get(1..).ok_or(self.error())?;
+        Ok(Value::Text(text))
+    }
+
+    /// Reads the rest of a list after its opening bracket.
+    fn list(&mut self) -> Result<Vec<Value<'t>>, Invalid<'t>> {
+        let mut items = Vec::new();
+        while !self.take("]") {
+            self.count_term()?;
+            items.push(self.constant()?);
+            if !self.take(",") && self.peek() != Some(b']') {
+                return Err(self.error());
+            }
+        }
+        Ok(items)
+    }
+}

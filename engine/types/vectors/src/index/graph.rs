@@ -1,0 +1,336 @@
+//! The graph: adds, replaces and removes vectors, and chooses their links.
+//!
+//! A node is linked to near nodes in different directions: a candidate is left out if it is nearer to a node that is
+//! linked already. Such links lead out of clusters, which links to the nearest nodes alone would not.
+//! Cost: adding takes a search; removing compares the neighbours of the node with each other.
+//! Invariant: the same changes in the same order give the same graph.
+
+use super::links::{LEVEL_MAX, Links, Node};
+use super::rows::Rows;
+use super::search::{Filter, Near, Vectors, Walk};
+use super::vector::{Form, Vector};
+use std::cmp::Reverse;
+
+/// The neighbours of a removed node are linked to each other in groups of this many, which bounds the cost.
+const REPAIR_GROUP: usize = 64;
+
+/// Vectors of one form, with links between near ones.
+#[derive(Clone, Debug)]
+pub(crate) struct Graph {
+    vectors: Vectors,
+    links: Links,
+    /// The node at which all searches begin: the first of those on the highest level. So it need not be saved. `None`
+    /// if there is no other node to be found.
+    entry: Option<Node>,
+}
+
+impl Graph {
+    /// An empty graph. A new node gets up to `m` links on each of its levels; `m` is at least 2.
+    pub(crate) fn new(form: Form, m: usize) -> Self {
+        let rows = Rows::new(form.bytes());
+        Self {
+            vectors: Vectors { form, rows },
+            links: Links::new(m),
+            entry: None,
+        }
+    }
+
+    /// What all its vectors have in common.
+    pub(crate) fn form(&self) -> Form {
+        self.vectors.form
+    }
+
+    /// The number of nodes.
+    pub(crate) fn len(&self) -> usize {
+        self.vectors.rows.len()
+    }
+
+    /// The most links that a node can have on `level`: twice `m` on level 0, and `m` above.
+    pub(crate) fn capacity(&self, level: usize) -> usize {
+        self.links.capacity(level)
+    }
+
+    /// The vector of `node`.
+    pub(crate) fn vector(&self, node: Node) -> Vector<'_> {
+        self.vectors.get(node)
+    }
+
+    /// The highest level that `node` is on.
+    pub(crate) fn level(&self, node: Node) -> usize {
+        self.links.level(node)
+    }
+
+    /// The level on which searches begin.
+    pub(crate) fn top_level(&self) -> usize {
+        self.entry.map_or(0, |entry| self.level(entry))
+    }
+
+    /// The nodes that `node` is linked to on `level`, which it must be on, with their distances from it.
+    pub(crate) fn neighbours(
+        &self,
+        node: Node,
+        level: usize,
+    ) -> impl ExactSizeIterator<Item = Near> {
+        let (vector, links) = (self.vector(node), self.links.of(node, level));
+        links.iter().map(move |&it| self.vectors.near(vector, it))
+    }
+
+    /// The `count` nearest nodes that a walk finds, the nearest first. It keeps `ef` candidates, or `count` if that
+    /// is more: a higher number finds more of the truly nearest ones, and takes longer.
+    pub(crate) fn search(
+        &self,
+        query: Vector<'_>,
+        (count, ef): (usize, usize),
+        filter: Option<Filter<'_>>,
+    ) -> Vec<Near> {
+        let (walk, Some(entry)) = (self.walk(query), self.entry) else {
+            return Vec::new();
+        };
+        let mut found = walk.explore((walk.descend(entry, 0), 0), ef.max(count), filter);
+        found.truncate(count);
+        found
+    }
+
+    /// The `count` nearest nodes that `accepts` allows, the nearest first. It compares all vectors.
+    pub(crate) fn search_exactly(
+        &self,
+        query: Vector<'_>,
+        count: usize,
+        accepts: &mut dyn FnMut(Node) -> bool,
+    ) -> Vec<Near> {
+        self.vectors.compare_all(query, count, accepts)
+    }
+
+    fn walk<'g>(&'g self, query: Vector<'g>) -> Walk<'g> {
+        let Self { vectors, links, .. } = self;
+        Walk {
+            vectors,
+            links,
+            query,
+        }
+    }
+
+    /// Adds a vector, and returns its node. There must be fewer nodes than [`Node::MAX`]. `random` chooses the level,
+    /// and `ef` is the number of candidates for links.
+    pub(crate) fn insert(&mut self, vector: Vector<'_>, random: u64, ef: usize) -> Node {
+        // Each level has one in `m` of the nodes of the level below.
+        let level = (u64::MAX / random.max(1)).ilog(self.capacity(1) as u64) as usize;
+        let node = self.push(vector, level.min(LEVEL_MAX));
+        self.link(node, vector, ef);
+        node
+    }
+
+    /// Gives `node` another vector.
+    pub(crate) fn replace(&mut self, node: Node, vector: Vector<'_>, ef: usize) {
+        self.unlink(node);
+        (self.vectors.rows.get_mut(node as usize)).copy_from_slice(vector.0);
+        self.link(node, vector, ef);
+    }
+
+    /// Removes `node`. The node with the highest number then has the number `node`.
+    pub(crate) fn swap_remove(&mut self, node: Node) {
+        self.unlink(node);
+        self.vectors.rows.swap_remove(node as usize);
+        let last = Node::try_from(self.len()).unwrap_or(Node::MAX);
+        self.links.swap_remove(node, last);
+        self.entry = self.entry.map(|it| if it == last { node } else { it });
+        if node != last {
+            self.offer_entry(node);
+        }
+    }
+
+    /// Makes `node` the entry, if it is on a higher level than that, or on the same one with a lower number.
+    fn offer_entry(&mut self, node: Node) {
+        let rank = |node| (Reverse(self.level(node)), node);
+        if self.entry.is_none_or(|entry| rank(node) < rank(entry)) {
+            self.entry = Some(node);
+        }
+    }
+
+    fn push(&mut self, vector: Vector<'_>, level: usize) -> Node {
+        self.vectors.rows.push().copy_from_slice(vector.0);
+        self.links.push(level)
+    }
+
+    /// Links a node that has no links to the nodes around it.
+    fn link(&mut self, node: Node, vector: Vector<'_>, ef: usize) {
+        let (level, top, m) = (self.level(node), self.top_level(), self.capacity(1));
+        let Some(entry) = self.entry else {
+            self.entry = Some(node);
+            return;
+        };
+        let mut start = self.walk(vector).descend(entry, level);
+        for level in (0..=level.min(top)).rev() {
+            let candidates = self.walk(vector).explore((start, level), ef.max(m), None);
+            start = candidates[0];
+            for &candidate in &candidates {
+                let linked = self.links.of(node, level);
+                if linked.len() < m && !self.is_covered(candidate, linked) {
+                    self.offer(node, candidate, level);
+                }
+            }
+            // Without any link the node could never be found, so the nearest one must take it.
+            if self.links.of(node, level).is_empty() {
+                self.force(node, start.node(), level);
+            }
+        }
+        self.offer_entry(node);
+    }
+
+    /// Whether one of `others` is nearer to `candidate` than the node from which its distance is measured.
+    fn is_covered(&self, candidate: Near, others: &[Node]) -> bool {
+        let vector = self.vector(candidate.node());
+        let is_nearer = |other| self.vectors.near(vector, other).distance() < candidate.distance();
+        (others.iter()).any(|&other| other != candidate.node() && is_nearer(other))
+    }
+
+    /// Links `node` to `to`, if that has room or can give up a link.
+    fn offer(&mut self, node: Node, to: Near, level: usize) {
+        if !self.links.has_room(to.node(), level) {
+            let Some(spare) = self.spare_link(to.node(), level, to.distance()) else {
+                return;
+            };
+            self.links.disconnect(to.node(), spare, level);
+        }
+        self.links.connect(node, to.node(), level);
+    }
+
+    /// The neighbour that `node` needs least, in favour of a new one at `distance`: the farthest that another one
+    /// covers, or else one that is farther than the new one. Neighbours with few links are spared.
+    fn spare_link(&self, node: Node, level: usize, distance: f32) -> Option<Node> {
+        let (links, few) = (self.links.of(node, level), self.capacity(level) / 4);
+        let mut neighbours: Vec<Near> = self.neighbours(node, level).collect();
+        neighbours.sort_unstable();
+        let is_well_linked = |it: &&Near| self.links.of(it.node(), level).len() > few.max(1);
+        let mut spare = neighbours
+            .iter()
+            .rev()
+            .take(REPAIR_GROUP)
+            .filter(is_well_linked);
+        let covered = spare.clone().find(|it| self.is_covered(**it, links));
+        let found = covered.or_else(|| spare.next().filter(|it| it.distance() > distance));
+        found.map(|it| it.node())
+    }
+
+    /// Links `node`, which has no links, to `to`, which has no room: `node` is put into the middle of a link.
+    fn force(&mut self, node: Node, to: Node, level: usize) {
+        let vector = self.vector(node);
+        let neighbours = self.links.of(to, level).iter();
+        if let Some(other) = neighbours.map(|&it| self.vectors.near(vector, it)).min() {
+            self.links.disconnect(to, other.node(), level);
+            self.links.connect(node, other.node(), level);
+        }
+        self.links.connect(node, to, level);
+    }
+
+    /// Removes all links of `node`, so that no search finds it.
+    fn unlink(&mut self, node: Node) {
+        for level in 0..=self.level(node) {
+            let neighbours = self.links.of(node, level).to_vec();
+            for &other in &neighbours {
+                self.links.disconnect(node, other, level);
+            }
+            // The groups overlap by one node, which joins them.
+            for start in (0..neighbours.len()).step_by(REPAIR_GROUP - 1) {
+                let end = neighbours.len().min(start + REPAIR_GROUP);
+                self.join(&neighbours[start..end], level);
+            }
+        }
+        if self.entry == Some(node) {
+            self.entry = self.links.highest(Some(node));
+        }
+    }
+
+    /// Adds short links between `nodes`, until a path leads from each of them to each other one. Each has room for one.
+    fn join(&mut self, nodes: &[Node], level: usize) {
+        let mut pairs = Vec::new();
+        for (one, &node) in nodes.iter().enumerate() {
+            for (other, &earlier) in nodes[..one].iter().enumerate() {
+                let is_linked = self.links.is_linked(node, earlier, level);
+                let near = (!is_linked).then(|| self.vectors.near(self.vector(node), earlier));
+                pairs.push((near, one, other));
+            }
+        }
+        // The links that exist come first, and then the others by their length.
+        pairs.sort_unstable();
+        let mut parts: Vec<usize> = (0..nodes.len()).collect();
+        for (near, one, other) in pairs {
+            let (kept, merged) = (parts[one], parts[other]);
+            let has_room = |index: usize| self.links.has_room(nodes[index], level);
+            if kept == merged || (near.is_some() && !(has_room(one) && has_room(other))) {
+                continue;
+            }
+            if near.is_some() {
+                self.links.connect(nodes[one], nodes[other], level);
+            }
+            parts
+                .iter_mut()
+                .filter(|it| **it == merged)
+                .for_each(|it| *it = kept);
+        }
+    }
+
+    /// Adds a vector of a saved graph, with its links on each of its 1 to `LEVEL_MAX + 1` levels, the lowest first.
+    /// Returns its node. Call [`Self::finish_loading`] after the last one.
+    pub(crate) fn load(&mut self, vector: Vector<'_>, levels: &[Vec<Node>]) -> Node {
+        let node = self.push(vector, levels.len() - 1);
+        for (level, links) in levels.iter().enumerate() {
+            for &other in links.iter().take(self.capacity(level)) {
+                self.links.add(node, other, level);
+            }
+        }
+        self.offer_entry(node);
+        node
+    }
+
+    /// Drops the loaded links that are invalid, or whose other half has found no room.
+    pub(crate) fn finish_loading(&mut self) {
+        let mut cut_off = Vec::new();
+        for node in (0..).take(self.len()) {
+            let first = self.links.of(node, 0).first().copied();
+            self.links.keep_mutual(node);
+            let lost = first.filter(|_| self.links.of(node, 0).is_empty());
+            cut_off.extend(lost.map(|to| (node, to)));
+        }
+        // Redis gives a node more than its share of links if another one would have none. That one must stay linked.
+        for (node, to) in cut_off {
+            if to == node || to as usize >= self.len() || !self.links.of(node, 0).is_empty() {
+                continue;
+            }
+            match self.links.has_room(to, 0) {
+                true => self.links.connect(node, to, 0),
+                false => self.force(node, to, 0),
+            }
+        }
+    }
+
+    /// The bytes that the graph has allocated.
+    pub(crate) fn memory(&self) -> usize {
+        self.vectors.rows.memory() + self.links.memory()
+    }
+
+    /// The number of calls of [`Self::free_one`] that succeed.
+    pub(crate) fn allocations(&self) -> usize {
+        self.vectors.rows.blocks() + self.links.allocations()
+    }
+
+    /// Frees an allocation, after which the graph can only be freed further. Returns false if none is left.
+    pub(crate) fn free_one(&mut self) -> bool {
+        self.vectors.rows.drop_block() || self.links.free_one()
+    }
+
+    /// Asserts that all links are mutual and none is repeated.
+    pub(crate) fn check(&self) {
+        assert_eq!(self.entry, self.links.highest(None), "the entry");
+        for node in (0..).take(self.len()) {
+            for level in 0..=self.level(node) {
+                let links = self.links.of(node, level);
+                for (index, &other) in links.iter().enumerate() {
+                    let is_new = other != node && !links[..index].contains(&other);
+                    let is_mutual = self.links.is_linked(other, node, level);
+                    assert!(is_new && is_mutual, "{node} to {other} on level {level}");
+                }
+            }
+        }
+    }
+}

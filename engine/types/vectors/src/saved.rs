@@ -1,0 +1,286 @@
+//! The saved form of a vector set, which is that of Redis. It has the links, so loading does not search.
+//!
+//! ```text
+//! dimension, number of elements, quantization | M << 8, flags
+//! with the flag PROJECTION: the dimension of the input, the matrix as a string
+//! for each element:
+//!   name; with the flag ATTRIBUTES: attributes; the quantized components as a string
+//!   the count of the following numbers
+//!   id, highest level | LINKS_VERSION << 24
+//!   for each level from 0: count of links, room for links, the linked ids, the farthest link
+//!   range << 32 | length, as the bits of floats
+//! ```
+//!
+//! The farthest link is its distance, as the bits of a float, `<< 32`, and its index. Redis 8.0 did not write it.
+//! Invariant: elements are saved in the order of their nodes, and links in theirs. So a loaded set has the same graph.
+
+#[cfg(test)]
+mod tests;
+
+use crate::index::{Form, LEVEL_MAX, Node, Quantization, Vector};
+use crate::projection::Projection;
+use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, Element, M_DEFAULT, M_RANGE, VectorSet};
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
+};
+use std::ops::Bound;
+
+const NAME: TypeName = TypeName::new("vectorset");
+
+/// The type of vector sets.
+pub(crate) static TYPE: ModuleType = ModuleType {
+    name: NAME,
+    versions: 0..=0,
+    load: |_, items| Ok(Box::new(load(items)?)),
+    unpack: None,
+};
+
+/// The flag for a set with a projection.
+const PROJECTION: u64 = 1;
+/// The flag for a set in which some element has attributes.
+const ATTRIBUTES: u64 = 2;
+/// The version of an element's numbers. Version 0 lacks the farthest links.
+const LINKS_VERSION: u64 = 1;
+/// The first number of a [`Position`] is 0 for the matrix, and then counts this many sections for each element: its
+/// name, its attributes, and the rest. The second number is the next byte of a string.
+const SECTIONS: usize = 3;
+
+/// The number of `quantization` in files.
+fn code_of(quantization: Quantization) -> u64 {
+    match quantization {
+        Quantization::None => 0,
+        Quantization::Q8 => 1,
+        Quantization::Binary => 2,
+    }
+}
+
+/// The id with which `node` is saved.
+fn id_of(node: Node) -> u64 {
+    u64::from(node) + 1
+}
+
+/// The quantization and M, as one number.
+fn settings(set: &VectorSet) -> u64 {
+    code_of(set.form().quantization) | (set.m() as u64) << 8
+}
+
+fn save_header(set: &VectorSet, out: &mut dyn ItemWriter) {
+    out.unsigned(set.form().dimension as u64);
+    out.unsigned(set.len() as u64);
+    out.unsigned(settings(set));
+    let attributes = if set.with_attributes() > 0 {
+        ATTRIBUTES
+    } else {
+        0
+    };
+    out.unsigned(attributes | set.projection().map_or(0, |_| PROJECTION));
+    if let Some(projection) = set.projection() {
+        out.unsigned(projection.input() as u64);
+    }
+}
+
+/// Writes the vector and the links of `node`.
+fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
+    let graph = set.graph();
+    let (vector, top) = (graph.vector(node), graph.level(node));
+    let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
+    for level in 0..=top {
+        let links = graph.neighbours(node, level);
+        let room = if level == 0 { 2 * set.m() } else { set.m() };
+        numbers.extend([links.len() as u64, room as u64]);
+        let mut farthest = 0;
+        for (index, near) in links.enumerate() {
+            numbers.push(id_of(near.node()));
+            farthest = farthest.max(u64::from(near.distance().to_bits()) << 32 | index as u64);
+        }
+        numbers.push(farthest);
+    }
+    numbers.push(u64::from(vector.range().to_bits()) << 32 | u64::from(vector.length().to_bits()));
+    out.text(vector.stored());
+    out.unsigned(numbers.len() as u64);
+    numbers.into_iter().for_each(|number| out.unsigned(number));
+}
+
+/// Writes a section, or its next part. Returns the byte at which it continues, if it is not complete.
+fn save_section(
+    set: &VectorSet,
+    Position(section, from): Position,
+    out: &mut dyn ItemWriter,
+) -> Option<usize> {
+    let Some(section) = section.checked_sub(1) else {
+        return out.text_from(set.projection()?.matrix(), from);
+    };
+    let node = Node::try_from(section / SECTIONS).expect("a set has no more nodes");
+    match section % SECTIONS {
+        0 => out.text_from(set.name(node), from),
+        1 if set.with_attributes() == 0 => None,
+        1 => out.text_from(set.attributes(node).unwrap_or_default(), from),
+        _ => {
+            save_node(set, node, out);
+            None
+        }
+    }
+}
+
+impl ModuleValue for VectorSet {
+    fn id(&self) -> ModuleId {
+        const { ModuleId::new(NAME, 0) }
+    }
+
+    fn save(&self, mut at: Position, out: &mut dyn ItemWriter) -> Option<Position> {
+        if at == Position::START {
+            save_header(self, out);
+        }
+        loop {
+            let next = save_section(self, at, out);
+            at = next.map_or(Position(at.0 + 1, 0), |next| Position(at.0, next));
+            if at.0 > SECTIONS * self.len() {
+                return None;
+            }
+            if out.is_full() {
+                return Some(at);
+            }
+        }
+    }
+
+    fn duplicate(&self) -> Box<dyn ModuleValue> {
+        Box::new(self.clone())
+    }
+
+    /// Leaves out the links and the numbers of the nodes, which depend on the order of the changes.
+    fn digest(&self, feed: &mut dyn FnMut(&[u8])) {
+        let mut text = |text: &[u8]| {
+            feed(&(text.len() as u64).to_le_bytes());
+            feed(text);
+        };
+        text(&(self.form().dimension as u64).to_le_bytes());
+        text(&settings(self).to_le_bytes());
+        text(self.projection().map_or(&[], Projection::matrix));
+        for node in self.range(Bound::Unbounded, Bound::Unbounded) {
+            text(self.name(node));
+            text(self.attributes(node).unwrap_or_default());
+            text(self.graph().vector(node).0);
+        }
+    }
+}
+
+/// An element as it was read. Its links can only be resolved when the ids of all elements are known.
+struct Record {
+    id: u64,
+    element: Element,
+    vector: Vec<u8>,
+    /// The linked ids on each level, the lowest first.
+    levels: Vec<Vec<u64>>,
+}
+
+/// Reads a set from its items.
+fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
+    let (dimension, len): (usize, usize) = (items.number()?, items.number()?);
+    let (settings, flags) = (items.number::<u32>()?, items.unsigned()?);
+    let quantization = [Quantization::None, Quantization::Q8, Quantization::Binary]
+        .into_iter()
+        .find(|it| code_of(*it) == u64::from(settings & 0xff))
+        .ok_or(Damaged("the quantization is unknown"))?;
+    let m = Some(settings as usize >> 8)
+        .filter(|m| *m > 0)
+        .unwrap_or(M_DEFAULT);
+    if !(1..=DIMENSION_MAX).contains(&dimension) || !M_RANGE.contains(&m) || len > ELEMENTS_MAX {
+        return Err(Damaged(
+            "the dimension, M or the number of elements is out of range",
+        ));
+    }
+    if flags & !(PROJECTION | ATTRIBUTES) != 0 {
+        return Err(Damaged("a flag is unknown"));
+    }
+    let mut projection = None;
+    if flags & PROJECTION != 0 {
+        let loaded = Projection::load(items.number()?, dimension, items.text()?);
+        projection = Some(loaded.ok_or(Damaged("the matrix has the wrong size"))?);
+    }
+    let form = Form {
+        dimension,
+        quantization,
+    };
+    let records = (0..len).map(|_| read_record(items, form, flags & ATTRIBUTES != 0));
+    let records = records.collect::<Result<_, _>>()?;
+    fill(VectorSet::new(form, m, projection), records)
+}
+
+fn read_record(
+    items: &mut ItemReader,
+    form: Form,
+    has_attributes: bool,
+) -> Result<Record, Damaged> {
+    let name = items.text()?.into();
+    let attributes = if has_attributes {
+        items.text()?
+    } else {
+        Vec::new()
+    }
+    .into();
+    let stored = items.text()?;
+    if stored.len() != form.stored_bytes() {
+        return Err(Damaged("a vector has the wrong size"));
+    }
+    let (count, left) = (items.number::<usize>()?, items.left());
+    let (id, top) = (items.unsigned()?, items.unsigned()?);
+    let (version, top) = (top >> 24, top & 0xff_ffff);
+    if version > LINKS_VERSION || top > LEVEL_MAX as u64 {
+        return Err(Damaged(
+            "the version or the level of an element is out of range",
+        ));
+    }
+    let mut levels = Vec::new();
+    for _ in 0..=top {
+        let (links, _room) = (items.unsigned()?, items.unsigned()?);
+        levels.push(
+            (0..links)
+                .map(|_| items.unsigned())
+                .collect::<Result<_, _>>()?,
+        );
+        if version > 0 {
+            let _farthest = items.unsigned()?;
+        }
+    }
+    let floats = items.unsigned()?;
+    if left - items.left() != count {
+        return Err(Damaged("an element has the wrong count of numbers"));
+    }
+    let [range, length] = [floats >> 32, floats & 0xffff_ffff]
+        .map(|bits| f32::from_bits(bits.try_into().unwrap_or_default()));
+    Ok(Record {
+        id,
+        element: Element { name, attributes },
+        vector: Form::assemble(stored, range, length),
+        levels,
+    })
+}
+
+/// Puts the elements into an empty set.
+fn fill(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
+    let mut nodes: Vec<(u64, Node)> = records.iter().map(|it| it.id).zip(0..).collect();
+    nodes.sort_unstable();
+    if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        return Err(Damaged("two elements have the same id"));
+    }
+    let node_of = |id: &u64| {
+        // Usually the ids have no gaps, and no search is needed.
+        let guess = usize::try_from(id.wrapping_sub(1)).ok();
+        let guess = guess.filter(|at| nodes.get(*at).is_some_and(|it| it.0 == *id));
+        let at = guess.or_else(|| nodes.binary_search_by_key(id, |it| it.0).ok());
+        at.map(|at| nodes[at].1)
+            .ok_or(Damaged("a link leads to no element"))
+    };
+    for record in records {
+        let levels = record
+            .levels
+            .iter()
+            .map(|ids| ids.iter().map(node_of).collect());
+        let levels: Vec<Vec<Node>> = levels.collect::<Result<_, _>>()?;
+        if !set.load(record.element, Vector(&record.vector), &levels) {
+            return Err(Damaged("two elements have the same name"));
+        }
+    }
+    set.finish_loading();
+    Ok(set)
+}
