@@ -70,6 +70,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         reason: "samples are stored differently in memory",
         remove: |reply| masked(reply, &["memoryUsage", "chunkCount"]),
     },
+    ModuleDifference {
+        commands: "VINFO",
+        reason: "Redis draws the levels of a graph at random, and numbers its sets and their additions",
+        remove: |reply| masked(reply, &["max-level", "vset-uid", "hnsw-max-node-uid"]),
+    },
 ];
 
 /// The keyspace events that the modules also send if a command has changed nothing: for an empty array, for a refused
@@ -88,7 +93,7 @@ pub fn is_uncompared_event(push: &Value) -> bool {
     EVENTS_WITHOUT_CHANGE.iter().any(is_named)
 }
 
-/// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows.
+/// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows, or in the last digits of similarities.
 #[must_use]
 pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     // A script that relays a command has one key, and then the words of that command.
@@ -99,6 +104,9 @@ pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
         return false;
     };
     let name = name.to_ascii_uppercase();
+    if name == b"VSIM" {
+        return has_close_scores(subject, oracle);
+    }
     let rows = MODULE_DIFFERENCES
         .iter()
         .filter(|row| name.starts_with(row.commands.as_bytes()));
@@ -106,7 +114,35 @@ pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
         rows.clone()
             .fold(reply.clone(), |reply, row| (row.remove)(reply))
     };
-    name.contains(&b'.') && plain(subject) == plain(oracle)
+    (name.contains(&b'.') || rows.clone().next().is_some()) && plain(subject) == plain(oracle)
+}
+
+/// Whether two replies of VSIM are equal but for the last digits of their scores, which in Redis depend on the processor.
+fn has_close_scores(ours: &Value, theirs: &Value) -> bool {
+    match (ours, theirs) {
+        (Value::Array(ours), Value::Array(theirs)) => {
+            ours.len() == theirs.len()
+                && ours
+                    .iter()
+                    .zip(theirs)
+                    .all(|(ours, theirs)| has_close_scores(ours, theirs))
+        }
+        (Value::Map(ours), Value::Map(theirs)) => {
+            let mut pairs = ours.iter().zip(theirs);
+            ours.len() == theirs.len()
+                && pairs.all(|(ours, theirs)| {
+                    ours.0 == theirs.0 && has_close_scores(&ours.1, &theirs.1)
+                })
+        }
+        (Value::Bulk(ours), Value::Bulk(theirs)) | (Value::Double(ours), Value::Double(theirs)) => {
+            let number = |text| String::from_utf8_lossy(text).parse::<f64>().ok();
+            let numbers = number(ours).zip(number(theirs));
+            numbers.map_or(ours == theirs, |(ours, theirs)| {
+                (ours - theirs).abs() < 1e-6
+            })
+        }
+        _ => ours == theirs,
+    }
 }
 
 fn without_path(reply: Value) -> Value {

@@ -522,6 +522,13 @@ fn reading(kind: &str) -> &'static [&'static str] {
             "TDIGEST.QUANTILE KEY 0 0.1 0.3 0.5 0.7 0.9 1",
         ],
         "TSDB-TYPE" => &["TS.INFO KEY", "TS.RANGE KEY - + LATEST"],
+        "vectorset" => &[
+            "VINFO KEY",
+            "VEMB KEY e0 RAW",
+            "VEMB KEY e1",
+            "VGETATTR KEY e0",
+            "VGETATTR KEY e1",
+        ],
         _ => &["GET KEY"],
     }
 }

@@ -42,6 +42,7 @@ const FAMILIES: &[Family] = &[
     Family::Filters,
     Family::Counters,
     Family::Series,
+    Family::Vectors,
     Family::ModuleKeys,
 ];
 

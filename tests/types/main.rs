@@ -1,5 +1,5 @@
-//! Tests of the types that modules add: JSON, sketches and time series. Generated commands of all these types meet the
-//! other features of the server, and the modules of Redis.
+//! Tests of the types that modules add: JSON, sketches, time series and vector sets. Generated commands of all these types
+//! meet the other features of the server, and the modules of Redis.
 
 #![forbid(unsafe_code)]
 
@@ -8,4 +8,5 @@ mod copies;
 mod real_modules;
 mod rights;
 mod series;
+mod vectors;
 mod workload;

@@ -31,13 +31,29 @@ with_real_modules! {
     filters_answer_as_in_redis: compare(RedisWithModules, &[Family::Filters], 0);
     counters_answer_as_in_redis: compare(RedisWithModules, &[Family::Counters], 0);
     series_answer_as_in_redis: compare(RedisWithModules, &[Family::Series], 0);
-    all_types_answer_as_in_redis_stack: compare(RedisStack, &Family::MODULES, 0);
+    vector_sets_answer_as_in_redis: compare(RedisWithModules, &[Family::Vectors], 0);
+    all_types_answer_as_in_redis_stack: compare(RedisStack, &families_of(RedisStack), 0);
     events_of_documents_and_series_equal_those_of_redis: compare(RedisWithModules, &[Family::Json, Family::Series], 2);
     payloads_cross_in_both_directions: cross(by_payloads);
     snapshots_cross_in_both_directions: cross(by_snapshot);
     logs_cross_in_both_directions_after_a_kill: cross(by_log);
+    redis_searches_a_large_set_of_dovetail_and_the_other_way: setup::run("epoll", crate::vectors::cross_large_sets);
     redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", load_commands);
     replicas_follow_in_both_directions: cross(by_replication);
+}
+
+/// The families of modules that `real` knows.
+fn families_of(real: NewerServer) -> Vec<Family> {
+    let is_known = |family: &Family| real != RedisStack || *family != Family::Vectors;
+    Family::MODULES.into_iter().filter(is_known).collect()
+}
+
+/// A plan with this number, and with the commands that `real` knows.
+fn plan_for(real: NewerServer, number: u64, commands: usize) -> Result<Plan> {
+    Ok(Plan {
+        families: families_of(real),
+        ..plan(seed()? + number, commands, &[])
+    })
 }
 
 /// Compares the replies to generated commands in both protocols, and the events if there are `listeners`.
@@ -57,7 +73,8 @@ fn compare(oracle: NewerServer, families: &[Family], listeners: usize) -> Result
 }
 
 /// Starts a writer with generated data, and a reader that gets these data from it. Returns both, in this order.
-type Transfer = fn(writer: &Launch, reader: &Launch) -> Result<[Server; 2]>;
+/// One of them is the server `real`.
+type Transfer = fn(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]>;
 
 /// Passes data from Dovetail to each real server, and the other way.
 fn cross(transfer: Transfer) -> Result<(), ShortError> {
@@ -68,11 +85,11 @@ fn cross(transfer: Transfer) -> Result<(), ShortError> {
                 quick_replication(setup.launch()),
                 quick_replication(real.launch()?),
             );
-            let to =
-                transfer(&ours, &theirs).and_then(|[ours, theirs]| ensure_alike(&ours, &theirs));
+            let to = transfer(real, &ours, &theirs)
+                .and_then(|[ours, theirs]| ensure_alike(real, &ours, &theirs));
             findings.row(&format!("to {real:?}"), to);
-            let from =
-                transfer(&theirs, &ours).and_then(|[theirs, ours]| ensure_alike(&ours, &theirs));
+            let from = transfer(real, &theirs, &ours)
+                .and_then(|[theirs, ours]| ensure_alike(real, &ours, &theirs));
             findings.row(&format!("from {real:?}"), from);
         }
         findings.verdict()
@@ -80,7 +97,7 @@ fn cross(transfer: Transfer) -> Result<(), ShortError> {
 }
 
 /// Both servers have the same keys, and answer further commands alike.
-fn ensure_alike(ours: &Server, theirs: &Server) -> Result<()> {
+fn ensure_alike(real: NewerServer, ours: &Server, theirs: &Server) -> Result<()> {
     let mut pair = ClientPair::connect(ours, theirs)?;
     ensure!(
         pair.expect_same(&words("DBSIZE"))?.integer() > Some(10),
@@ -88,35 +105,35 @@ fn ensure_alike(ours: &Server, theirs: &Server) -> Result<()> {
     );
     pair.ensure_same_keys()
         .with_context(|| format!("seed {:?}", seed()))?;
-    for command in later_commands(9)? {
+    for command in later_commands(real, 9)? {
         pair.expect_same(&command).context("a later command")?;
     }
     pair.ensure_same_keys().context("after more commands")
 }
 
 /// Sends the generated commands with this number.
-fn work(server: &Server, number: u64) -> Result<()> {
-    run(server, &plan(seed()? + number, 2_000, &[]))
+fn work(real: NewerServer, server: &Server, number: u64) -> Result<()> {
+    run(server, &plan_for(real, number, 2_000)?)
 }
 
 /// Generated commands for data that were loaded. They add nothing to top-k sketches: after Redis has loaded one, its
 /// counts differ from those of the original, even with the decay 1.
-fn later_commands(number: u64) -> Result<Vec<Command>> {
-    let mut commands = plan(seed()? + number, 1_500, &[]).commands();
+fn later_commands(real: NewerServer, number: u64) -> Result<Vec<Command>> {
+    let mut commands = plan_for(real, number, 1_500)?.commands();
     commands.retain(|command| !is_one_of(command, &["TOPK.ADD", "TOPK.INCRBY"]));
     Ok(commands)
 }
 
-fn work_later(server: &Server, number: u64) -> Result<()> {
+fn work_later(real: NewerServer, server: &Server, number: u64) -> Result<()> {
     let mut client = server.client()?;
-    later_commands(number)?
+    later_commands(real, number)?
         .chunks(20)
         .try_for_each(|batch| client.pipeline(batch).map(drop))
 }
 
-fn by_payloads(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+fn by_payloads(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     let servers = [writer.start()?, reader.start()?];
-    work(&servers[0], 0)?;
+    work(real, &servers[0], 0)?;
     let (mut from, mut to) = (servers[0].client()?, servers[1].client()?);
     // A payload has no rules of time series.
     from.say("TS.DELETERULE {a}source {a}rollup")?;
@@ -136,16 +153,16 @@ fn by_payloads(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     Ok(servers)
 }
 
-fn by_snapshot(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+fn by_snapshot(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     let writer = writer.start()?;
-    work(&writer, 1)?;
+    work(real, &writer, 1)?;
     writer.client()?.expect("SAVE", "+OK\r\n")?;
     let reader = start_in_dir(reader, copy_with(writer.dir(), "stdout.log", b"")?)?;
     Ok([writer, reader])
 }
 
 /// The log has a rewritten base and later commands. Its writer is killed, and both servers then start from it.
-fn by_log(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+fn by_log(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     let logging = |launch: &Launch| {
         launch
             .clone()
@@ -153,11 +170,11 @@ fn by_log(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
             .option("appendfsync", "always")
     };
     let killed = logging(writer).start()?;
-    work(&killed, 2)?;
+    work(real, &killed, 2)?;
     let mut client = killed.client()?;
     ensure!(!client.say("BGREWRITEAOF")?.is_error());
     await_no_child(&mut client)?;
-    work_later(&killed, 3)?;
+    work_later(real, &killed, 3)?;
     let files = killed.into_dir();
     let copy = copy_with(files.path(), "stdout.log", b"")?;
     Ok([
@@ -169,17 +186,18 @@ fn by_log(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
 /// There is no other direction: Redis with these modules refuses to start unless its log has a preamble.
 fn load_commands(setup: &Setup) -> Result<()> {
     let ours = setup.launch().option("aof-use-rdb-preamble", "no");
-    let [ours, theirs] = by_log(&ours, &RedisWithModules.launch()?)?;
-    ensure_alike(&ours, &theirs)
+    let real = RedisWithModules;
+    let [ours, theirs] = by_log(real, &ours, &real.launch()?)?;
+    ensure_alike(real, &ours, &theirs)
 }
 
 /// The replica gets a snapshot and later commands, and then becomes a primary.
-fn by_replication(writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
+fn by_replication(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {
     let (primary, replica) = (writer.start()?, reader.start()?);
-    work(&primary, 4)?;
+    work(real, &primary, 4)?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
-    work_later(&primary, 5)?;
+    work_later(real, &primary, 5)?;
     await_same_offset(&[&primary, &replica])?;
     let syncs = field(&mut primary.client()?, "sync_full")?;
     ensure!(syncs == "1", "the replica has lost its link");

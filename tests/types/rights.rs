@@ -51,6 +51,7 @@ fn a_user_who_may_only_read_changes_nothing(setup: &Setup) -> Result<()> {
             "TOPK.INFO",
             "TDIGEST.MAX",
             "TS.GET",
+            "VCARD",
         ] {
             let reply = client.say(&format!("{read} missing"))?;
             ensure!(!reply.text().contains("NOPERM"), "{rules}: {reply}");

@@ -25,6 +25,7 @@ mod sorted_sets;
 mod sorting;
 mod streams;
 mod template;
+mod vectors;
 mod vocabulary;
 
 use rand::rngs::SmallRng;
@@ -55,6 +56,7 @@ const TABLES: &[&[Row]] = &[
     documents::ROWS,
     sketches::ROWS,
     series::ROWS,
+    vectors::ROWS,
     modules::ROWS,
 ];
 

@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use super::rows::Family::{ModuleExtras, ModuleKeys};
 use super::rows::{Row, valid};
 use super::vocabulary::Bound;
-use super::{documents, series};
+use super::{documents, series, vectors};
 
 /// The hash tag with which the names of all keys of modules begin.
 pub const MODULE_TAG: &str = "{a}";
@@ -16,8 +16,8 @@ pub const MODULE_TAG: &str = "{a}";
 pub const RELAY: &str = "return redis.pcall(unpack(ARGV))";
 
 /// The beginnings of the keys' names. A key usually holds the type that it is named after.
-const KINDS: [&str; 7] = [
-    "json", "bloom", "cuckoo", "cms", "topk", "tdigest", "series",
+const KINDS: [&str; 8] = [
+    "json", "bloom", "cuckoo", "cms", "topk", "tdigest", "series", "vectors",
 ];
 
 #[rustfmt::skip]
@@ -57,6 +57,7 @@ pub(super) fn word(name: &str, rng: &mut SmallRng, bound: &Bound) -> Option<Vec<
         ("own", name) => format!("{MODULE_TAG}{name}"),
         ("json", name) => documents::word(name, rng)?,
         ("ts", name) => return series::word(name, rng, bound),
+        ("vec", name) => return vectors::word(name, rng),
         ("item", _) if rng.random_bool(0.7) => format!("i{}", rng.random_range(0..20)),
         ("item", _) => format!("a longer item {}", rng.random_range(0..500)),
         ("measure", _) if rng.random_bool(0.5) => rng.random_range(-5..60).to_string(),

@@ -53,7 +53,9 @@ pub enum Family {
     Counters,
     /// Time series.
     Series,
-    /// Commands for keys of any type, sent to the keys of the four families above.
+    /// Vector sets. Redis 7 does not have them, even with its modules.
+    Vectors,
+    /// Commands for keys of any type, sent to the keys of the five families above.
     ModuleKeys,
     /// More commands for the types of modules, which only Dovetail gets: their results depend on time or chance, or
     /// Redis's modules lack them or change the data in another way.
@@ -64,11 +66,12 @@ pub enum Family {
 
 impl Family {
     /// The families for the types of modules that Redis's modules answer as Dovetail does.
-    pub const MODULES: [Self; 5] = [
+    pub const MODULES: [Self; 6] = [
         Self::Json,
         Self::Filters,
         Self::Counters,
         Self::Series,
+        Self::Vectors,
         Self::ModuleKeys,
     ];
 }
