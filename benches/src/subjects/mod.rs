@@ -19,6 +19,7 @@ mod snapshots;
 mod suite;
 mod tiering;
 mod tls;
+mod vectors;
 
 use crate::round::Subject;
 
@@ -33,6 +34,7 @@ pub(crate) static SUBJECTS: &[&Subject] = &[
     &memory::TRACKING,
     &growth::SUBJECT,
     &document::SUBJECT,
+    &vectors::SUBJECT,
     &expiry::SUBJECT,
     &mix::SUBJECT,
     &eviction::SUBJECT,
