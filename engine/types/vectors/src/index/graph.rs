@@ -3,7 +3,7 @@
 //! A node is linked to near nodes in different directions: a candidate is left out if it is nearer to a node that is
 //! linked already. Such links lead out of clusters, which links to the nearest nodes alone would not.
 //! Cost: adding takes a search; removing compares the neighbours of the node with each other.
-//! Invariant: the same changes in the same order give the same graph.
+//! Invariants: 1. the same changes in the same order give the same graph. 2. adding a node never splits the graph.
 
 use super::links::{LEVEL_MAX, Links, Node};
 use super::rows::Rows;
@@ -13,6 +13,8 @@ use std::cmp::Reverse;
 
 /// The neighbours of a removed node are linked to each other in groups of this many, which bounds the cost.
 const REPAIR_GROUP: usize = 64;
+/// A new node gets no more links after this many candidates have refused one. Each refusal has compared many vectors.
+const REFUSALS_MAX: usize = 16;
 
 /// Vectors of one form, with links between near ones.
 #[derive(Clone, Debug)]
@@ -163,10 +165,14 @@ impl Graph {
         for level in (0..=level.min(top)).rev() {
             let candidates = self.walk(vector).explore((start, level), ef.max(m), None);
             start = candidates[0];
+            let mut refusals = 0;
             for &candidate in &candidates {
                 let linked = self.links.of(node, level);
-                if linked.len() < m && !self.is_covered(candidate, linked) {
-                    self.offer(node, candidate, level);
+                if linked.len() >= m || refusals == REFUSALS_MAX {
+                    break;
+                }
+                if !linked.contains(&candidate.node()) && !self.is_covered(candidate, linked) {
+                    refusals += usize::from(!self.offer(node, candidate, level));
                 }
             }
             // Without any link the node could never be found, so the nearest one must take it.
@@ -177,22 +183,42 @@ impl Graph {
         self.offer_entry(node);
     }
 
-    /// Whether one of `others` is nearer to `candidate` than the node from which its distance is measured.
+    /// Whether one of `others` is equal to `candidate`, or nearer to it than the node from which its distance is
+    /// measured.
     fn is_covered(&self, candidate: Near, others: &[Node]) -> bool {
         let vector = self.vector(candidate.node());
-        let is_nearer = |other| self.vectors.near(vector, other).distance() < candidate.distance();
-        (others.iter()).any(|&other| other != candidate.node() && is_nearer(other))
+        let covers = |other| {
+            self.vectors.near(vector, other).distance() < candidate.distance()
+                || self.vector(other).stored() == vector.stored()
+        };
+        (others.iter()).any(|&other| other != candidate.node() && covers(other))
     }
 
-    /// Links `node` to `to`, if that has room or can give up a link.
-    fn offer(&mut self, node: Node, to: Near, level: usize) {
+    /// Links `node` to `to`, if that has room or can give up a link. Returns whether it did.
+    fn offer(&mut self, node: Node, to: Near, level: usize) -> bool {
         if !self.links.has_room(to.node(), level) {
             let Some(spare) = self.spare_link(to.node(), level, to.distance()) else {
-                return;
+                return false;
             };
+            // If no other short path leads to `spare`, the new node takes it over.
+            let takes_over = !self.has_detour(to.node(), spare, level)
+                && !self.links.is_linked(node, spare, level);
+            if takes_over && self.links.of(node, level).len() + 2 > self.capacity(level) {
+                return false;
+            }
             self.links.disconnect(to.node(), spare, level);
+            if takes_over {
+                self.links.connect(node, spare, level);
+            }
         }
         self.links.connect(node, to.node(), level);
+        true
+    }
+
+    /// Whether two nodes have a common neighbour, so that the graph stays in one piece without their link.
+    fn has_detour(&self, one: Node, other: Node, level: usize) -> bool {
+        let others = self.links.of(other, level);
+        (self.links.of(one, level).iter()).any(|it| others.contains(it))
     }
 
     /// The neighbour that `node` needs least, in favour of a new one at `distance`: the farthest that another one
@@ -241,33 +267,50 @@ impl Graph {
         }
     }
 
-    /// Adds short links between `nodes`, until a path leads from each of them to each other one. Each has room for one.
+    /// Adds short links between `nodes`, until a path leads from each of them to each other one. That fails only if
+    /// nodes are full, and none of their links has a detour.
     fn join(&mut self, nodes: &[Node], level: usize) {
         let mut pairs = Vec::new();
         for (one, &node) in nodes.iter().enumerate() {
             for (other, &earlier) in nodes[..one].iter().enumerate() {
                 let is_linked = self.links.is_linked(node, earlier, level);
                 let near = (!is_linked).then(|| self.vectors.near(self.vector(node), earlier));
-                pairs.push((near, one, other));
+                pairs.push((near.map(|it| it.distance().to_bits()), one, other));
             }
         }
         // The links that exist come first, and then the others by their length.
         pairs.sort_unstable();
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
-        for (near, one, other) in pairs {
-            let (kept, merged) = (parts[one], parts[other]);
-            let has_room = |index: usize| self.links.has_room(nodes[index], level);
-            if kept == merged || (near.is_some() && !(has_room(one) && has_room(other))) {
-                continue;
+        for may_drop_links in [false, true] {
+            for &(length, one, other) in &pairs {
+                let (kept, merged) = (parts[one], parts[other]);
+                if kept == merged {
+                    continue;
+                }
+                if length.is_some() {
+                    let mut has_room = |index: usize| {
+                        self.links.has_room(nodes[index], level)
+                            || (may_drop_links && self.make_room(nodes[index], level))
+                    };
+                    if !(has_room(one) && has_room(other)) {
+                        continue;
+                    }
+                    self.links.connect(nodes[one], nodes[other], level);
+                }
+                for part in parts.iter_mut().filter(|it| **it == merged) {
+                    *part = kept;
+                }
             }
-            if near.is_some() {
-                self.links.connect(nodes[one], nodes[other], level);
-            }
-            parts
-                .iter_mut()
-                .filter(|it| **it == merged)
-                .for_each(|it| *it = kept);
         }
+    }
+
+    /// Removes a link of `node` that has a detour. Returns false if it finds none.
+    fn make_room(&mut self, node: Node, level: usize) -> bool {
+        let mut links = self.links.of(node, level).iter().rev().take(REPAIR_GROUP);
+        let spare = links.find(|it| self.has_detour(node, **it, level)).copied();
+        spare
+            .inspect(|it| self.links.disconnect(node, *it, level))
+            .is_some()
     }
 
     /// Adds a vector of a saved graph, with its links on each of its 1 to `LEVEL_MAX + 1` levels, the lowest first.

@@ -73,16 +73,31 @@ fn links_stay_mutual_while_a_narrow_graph_grows_and_shrinks_to_nothing() {
 }
 
 #[test]
-fn each_of_many_equal_vectors_can_be_reached() {
-    let rng = &mut Rng::new(3);
-    let (mut graph, vector) = (Graph::new(FORM, 4), clustered(rng));
-    for _ in 0..500 {
-        graph.insert(Vector(&vector), rng.bits(), 20);
+fn groups_of_equal_vectors_stay_linked_to_each_other() {
+    for (m, ef, groups, copies) in [
+        (4, 20, 1, 500),
+        (4, 20, 10, 40),
+        (16, 200, 6, 60),
+        (16, 40, 8, 40),
+    ] {
+        let rng = &mut Rng::new(3);
+        let (mut graph, count) = (Graph::new(FORM, m), groups * copies);
+        let vectors: Vec<_> = (0..groups).map(|_| clustered(rng)).collect();
+        let reached = |graph: &Graph| {
+            graph
+                .search(Vector(&vectors[0]), (count, count), None)
+                .len()
+        };
+        for index in 0..count {
+            graph.insert(Vector(&vectors[index / copies]), rng.bits(), ef);
+        }
+        assert_eq!(reached(&graph), count, "{groups} groups");
+        for _ in 0..count / 2 {
+            graph.swap_remove(any_node(rng, &graph));
+        }
+        assert_eq!(reached(&graph), count / 2, "{groups} groups");
+        graph.check();
     }
-    for _ in 0..200 {
-        graph.swap_remove(any_node(rng, &graph));
-    }
-    assert_eq!(graph.search(Vector(&vector), (500, 500), None).len(), 300);
 }
 
 #[test]
