@@ -184,7 +184,10 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
     let m = Some(settings as usize >> 8)
         .filter(|m| *m > 0)
         .unwrap_or(M_DEFAULT);
-    if !(1..=DIMENSION_MAX).contains(&dimension) || !M_RANGE.contains(&m) || len > ELEMENTS_MAX {
+    if !(1..=DIMENSION_MAX).contains(&dimension)
+        || !M_RANGE.contains(&m)
+        || !(1..=ELEMENTS_MAX).contains(&len)
+    {
         return Err(Damaged(
             "the dimension, M or the number of elements is out of range",
         ));

@@ -75,6 +75,7 @@ fn change(set: &mut VectorSet, seed: u64) {
 #[test]
 fn a_set_that_is_loaded_before_each_change_keeps_the_graph_of_one_that_is_not() {
     let mut kept = VectorSet::new(FORM, 4, None);
+    kept.put(b"never removed", Vector(&FORM.encode(&[1.0; 3])), 4);
     let mut reloaded = kept.clone();
     for seed in 0..2000 {
         reloaded = loaded(save(&reloaded, false)).unwrap();
@@ -83,6 +84,11 @@ fn a_set_that_is_loaded_before_each_change_keeps_the_graph_of_one_that_is_not() 
         assert!(save(&kept, false) == save(&reloaded, false), "seed {seed}");
         kept.check();
     }
+}
+
+#[test]
+fn a_set_without_elements_is_damaged() {
+    assert!(loaded(save(&VectorSet::new(FORM, 4, None), false)).is_err());
 }
 
 #[test]
