@@ -37,10 +37,11 @@ enum StreamError {
 impl Follower {
     /// Whether the changes of the primary have waited for the store for cold values, and can go on now.
     pub(super) fn can_continue_stream(&self, world: &World) -> bool {
-        self.has_stopped()
-            && !self.ahead.is_waiting(&world.keyspace)
-            && !(self.lacks_room && is_store_refusing(&world.keyspace))
-            && !world.must_stream_wait()
+        let waits_for_store = || {
+            self.ahead.is_waiting(&world.keyspace)
+                || (self.lacks_room && is_store_refusing(&world.keyspace))
+        };
+        self.has_stopped() && !waits_for_store() && !world.must_stream_wait()
     }
 
     /// Whether the last changes that have arrived wait for the store for cold values.
