@@ -6,8 +6,8 @@
 use super::queue::{Queue, QueueEntry};
 use dovetail_seam::eviction::{Locator, Pick, Resident, Residents, Victim};
 
-/// The positions in a queue of the two keys for [`Residents::expect`].
-const EXPECTED: [usize; 2] = [2, 5];
+/// The positions in a queue of the two keys for [`Residents::prefetch_next`].
+const PREFETCHED: [usize; 2] = [2, 5];
 
 /// A queue and an estimate of the bytes of its keys.
 #[derive(Debug, Default)]
@@ -88,8 +88,8 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     pub(super) fn pop(&mut self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
         let mean = self.bytes / (self.len() as u64).max(1);
         let entry = self.queue.pop()?;
-        if let [Some(soon), Some(later)] = EXPECTED.map(|index| self.queue.get(index)) {
-            keys.expect(soon.key(), later.key());
+        if let [Some(soon), Some(later)] = PREFETCHED.map(|index| self.queue.get(index)) {
+            keys.prefetch_next(soon.key(), later.key());
         }
         let found = find::<HIT_BITS>(keys, entry);
         // The size of a deleted key is unknown: assume the average.

@@ -58,7 +58,7 @@ pub trait Residents {
     fn find(&self, key: Locator) -> Option<Resident>;
     /// A hint that [`Self::find`] will be called for `soon`, and after some other keys for `later`. The keys need not
     /// exist. A policy that gives it for each key of a sequence does not wait for the processor's cache.
-    fn expect(&self, _soon: Locator, _later: Locator) {}
+    fn prefetch_next(&self, _soon: Locator, _later: Locator) {}
     /// Stores sixteen bits of the policy's own data with a key, if the key exists.
     fn set_mark(&mut self, key: Locator, mark: u16);
     /// A random key, nearly uniformly distributed.

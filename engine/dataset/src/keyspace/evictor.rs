@@ -112,7 +112,7 @@ impl Residents for EvictableKeys<'_> {
         self.resident(self.store.find_at(key, self.among)?, key)
     }
 
-    fn expect(&self, soon: Locator, later: Locator) {
+    fn prefetch_next(&self, soon: Locator, later: Locator) {
         self.store.prefetch_located(soon, later);
     }
 
