@@ -155,11 +155,12 @@ impl<J> FileRing<J> {
 
 #[cfg(test)]
 impl<J> FileRing<J> {
-    /// Makes all later system calls on the ring fail.
-    pub(crate) fn break_for_test(&self) {
-        let other = std::fs::File::open("/dev/null").unwrap();
+    /// Makes later system calls on the ring go to `other`. Returns where they went before.
+    pub(crate) fn redirect_for_test(&self, other: impl AsFd) -> std::os::fd::OwnedFd {
+        let before = self.as_fd().try_clone_to_owned().unwrap();
         // SAFETY: both descriptors are open, and that of the ring stays open. Its memory stays mapped.
-        assert!(unsafe { libc::dup2(other.as_raw_fd(), self.ring.as_raw_fd()) } >= 0);
+        assert!(unsafe { libc::dup2(other.as_fd().as_raw_fd(), self.ring.as_raw_fd()) } >= 0);
+        before
     }
 }
 

@@ -402,13 +402,15 @@ impl Life {
     }
 
     /// Checks that the store takes values, and that memory is within its limit unless all values are cold.
-    fn check_memory(&mut self) -> Result<(), String> {
+    fn check_memory(&mut self, run: &mut Run) -> Result<(), String> {
         let conn = self.server.connect();
         let mut figure = |name| self.server.figure(conn, name);
         let used = figure("used_memory").saturating_sub(figure("mem_not_counted_for_evict"));
         if used > self.maxmemory + EXCESS_BYTES_MAX && figure("tiered_hot_entries") > 0 {
             return Err(format!("{used} bytes are used of {}", self.maxmemory));
         }
+        // The memory of the new connection may have spilled values, which keep the store busy until they are written.
+        self.come_to_rest(run)?;
         let info = self.server.ask(conn, "INFO tiered").text();
         match info.contains("tiered_state:ok") {
             true => Ok(()),
@@ -426,7 +428,7 @@ impl Life {
         let recovered = run.now.plus(Micros::from_millis(1_200));
         self.until(run, "time passes", |life| life.server.now >= recovered)?;
         self.come_to_rest(run)?;
-        self.check_memory()?;
+        self.check_memory(run)?;
         // With this much memory, no key is evicted any more.
         let raise = "CONFIG SET maxmemory 2000000".to_owned();
         self.send(run, ADMIN, vec![vec![raise]]);

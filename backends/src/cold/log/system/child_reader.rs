@@ -119,7 +119,8 @@ mod tests {
         let Ok(mut reader) = ChildReader::new(files.into()) else {
             return;
         };
-        reader.ring.break_for_test();
+        let no_ring = std::fs::File::open("/dev/null").unwrap();
+        let ring = reader.ring.redirect_for_test(no_ring);
         for token in [1, 2] {
             let (file, operation) = (FileId(0), Operation::Read(0, Pool::new(0).of_len(512)));
             reader.start(Request {
@@ -131,5 +132,7 @@ mod tests {
         reader.submit();
         let ended = [reader.wait(), reader.wait()].map(|it| (it.request.token, it.result));
         assert_eq!(ended, [(2, Err(BROKEN)), (1, Err(BROKEN))]);
+        // A ring that stays broken never frees the buffers of its reads, which the sanitizer reports.
+        reader.ring.redirect_for_test(ring);
     }
 }
