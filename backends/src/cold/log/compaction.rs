@@ -16,6 +16,9 @@ use dovetail_base::Micros;
 const LIVE_PERCENT_MAX: u64 = 90;
 /// The bytes that one step passes.
 const STEP_BYTES: usize = 128 << 10;
+/// The rest after a step, unless puts need more speed. A file in one burst would take all that the disk and the
+/// processors have, and a container or virtual machine with a quota would be stopped for it.
+const REST: Micros = Micros::from_millis(4);
 /// The bytes that compaction must pass for each byte that is put meanwhile. That frees more than the puts take as
 /// long as the files are less than three quarters live.
 const DEBT_PER_BYTE: usize = 4;
@@ -32,6 +35,8 @@ pub(super) struct Compaction {
     ahead_bytes: usize,
     /// The bytes by which compaction is behind the puts.
     debt: usize,
+    /// When the rest after the last step ends.
+    rests_until: Micros,
     /// After a search without a result: the next one waits for this value of [`Files::changed_bytes`], or this time.
     search_from: (u64, Micros),
     copied_bytes: u64,
@@ -68,8 +73,16 @@ impl Compaction {
         self.is_running() && self.debt / DEBT_PER_BYTE > put_bytes
     }
 
+    /// When the next step should run, if nothing waits for space.
+    pub(super) fn next_step(&self) -> Micros {
+        match self.debt >= STEP_BYTES {
+            true => Micros(0),
+            false => self.rests_until,
+        }
+    }
+
     /// Forgets the debt, because there is no space to reclaim.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn forget_debt(&mut self) {
         self.debt = 0;
     }
 
@@ -91,7 +104,7 @@ impl Compaction {
         let changed_bytes = files.changed_bytes() + files.count() as u64 * 256;
         let due = candidates(files).map(|(_, file)| file.compact_from).min();
         self.search_from = (changed_bytes, due.unwrap_or(Micros::NEVER));
-        self.rest();
+        self.forget_debt();
         self.search_from.1
     }
 
@@ -131,6 +144,9 @@ impl Compaction {
             has_moved = true;
         }
         self.debt = self.debt.saturating_sub(walk.walked() - begun);
+        if has_moved {
+            self.rests_until = device.now.plus(REST);
+        }
         match is_over {
             true => self.end(&mut contents.files, device.now),
             false => walk.read_ahead(contents, device),

@@ -109,7 +109,14 @@ impl LogStore {
         let dead = files.bytes() - files.obsolete_bytes() - live;
         // In a small store, the reserve and the open files alone would exceed the percentage.
         let is_wasteful = disk * 100 > live * DISK_PERCENT && dead > live / 3 + file_bytes;
-        is_wasteful || disk + 2 * file_bytes > self.limit || self.reserve.shortage().is_some()
+        is_wasteful || self.lacks_space()
+    }
+
+    /// Whether the files are near their limit, or the disk is full.
+    fn lacks_space(&self) -> bool {
+        let disk = self.disk_bytes() - self.contents.files.obsolete_bytes();
+        let file_bytes = self.contents.appender.file_bytes() as u64;
+        disk + 2 * file_bytes > self.limit || self.reserve.shortage().is_some()
     }
 
     /// Whether puts must wait until space is reclaimed.
@@ -195,7 +202,7 @@ impl LogStore {
 
     fn begin_compaction(&mut self) -> Micros {
         if !self.wants_compaction() {
-            self.compaction.rest();
+            self.compaction.forget_debt();
             return Micros::NEVER;
         }
         self.next_token += 1;
@@ -209,6 +216,10 @@ impl LogStore {
         let due = self.start_requests();
         if self.scan.is_some() || !self.compaction.is_running() {
             return (false, due);
+        }
+        let next_step = self.compaction.next_step();
+        if next_step > self.device.now && !self.lacks_space() && !self.waits_for_space() {
+            return (false, due.min(next_step));
         }
         let has_moved = self.compaction.step(&mut self.contents, &mut self.device);
         (has_moved, self.start_requests())

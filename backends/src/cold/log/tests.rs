@@ -342,3 +342,29 @@ fn ended_read_makes_the_eventfd_of_the_loop_readable() {
         "the store removes the folder that it has made"
     );
 }
+
+#[test]
+fn compaction_rests_between_its_steps_unless_space_is_short() {
+    let sizes = LogSizes {
+        file_bytes: 4 << 20,
+        ..LogSizes::DEFAULT
+    };
+    let mut rig = Rig::with_values(sizes, 24_000);
+    for (index, &(handle, _)) in rig.values.iter().enumerate() {
+        if index % 4 != 0 {
+            rig.store.remove(handle);
+        }
+    }
+    let copies_at_once = |rig: &mut Rig| {
+        let before = rig.store.sizes().copied_bytes;
+        (0..20).for_each(|_| _ = rig.store.turn(rig.now));
+        rig.store.sizes().copied_bytes - before
+    };
+    assert!((1..40_000).contains(&copies_at_once(&mut rig)));
+    let due = rig.store.turn(rig.now);
+    assert_eq!(due, rig.now.plus(Micros::from_millis(4)));
+    rig.now = due;
+    assert!((1..40_000).contains(&copies_at_once(&mut rig)));
+    rig.store.set_limit(24 << 20);
+    assert!(copies_at_once(&mut rig) > 200_000);
+}
