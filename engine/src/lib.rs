@@ -6,7 +6,7 @@
 //!
 //! | package | what it holds |
 //! | --- | --- |
-//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands |
+//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands; and [`search`] |
 //! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
 //! | [`context`] | what a command is, and what it uses besides the dataset |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
@@ -26,15 +26,17 @@ pub use dovetail_executor as executor;
 pub use dovetail_memory as memory;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
+pub use dovetail_search as search;
 
 pub use dovetail_executor::{Engine, Parts, embed};
 
-/// The modules that come with Dovetail: JSON, sketches, time series and vector sets.
+/// The modules that come with Dovetail: JSON, sketches, time series, vector sets and search.
 pub static MODULES: &[&context::command::Module] = &[
     &dovetail_json::MODULE,
     &dovetail_sketches::MODULE,
     &dovetail_series::MODULE,
     &dovetail_vectors::MODULE,
+    &dovetail_search::MODULE,
 ];
 
 /// The parts of an engine with all commands, but without a disk and a server process; its memory

@@ -32,7 +32,7 @@ use dovetail_backends::sys::{alloc, clock, entropy};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
 use dovetail_config::Config;
-use dovetail_context::command::Module;
+use dovetail_context::command::module::{self, Module};
 use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
 use dovetail_seam::cold::ColdStoreEntry;
@@ -89,7 +89,7 @@ pub struct Backends {
     pub link: Option<OpenLink>,
     /// The available stores for cold values. `tiered-store` selects one.
     pub cold_stores: &'static [ColdStoreEntry],
-    /// The modules that add types of values and their commands.
+    /// The modules that add types of values and their commands. One replaces any earlier one with the same name.
     pub modules: &'static [&'static Module],
 }
 
@@ -107,6 +107,14 @@ impl Default for Backends {
 }
 
 impl Backends {
+    /// The modules that no later one replaces.
+    pub(crate) fn modules_in_use(&self) -> &'static [&'static Module] {
+        match module::last_of_each_name(self.modules) {
+            kept if kept.len() < self.modules.len() => kept.leak(),
+            _ => self.modules,
+        }
+    }
+
     /// Opens the configured replication links, and the additional one in `link`.
     fn links(&self, config: &Config, waker: Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
         let mut links = replication_log::open(&config.replication, &waker)?;
@@ -283,7 +291,7 @@ fn engine(
     let cold = cold::open(&config.tiered, backends.cold_stores, waker)?;
     let parts = Parts {
         families: FAMILIES,
-        modules: backends.modules,
+        modules: backends.modules_in_use(),
         documents: DOCUMENTS,
         config,
         seed: entropy::seed()?,

@@ -46,11 +46,11 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
         Invocation::Help => print(&cli::help()),
         Invocation::Check(question, server) => {
-            health::check(question, *server, backends.modules).map(|()| ExitCode::SUCCESS)
+            health::check(question, *server, backends.modules_in_use()).map(|()| ExitCode::SUCCESS)
         }
         Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
-            let loaded = config_file::load(&sources, backends.modules)?;
+            let loaded = config_file::load(&sources, backends.modules_in_use())?;
             serve(&sources, loaded, |prepared| {
                 run(prepared, invoked, backends)
             })

@@ -219,9 +219,9 @@ fn restart_under_load(cluster: &mut Cluster, slot: u16, primary: usize) -> Resul
 
 #[test]
 fn a_replica_that_is_reset_drops_the_data_of_modules_beside_the_keys() -> Result<()> {
-    // A snapshot without keys, but with a block of the search module.
+    // A snapshot without keys, but with a block of the type `GearsType`.
     const SNAPSHOT: &[u8] = b"REDIS0012\
-        \xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02\x01\x05\x03idx\x00\xff\0\0\0\0\0\0\0\0";
+        \xf7\x81\x19\xe6\xab\xb1\x3c\xa9\x78\x17\x02\x01\x02\x01\x05\x03idx\x00\xff\0\0\0\0\0\0\0\0";
     let mut cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
     let primary = &cluster.members[0];
     std::fs::write(primary.server()?.dir().join("dump.rdb"), SNAPSHOT)?;

@@ -1,5 +1,5 @@
 //! Checks that all members of each seam keep its contract: pollers, disks, persistence, eviction policies,
-//! stores for cold values, replication modes and types of values, including the simulated ones.
+//! stores for cold values, replication modes, indexes and types of values, including the simulated ones.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -10,6 +10,7 @@ mod disk;
 mod encrypted;
 mod environment;
 mod eviction;
+mod indexes;
 mod isolated;
 mod persistence;
 mod replication;

@@ -4,7 +4,6 @@
 
 mod acl;
 mod bitmaps;
-mod case_language;
 mod clients;
 mod cold_values;
 mod connection;
@@ -26,7 +25,6 @@ mod memory;
 mod newer;
 mod observe;
 mod pubsub;
-mod replies;
 mod scripting;
 mod series;
 mod server;
@@ -40,30 +38,14 @@ mod transactions;
 mod vectors;
 mod zsets;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
+use dovetail_tests::case_language::run_cases_on;
 use dovetail_tests::oracle::NewerServer;
-use dovetail_tests::{Server, Setup, each_poller};
-
-use crate::replies::Protocol;
+use dovetail_tests::{Setup, each_poller};
 
 /// Runs all cases of a family on one server, in both protocols.
 fn run_cases(setup: &Setup, cases: &str) -> Result<()> {
     run_cases_on(&setup.start()?, cases)
-}
-
-fn run_cases_on(server: &Server, cases: &str) -> Result<()> {
-    let mut faults = Vec::new();
-    for case in case_language::parse(cases)? {
-        for protocol in [Protocol::Resp2, Protocol::Resp3] {
-            if let Err(fault) = case.run(server, protocol) {
-                faults.push(format!("{} ({protocol:?}): {fault:#}", case.name));
-            }
-        }
-    }
-    if !faults.is_empty() {
-        bail!("{} cases fail:\n{}", faults.len(), faults.join("\n"));
-    }
-    Ok(())
 }
 
 fn strings_reply_as_written(setup: &Setup) -> Result<()> {

@@ -511,6 +511,7 @@ fn info_and_command_name_the_modules(setup: &Setup) -> Result<()> {
         ("COMMAND INFO json.get", "+module\r\n", true),
         ("COMMAND INFO get", "+module\r\n", false),
         ("COMMAND DOCS bf.add", "module\r\n$2\r\nbf\r\n", true),
+        ("COMMAND DOCS", "ft.aggregate", true),
         ("COMMAND LIST FILTERBY MODULE bf", "bf.add", true),
         ("COMMAND LIST FILTERBY MODULE bf", "json.get", false),
     ] {

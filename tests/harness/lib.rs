@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ballast;
+pub mod case_language;
 pub mod certificates;
 pub mod client;
 pub mod compare;

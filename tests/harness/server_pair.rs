@@ -522,6 +522,10 @@ fn reading(kind: &str) -> &'static [&'static str] {
             "TDIGEST.QUANTILE KEY 0 0.1 0.3 0.5 0.7 0.9 1",
         ],
         "TSDB-TYPE" => &["TS.INFO KEY", "TS.RANGE KEY - + LATEST"],
+        "trietype0" => &[
+            "FT.SUGLEN KEY",
+            "FT.SUGGET KEY i WITHSCORES WITHPAYLOADS MAX 100",
+        ],
         "vectorset" => &[
             "VINFO KEY",
             "VEMB KEY e0 RAW",

@@ -24,12 +24,12 @@ one_poller! {
     the_checker_shows_converts_and_drops_the_data_of_modules,
 }
 
-/// A block of the search module before the keys: `ft_index0`, version 23, with the items 1 and "idx".
-const INDEX: &[u8] = b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02\x01\x05\x03idx\x00";
-/// An empty block of `scdtype00` before the keys.
-const EMPTY: &[u8] = b"\xf7\x81\xb1\xc7\x6d\xca\x97\xb4\xd0\x01\x02\x01\x00";
-/// A block of `scdtype00` after the keys, with the items 1 and "d".
-const WORDS: &[u8] = b"\xf7\x81\xb1\xc7\x6d\xca\x97\xb4\xd0\x01\x02\x02\x02\x01\x05\x01d\x00";
+/// A block before the keys: `GearsType`, version 23, with the items 1 and "idx".
+const FIRST: &[u8] = b"\xf7\x81\x19\xe6\xab\xb1\x3c\xa9\x78\x17\x02\x01\x02\x01\x05\x03idx\x00";
+/// An empty block of `graphmeta` before the keys.
+const EMPTY: &[u8] = b"\xf7\x81\x82\xb6\xa9\x86\x67\xad\x68\x01\x02\x01\x00";
+/// A block of `graphmeta` after the keys, with the items 1 and "d".
+const LAST: &[u8] = b"\xf7\x81\x82\xb6\xa9\x86\x67\xad\x68\x01\x02\x02\x02\x01\x05\x01d\x00";
 /// The key `v` with a value of the type `graphdata`, which has one item of each kind.
 const GRAPH: &[u8] =
     b"\x07\x01v\x81\x82\xb6\xa9\x85\xd6\xad\x68\x00\x01\x07\x02\x08\x03\x00\x00\xc0\x3f\
@@ -37,8 +37,8 @@ const GRAPH: &[u8] =
 /// The key `j` with a value of the type `ReJSON-RL` in version 99.
 const FUTURE: &[u8] = b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x63\x05\x02{}\x00";
 /// The lines of INFO for the two blocks that are not empty.
-const BLOCKS: &str = "carried_block0:type=ft_index0,version=23,place=before_keys,bytes=20\r\n\
-    carried_block1:type=scdtype00,version=1,place=after_keys,bytes=18\r\n";
+const BLOCKS: &str = "carried_block0:type=GearsType,version=23,place=before_keys,bytes=20\r\n\
+    carried_block1:type=graphmeta,version=1,place=after_keys,bytes=18\r\n";
 
 /// A snapshot without a checksum that consists of `parts`.
 fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
@@ -47,7 +47,7 @@ fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
 
 /// A folder with a snapshot that has all blocks, the key `v`, and the string `s`.
 fn folder() -> Result<TempDir> {
-    let parts = [EMPTY, INDEX, b"\xfe\x00", GRAPH, b"\x00\x01s\x01x", WORDS];
+    let parts = [EMPTY, FIRST, b"\xfe\x00", GRAPH, b"\x00\x01s\x01x", LAST];
     folder_with(&snapshot_of(&parts))
 }
 
@@ -64,7 +64,7 @@ fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
 /// Checks that the snapshot at `path` has the value between its two blocks, and not the empty block.
 fn ensure_complete(path: &Path) -> Result<()> {
     let bytes = fs::read(path)?;
-    let found = [EMPTY, INDEX, GRAPH, WORDS].map(|part| position(&bytes, part));
+    let found = [EMPTY, FIRST, GRAPH, LAST].map(|part| position(&bytes, part));
     let is_right = matches!(found, [None, Some(a), Some(b), Some(c)] if a < b && b < c);
     ensure!(is_right, "{found:?} in {}", bytes.escape_ascii());
     Ok(())
@@ -85,7 +85,8 @@ fn snapshots_keep_values_and_blocks_in_their_order(setup: &Setup) -> Result<()> 
     for way in ["fork", "slices"] {
         let mut server = start_in_dir(&setup.launch().option("snapshot-by", way), folder()?)?;
         server.wait_log("values of the type graphdata of the module 'graph'")?;
-        server.wait_log("data beside the keys, of the type ft_index0 of the module 'search'")?;
+        server
+            .wait_log("data beside the keys, of the type GearsType of the module 'redisgears_2'")?;
         ensure!(has_blocks(&server)?);
         let mut client = server.client()?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;
@@ -137,6 +138,7 @@ fn blocks_can_be_left_out_and_flushall_drops_them(setup: &Setup) -> Result<()> {
     client.expect("CONFIG SET rdb-save-module-data no", "+OK\r\n")?;
     client.expect("SAVE", "+OK\r\n")?;
     ensure_redis_loads(&server.dir().join("dump.rdb"))?;
+    client.expect("FLUSHDB", "+OK\r\n")?;
     ensure!(has_blocks(&server)?);
     client.expect("FLUSHALL", "+OK\r\n")?;
     ensure!(!has_blocks(&server)?);
@@ -204,7 +206,7 @@ fn the_operator_is_told_that_a_replica_of_redis_needs_a_module(setup: &Setup) ->
         |launch: Launch| launch.config(&format!("replicaof 127.0.0.1 {}\n", primary.port()));
     let _replica = follows(launch_redis7()?).spawn(dovetail_tests::process::free_port()?)?;
     primary.wait_log(
-        "needs the modules for these types: graphdata (module 'graph'), ft_index0 (module 'search')",
+        "needs the modules for these types: graphdata (module 'graph'), GearsType (module 'redisgears_2')",
     )
 }
 
@@ -222,18 +224,18 @@ fn the_checker_shows_converts_and_drops_the_data_of_modules(_: &Setup) -> Result
         ensure!(expected.iter().all(|it| words.contains(it)), "{text}");
         Ok(())
     };
-    let index = "ft_index0 search before keys no: version 23 is kept as it is 1 20";
+    let block = "GearsType redisgears_2 before keys no: version 23 is kept as it is 1 20";
     check(
         "dump.rdb",
-        &[index, "graphdata graph in keys", "v 0 graphdata"],
+        &[block, "graphdata graph in keys", "v 0 graphdata"],
     )?;
     check("--json dump.rdb", &["\"place\": \"after_keys\""])?;
     let needed = "needs a module: 1 key of the type graphdata (module 'graph')";
     check("--convert redis7 dump.rdb all.rdb", &[needed])?;
     ensure_complete(&dir.path().join("all.rdb"))?;
-    let dropped = "left out: 1 block of the type ft_index0";
+    let dropped = "left out: 1 block of the type GearsType";
     check(
-        "--convert redis7 --drop-type ft_index0 dump.rdb some.rdb",
+        "--convert redis7 --drop-type GearsType dump.rdb some.rdb",
         &[needed, dropped],
     )?;
     check(

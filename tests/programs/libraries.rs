@@ -113,13 +113,25 @@ fn rdbtools_reads_snapshots(setup: &Setup) -> Result<()> {
     )
 }
 
-fn redis_om_stores_models_as_json(setup: &Setup) -> Result<()> {
+fn redis_om_stores_and_finds_models(setup: &Setup) -> Result<()> {
     check(
         python("redis_om")?,
         "object_mapper.py",
         &[setup.start()?],
         &[],
     )
+}
+
+fn redisvl_retrieves_and_caches_by_meaning(setup: &Setup) -> Result<()> {
+    check(python("redisvl")?, "retrieval.py", &[setup.start()?], &[])
+}
+
+fn redis_py_searches(setup: &Setup) -> Result<()> {
+    check(python("redis")?, "search.py", &[setup.start()?], &[])
+}
+
+fn node_redis_searches(setup: &Setup) -> Result<()> {
+    check(node_program("redis")?, "search.js", &[setup.start()?], &[])
 }
 
 fn langgraph_resumes_an_agent(setup: &Setup) -> Result<()> {
@@ -157,7 +169,10 @@ each_poller!(
     limits_allows_exactly_the_limit,
     pottery_locks_on_three_servers,
     rdbtools_reads_snapshots,
-    redis_om_stores_models_as_json,
+    redis_om_stores_and_finds_models,
+    redisvl_retrieves_and_caches_by_meaning,
+    redis_py_searches,
+    node_redis_searches,
     langgraph_resumes_an_agent,
     bull_runs_jobs,
     bullmq_runs_jobs_and_their_children,

@@ -6,6 +6,7 @@
 mod clusters;
 mod log;
 mod recovery;
+mod search;
 mod seeds;
 mod snapshots;
 mod tiering;

@@ -32,6 +32,7 @@ with_real_modules! {
     counters_answer_as_in_redis: compare(RedisWithModules, &[Family::Counters], 0);
     series_answer_as_in_redis: compare(RedisWithModules, &[Family::Series], 0);
     vector_sets_answer_as_in_redis: compare(RedisWithModules, &[Family::Vectors], 0);
+    suggestions_answer_as_in_redis: compare(RedisWithModules, &[Family::Suggestions], 0);
     all_types_answer_as_in_redis_stack: compare(RedisStack, &families_of(RedisStack), 0);
     events_of_documents_and_series_equal_those_of_redis: compare(RedisWithModules, &[Family::Json, Family::Series], 2);
     payloads_cross_in_both_directions: cross(by_payloads);

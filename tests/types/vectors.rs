@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{last_increment, records};
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::{Client, Setup, Value, one_poller};
@@ -13,6 +14,7 @@ one_poller! {
     payloads_of_redis_hold_what_the_same_commands_build,
     random_elements_are_distinct_and_any_can_come_first,
     a_filter_that_needs_too_much_work_is_refused,
+    the_log_gets_no_option_that_is_about_threads,
 }
 
 /// The commands after which Redis has written the payloads below.
@@ -61,6 +63,16 @@ fn payloads_of_redis_hold_what_the_same_commands_build(setup: &Setup) -> Result<
         let expected = words("a 0.7244871258735657 b 0.3431311249732971 d 0.09577667713165283");
         ensure!(found == Value::bulks(&expected), "{found}");
     }
+    Ok(())
+}
+
+fn the_log_gets_no_option_that_is_about_threads(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let server = launch.option("appendfsync", "always").start()?;
+    let add = "VADD k VALUES 1 1 cas CAS SETATTR cas";
+    server.client()?.expect(add, ":1\r\n")?;
+    let log = std::fs::read(last_increment(server.dir())?)?;
+    ensure!(log.ends_with(&records(&["VADD k VALUES 1 1 cas SETATTR cas"])));
     Ok(())
 }
 

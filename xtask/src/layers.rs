@@ -17,7 +17,7 @@ pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
             &["outbound", "request_info"],
             &["monitoring"],
             &["messages", "durability"],
-            &["memory_keeping", "waiting"],
+            &["memory_keeping", "modules", "waiting"],
             &["admission", "migrate", "check"],
             &["run"],
             &["connections", "load"],

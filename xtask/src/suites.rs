@@ -168,6 +168,7 @@ macro_rules! all_spilled {
             $store,
             "families",
             "types",
+            "search",
             "differential",
             "clients",
             "process",
@@ -487,10 +488,13 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .needs(&["build"])
     .waits(),
+    target!("search", 30, "do searches find the right documents?")
+        .needs(&["build"])
+        .waits(),
     suite(
         "real-modules",
-        180,
-        "do JSON, sketches and time series answer as in Redis, and do their data cross?",
+        240,
+        "do JSON, sketches, time series and search answer as in Redis, and do their data cross?",
         &[(
             Program::Cargo,
             &[
@@ -501,6 +505,8 @@ pub(crate) const SUITES: &[Suite] = &[
                 "--no-fail-fast",
                 "--test",
                 "types",
+                "--test",
+                "search",
                 "--",
                 "--ignored",
             ],
@@ -628,7 +634,7 @@ pub(crate) const SUITES: &[Suite] = &[
         )],
     )
     .long(),
-    spilled!("spilled", 45, "log", "families", "types")
+    spilled!("spilled", 60, "log", "families", "types", "search")
         .needs(SERVERS)
         .waits(),
     spilled!("spilled-simulation", 120, "memory", "simulation").long(),

@@ -28,6 +28,7 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
         part=fill,hot,cold,copy,snapshot,restart,replace"]),
     ("tiering-hour", &["tiering cold=log server=dovetail keys=10M maxmemory=1073741824 part=soak duration=3600"]),
+    ("search-1m", &["search keys=1M part=create,walk"]),
     ("types", &[
         "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
             json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",

@@ -15,6 +15,7 @@ mod persistence;
 mod replication;
 pub(crate) mod requests;
 mod scale;
+mod search;
 mod snapshots;
 mod suite;
 mod tiering;
@@ -34,6 +35,7 @@ pub(crate) static SUBJECTS: &[&Subject] = &[
     &memory::TRACKING,
     &growth::SUBJECT,
     &document::SUBJECT,
+    &search::SUBJECT,
     &vectors::SUBJECT,
     &expiry::SUBJECT,
     &mix::SUBJECT,

@@ -3,12 +3,16 @@
 //! The benchmark finds the truly nearest vectors itself. Each search is then repeated with more and more candidates
 //! (`EF`), and the CPU time at the wanted recall is interpolated between the two nearest measurements.
 
+use std::thread;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::client::{Client, Reply};
+use crate::measure::process::Process;
 use crate::record::row::{Plot, Row};
 use crate::round::{Subject, Trial};
 use crate::server::process::Server;
@@ -20,7 +24,7 @@ pub(super) static SUBJECT: Subject = Subject {
     text: "Searches for the ten nearest vectors by their cosine, in a graph with M 16 that was built with EF 200.",
     words: &[
         Word::text("index", "q8", "a vector set, or FT.SEARCH over hashes")
-            .one_of(|| vec!["q8", "noquant", SEARCH]),
+            .one_of(|| vec!["q8", "noquant", SEARCH, FLAT]),
         Word::text("data", "clustered", "how the vectors are distributed")
             .one_of(|| vec!["clustered", "random"]),
         KEYS.usually("100k").within(100.0, 1e8),
@@ -41,8 +45,11 @@ pub(super) static SUBJECT: Subject = Subject {
     },
 };
 
-/// The value of `index` that uses FT.SEARCH.
+/// The values of `index` that use FT.SEARCH: with a graph, and without one.
 const SEARCH: &str = "search";
+const FLAT: &str = "flat";
+/// A server rests when it uses less than a tenth of this time.
+const REST: Duration = Duration::from_millis(100);
 const NEAREST: usize = 10;
 const QUERIES: usize = 1000;
 /// The queries that are sent together.
@@ -58,7 +65,10 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let queries = vectors.split_off(keys as usize);
     let (process, mut client) = (server.process(), server.client()?);
     let empty = client.used_memory()?;
-    let ((), usage) = process.usage_during(|| fill(&mut client, index, &vectors))?;
+    let ((), usage) = process.usage_during(|| {
+        fill(&mut client, index, &vectors)?;
+        await_rest(process)
+    })?;
     let memory = growth_of_each(empty, client.used_memory()?, keys);
     row.less("memory of a vector, bytes", memory);
     row.less(
@@ -75,6 +85,9 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         });
         let recall = hits.sum::<usize>() as f64 / (NEAREST * QUERIES) as f64;
         points.push((recall, 1e6 * usage.cpu / QUERIES as f64));
+        if index == FLAT || recall == 1.0 {
+            break;
+        }
     }
     let wanted = trial.load.number_of("recall");
     row.less(
@@ -91,6 +104,17 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     };
     row.draw_curve(&plot, false, points);
     Ok(())
+}
+
+/// Waits until the server has done the work that it has left for later, such as linking vectors.
+fn await_rest(process: Process) -> Result<()> {
+    loop {
+        let before = process.usage()?;
+        thread::sleep(REST);
+        if process.usage()?.since(before).cpu < REST.as_secs_f64() / 10.0 {
+            return Ok(());
+        }
+    }
 }
 
 /// The time at `recall`, from `points` of recall and time. `None` if no point reaches it.
@@ -163,16 +187,19 @@ fn write_request(words: &str, vector: &[f32], out: &mut Vec<u8>) {
 
 /// Adds all vectors, each under its number.
 fn fill(client: &mut Client, index: &str, vectors: &[Vec<f32>]) -> Result<()> {
-    if index == SEARCH {
-        let dimension = vectors[0].len();
+    if matches!(index, SEARCH | FLAT) {
+        let (algorithm, dimension) = (
+            if index == FLAT { "FLAT" } else { "HNSW" },
+            vectors[0].len(),
+        );
         let create = format!(
-            "FT.CREATE index SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {dimension} DISTANCE_METRIC COSINE"
+            "FT.CREATE index SCHEMA v VECTOR {algorithm} 6 TYPE FLOAT32 DIM {dimension} DISTANCE_METRIC COSINE"
         );
         client.call(&create.split(' ').collect::<Vec<_>>())?;
     }
     client.send_each(u32::try_from(vectors.len())?, |number, out| {
         let words = match index {
-            SEARCH => format!("HSET,{number},v,?"),
+            SEARCH | FLAT => format!("HSET,{number},v,?"),
             _ => format!("VADD,set,FP32,?,{number},{index}"),
         };
         write_request(&words, &vectors[number as usize], out);
@@ -191,6 +218,9 @@ fn search(
         SEARCH => format!(
             "FT.SEARCH,index,*=>[KNN {NEAREST} @v $q EF_RUNTIME {ef}],NOCONTENT,PARAMS,2,q,?,DIALECT,2"
         ),
+        FLAT => {
+            format!("FT.SEARCH,index,*=>[KNN {NEAREST} @v $q],NOCONTENT,PARAMS,2,q,?,DIALECT,2")
+        }
         _ => format!("VSIM,set,FP32,?,COUNT,{NEAREST},EF,{ef},NOTHREAD"),
     };
     let mut found = Vec::new();

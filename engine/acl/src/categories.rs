@@ -61,5 +61,7 @@ bit_set! {
         TDIGEST = 26, "tdigest";
         /// Time series.
         TIMESERIES = 27, "timeseries";
+        /// Search.
+        SEARCH = 28, "search";
     }
 }

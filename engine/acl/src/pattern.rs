@@ -74,6 +74,12 @@ impl Pattern {
         (beginning.0 ^ self.beginning.0) & self.known_bits == 0 && self.matches_whole(name)
     }
 
+    /// Whether all names that begin with `prefix` match. If in doubt, it says no.
+    pub(super) fn matches_all_with(&self, prefix: &[u8]) -> bool {
+        let is_plain = !self.text.iter().any(|byte| matches!(byte, b'[' | b'\\'));
+        *self.text == *b"*" || (is_plain && self.text.ends_with(b"*") && self.matches_whole(prefix))
+    }
+
     fn matches_whole(&self, name: &[u8]) -> bool {
         match self.shape {
             Shape::Exact => *self.text == *name,

@@ -194,6 +194,15 @@ impl Selector {
         }
     }
 
+    /// Whether one rule allows `access` to all keys that begin with `prefix`.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
+        match &self.keys {
+            Names::All => true,
+            Names::Matching(rules) => (rules.iter())
+                .any(|rule| rule.access.covers(access) && rule.pattern.matches_all_with(prefix)),
+        }
+    }
+
     /// Whether all keys may be read.
     #[must_use]
     pub fn reads_all_keys(&self) -> bool {

@@ -126,6 +126,28 @@ impl User {
         selectors.any(|selector| selector.allows_database(db) && selector.allows_key(key, reads))
     }
 
+    /// Whether `command` may read all keys in `db` that begin with one of `prefixes`, and also change them if `writes`.
+    /// As for the keys of a command, one selector must allow all that.
+    #[must_use]
+    pub fn may_use_prefixes(
+        &self,
+        command: u16,
+        (db, prefixes): (DbIndex, &[Vec<u8>]),
+        writes: bool,
+    ) -> bool {
+        let access = KeyAccess {
+            reads: true,
+            writes,
+        };
+        self.selectors.iter().any(|it| {
+            it.allows_command(command, None)
+                && it.allows_database(db)
+                && prefixes
+                    .iter()
+                    .all(|prefix| it.allows_prefix(prefix, access))
+        })
+    }
+
     /// Whether the user may run a command, whatever its arguments are.
     #[must_use]
     pub fn may_run(&self, command: u16) -> bool {

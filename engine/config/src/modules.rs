@@ -15,7 +15,8 @@ const BUILT_IN: &[&str] = &[
     "rejson.so",
 ];
 
-/// The files of the other modules that servers load whether or not they are used.
+/// The files of the other modules that servers load whether or not they are used. Search is built in as well, but is not
+/// set by the arguments of its line.
 const SKIPPED: &[&str] = &[
     "libsearch.so",
     "rediscompat.so",
@@ -56,7 +57,7 @@ pub(crate) fn directive_of_argument(path: &[u8], name: &[u8]) -> Option<&'static
 }
 
 impl Config {
-    /// The files in `loadmodule` lines whose modules this server does not have.
+    /// The files in `loadmodule` lines that have no effect, with all their arguments.
     pub fn skipped_modules(&self) -> impl Iterator<Item = &'static str> {
         let lines = self.startup.loadmodule.0.iter();
         lines.filter_map(|words| named_by(words.first()?.as_bytes(), SKIPPED))

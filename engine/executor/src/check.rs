@@ -47,14 +47,21 @@ pub(crate) fn check_world(world: &World) {
 
 fn check_postponed_clients(world: &World) {
     let (clients, postponed) = (&world.clients, world.clients.postponed.clients());
-    for conn in postponed {
+    let unfinished = &clients.unfinished;
+    for conn in postponed.iter().chain(&unfinished.queue) {
         assert!(
             clients.has_flag(*conn, SessionFlags::PAUSED),
             "{conn:?} is postponed but runs requests"
         );
     }
+    let waits_or_ends =
+        |conn| clients.has_flag(conn, SessionFlags::PAUSED) || clients.is_closing(conn);
+    assert!(
+        unfinished.clients().all(waits_or_ends),
+        "the progress of a request that has ended is kept"
+    );
     assert_eq!(
-        postponed.len() + Fetching::waiting_clients(world),
+        postponed.len() + unfinished.queue.len() + Fetching::waiting_clients(world),
         clients.count_flagged(SessionFlags::PAUSED),
         "a postponed request would never run again"
     );

@@ -15,6 +15,7 @@ use crate::memory_keeping::{
     check_memory_limit, evict_in_background, free_memory, has_eviction_work, has_memory_to_free,
     limit_clients,
 };
+use crate::modules::{next_module_work, work_for_modules};
 use crate::run::{
     ScriptClient, announce_own_changes, next_end_of_wait, next_relay, relay_to_children,
     retry_due_clients, run_script_slice,
@@ -82,6 +83,11 @@ const DUTIES: &[Duty] = &[
     },
     Duty {
         when: BETWEEN_SCRIPTS,
+        run: |engine| engine.requests.resume_unfinished(&mut engine.world),
+        due: |engine| at_once_if(!engine.world.clients.unfinished.queue.is_empty()),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
         run: Engine::run_cron,
         due: |engine| engine.cron.due(),
     },
@@ -94,6 +100,11 @@ const DUTIES: &[Duty] = &[
         when: BETWEEN_SCRIPTS,
         run: |engine| evict_in_background(&mut engine.world),
         due: |engine| at_once_if(has_eviction_work(&engine.world)),
+    },
+    Duty {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| work_for_modules(&mut engine.world),
+        due: |engine| next_module_work(&engine.world),
     },
     Duty {
         when: BETWEEN_SCRIPTS,

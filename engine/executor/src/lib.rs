@@ -20,6 +20,7 @@ mod load;
 mod memory_keeping;
 mod messages;
 mod migrate;
+mod modules;
 mod monitoring;
 mod outbound;
 mod replication;
@@ -207,13 +208,15 @@ impl Engine {
     }
 
     /// Whether the engine needs another turn without new events: a script is suspended, a long result is being
-    /// computed, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
+    /// computed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         let world = &self.world;
         is_script_ready(world)
             || world.clients.computation().is_some()
             || world.clients.postponed.is_woken()
+            || !world.clients.unfinished.queue.is_empty()
+            || modules::next_module_work(world) == AT_ONCE
             || world
                 .keyspace
                 .tier()
@@ -314,7 +317,13 @@ impl Machine for Engine {
 
     fn check(&self) {
         self.check_without_data();
-        self.world.keyspace.check_data();
+        let world = &self.world;
+        world.keyspace.check_data();
+        if world.orders.shutdown == Shutdown::Running && !world.is_loading() {
+            for state in world.modules.iter() {
+                state.borrow().check(&world.keyspace);
+            }
+        }
         if let Some(bus) = &self.world.cluster {
             bus.check();
         }

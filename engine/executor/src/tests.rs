@@ -17,6 +17,7 @@ mod framing;
 mod late;
 mod links;
 mod migrate;
+mod modules;
 mod older_servers;
 mod propagation;
 mod received_files;

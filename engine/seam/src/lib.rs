@@ -11,6 +11,7 @@
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
+//! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, places, shapes, flat, hnsw |
 //!
 //! A trait says what must hold, never how. Its implementations do not limit or log.
 //!
@@ -24,6 +25,7 @@ pub mod disk;
 pub mod event_loop;
 pub mod eviction;
 pub mod host;
+pub mod index;
 pub mod log_event;
 pub mod machine;
 pub mod outbound;

@@ -134,6 +134,7 @@ static MODULE: Module = Module {
     version: 10_000,
     types: &[&STATS],
     families: &[COMMANDS],
+    state: None,
 };
 
 /// The parts of the usual server, with this module beside those that come with Dovetail.

@@ -383,3 +383,18 @@ pub(super) fn long_vector_set() -> Member {
         ..vectors_with(1_200, "", "NOQUANT M 4 EF 4")
     }
 }
+
+pub(super) fn suggestions() -> Member {
+    member(
+        "trietype0",
+        &repeated("FT.SUGADD k word# #.1 PAYLOAD p#; ", 12),
+        "FT.SUGLEN k; FT.SUGGET k Wo WITHSCORES WITHPAYLOADS; FT.SUGGET k ward1 FUZZY MAX 20",
+        "FT.SUGADD k new 1; FT.SUGADD k word1 2 INCR; FT.SUGADD k word2 2.1 PAYLOAD other; FT.SUGDEL k word3",
+    )
+}
+
+pub(super) fn long_suggestions() -> Member {
+    let payload = "x".repeat(600_000);
+    let many = repeated("FT.SUGADD k word# #.1; ", 2_000);
+    suggestions().long(&format!("FT.SUGADD k large 1 PAYLOAD {payload}; {many}"))
+}

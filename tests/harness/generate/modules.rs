@@ -1,11 +1,11 @@
-//! The keys that hold values of modules, and templates for commands that accept such a key of any type.
+//! The keys that hold values of modules, and templates for suggestions and for commands that accept such a key of any type.
 //!
 //! All these keys have the same hash tag, so a node of a cluster accepts commands with several of them.
 
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::rows::Family::{ModuleExtras, ModuleKeys};
+use super::rows::Family::{ModuleExtras, ModuleKeys, Suggestions};
 use super::rows::{Row, valid};
 use super::vocabulary::Bound;
 use super::{documents, series, vectors};
@@ -16,12 +16,25 @@ pub const MODULE_TAG: &str = "{a}";
 pub const RELAY: &str = "return redis.pcall(unpack(ARGV))";
 
 /// The beginnings of the keys' names. A key usually holds the type that it is named after.
-const KINDS: [&str; 8] = [
-    "json", "bloom", "cuckoo", "cms", "topk", "tdigest", "series", "vectors",
+const KINDS: [&str; 9] = [
+    "json",
+    "bloom",
+    "cuckoo",
+    "cms",
+    "topk",
+    "tdigest",
+    "series",
+    "vectors",
+    "suggestions",
 ];
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
+    // In Redis equal scores have no fixed order, a small MAX can miss the best, and a removed payload can come back.
+    valid(Suggestions, 6, "FT.SUGADD {key.suggestions} ({item} {distinct} [INCR]|x {distinct} PAYLOAD {item})"),
+    valid(Suggestions, 3, "FT.SUGGET {key.suggestions} (i|I1|a|x) [WITHSCORES] [WITHPAYLOADS] MAX 1000"),
+    valid(Suggestions, 2, "(FT.SUGDEL {key.suggestions} {item}|FT.SUGLEN {key.suggestions})"),
+    valid(ModuleExtras, 1, "(FT.SUGADD {key.suggestions} {v} {float} [INCR] [PAYLOAD {v}]|FT.SUGGET {key.suggestions} ({v}|{item}) FUZZY)"),
     valid(ModuleKeys, 3, "(TYPE|OBJECT ENCODING|EXISTS|PERSIST|TTL|GET|LLEN) {key.any}"),
     valid(ModuleKeys, 2, "EXPIREAT {key.any} {future}"),
     valid(ModuleKeys, 2, "(DEL|UNLINK) {key.any}"),

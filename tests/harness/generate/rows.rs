@@ -55,7 +55,9 @@ pub enum Family {
     Series,
     /// Vector sets. Redis 7 does not have them, even with its modules.
     Vectors,
-    /// Commands for keys of any type, sent to the keys of the five families above.
+    /// The suggestions of search.
+    Suggestions,
+    /// Commands for keys of any type, sent to the keys of the six families above.
     ModuleKeys,
     /// More commands for the types of modules, which only Dovetail gets: their results depend on time or chance, or
     /// Redis's modules lack them or change the data in another way.
@@ -66,12 +68,13 @@ pub enum Family {
 
 impl Family {
     /// The families for the types of modules that Redis's modules answer as Dovetail does.
-    pub const MODULES: [Self; 6] = [
+    pub const MODULES: [Self; 7] = [
         Self::Json,
         Self::Filters,
         Self::Counters,
         Self::Series,
         Self::Vectors,
+        Self::Suggestions,
         Self::ModuleKeys,
     ];
 }

@@ -12,7 +12,7 @@ use super::vocabulary::one;
 /// attributes of a new element if they are empty or come with CAS.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
-    valid(Vectors, 14, "VADD {key.vectors} FP32 {vec.blob} {vec.name} [Q8] [EF 50] [CAS|SETATTR {vec.attributes}|SETATTR {vec.attributes}]"),
+    valid(Vectors, 14, "VADD {key.vectors} FP32 {vec.blob} {vec.name} [Q8] [EF 50] [SETATTR {vec.attributes}]"),
     valid(Vectors, 2, "VADD {key.vectors} VALUES 6 {vec.x} {vec.x} {vec.x} {vec.x} {vec.x} {vec.x} {vec.name} [M 16]"),
     valid(Vectors, 3, "VADD {own.floats} FP32 {vec.blob} {vec.name} NOQUANT M 8 [SETATTR {vec.attributes}]"),
     valid(Vectors, 2, "VADD {own.bits} FP32 {vec.blob} {vec.name} BIN"),
@@ -37,7 +37,7 @@ pub(super) const ROWS: &[Row] = &[
     valid(Vectors, 1, "VSIM {vec.key} (VALUES 2 1 2|FP32 abc|FP32 {vec.blob} (COUNT 0|EF x|EPSILON 0|FILTER-EF 0|FILTER 1+|FOO))"),
     valid(Vectors, 1, "DEL {key.vectors}"),
     valid(Vectors, 1, "EVAL {relay} 1 {KEY.vectors} (VADD {KEY.vectors} FP32 {vec.blob}|VREM {KEY.vectors}|VSIM {KEY.vectors} ELE) {vec.name}"),
-    valid(ModuleExtras, 4, "VADD {own.narrow} VALUES 2 ({float}|{measure}) {measure} {item} M 4 EF (1|8) [SETATTR {v}]"),
+    valid(ModuleExtras, 4, "VADD {own.narrow} VALUES 2 ({float}|{measure}) {measure} {item} M 4 EF (1|8) [CAS] [SETATTR {v}]"),
     valid(ModuleExtras, 2, "VREM {own.narrow} {item}"),
     valid(ModuleExtras, 1, "VSIM ({own.narrow}|{own.bits}) (ELE ({item}|{vec.name})|VALUES 2 {float} 1) [COUNT {int}] [FILTER {v}]"),
     valid(ModuleExtras, 1, "(VLINKS {vec.key} {vec.name} [WITHSCORES]|VRANDMEMBER {vec.key} [{small}]|VRANGE {vec.key} - + [{int}])"),

@@ -217,9 +217,9 @@ fn a_log_with_a_command_of_a_missing_module_is_refused_with_advice() -> Result<(
     let log = dovetail_tests::durable::records(&["SET a 1", "json.set doc $ 1", "DEL doc"]);
     let (_dir, path) = file_of("appendonly.aof", &log)?;
     check(&[], &path)?.expect(0, &["intact", "JSON.SET"])?;
-    let log = dovetail_tests::durable::records(&["SET a 1", "ft.create idx SCHEMA t TEXT"]);
+    let log = dovetail_tests::durable::records(&["SET a 1", "graph.query g CREATE(a)"]);
     let (_dir, path) = file_of("appendonly.aof", &log)?;
-    let named = "the command FT.CREATE of the module 'search'";
+    let named = "the command GRAPH.QUERY of the module 'graph'";
     check(&[], &path)?.expect(2, &[named, "BGREWRITEAOF"])?;
     Ok(())
 }

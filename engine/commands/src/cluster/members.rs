@@ -4,7 +4,7 @@ use super::{bus, finish, has_keys, node_id, refusal};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
 use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Outcome, roles};
+use dovetail_context::command::{CmdError, Ctx, Outcome, module, roles};
 use dovetail_resp::Args;
 use std::net::IpAddr;
 
@@ -122,6 +122,7 @@ fn discard_copy(ctx: &mut Ctx<'_>) {
     // Become a primary at once, so that no further change from the former primary arrives.
     roles::become_primary(ctx);
     ctx.keyspace.flush_all();
+    module::dataset_replaced(ctx);
     ctx.propagate_as(&[b"FLUSHALL"]);
     ctx.propagation.force();
 }

@@ -6,7 +6,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_context::command::options::is;
 use dovetail_context::command::spec::Traits;
 use dovetail_context::command::spec::{Categories, Databases};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
 
@@ -59,6 +59,7 @@ fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
     ctx.keyspace.flush_all();
+    module::dataset_replaced(ctx);
     debug_assert!(
         ctx.keyspace.iter().all(Db::is_empty),
         "FLUSHALL leaves no key"
@@ -78,6 +79,10 @@ fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn flushdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mode = flush_mode(ctx, args)?;
     ctx.keyspace.flush(ctx.db);
+    if ctx.db == DbIndex(0) {
+        module::drop_blocks(ctx);
+        module::dataset_replaced(ctx);
+    }
     debug_assert!(
         ctx.keyspace.peek_db(ctx.db).is_empty(),
         "FLUSHDB leaves no key"
@@ -112,6 +117,9 @@ fn swapdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         lens,
         "the numbers of keys"
     );
+    if (first == DbIndex(0)) != (second == DbIndex(0)) {
+        module::dataset_replaced(ctx);
+    }
     ctx.reply.ok();
     Ok(())
 }

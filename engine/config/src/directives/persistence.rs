@@ -76,9 +76,9 @@ group! {
         rdb_format: RdbFormat = RdbFormat::Redis7,
         "rdb-format", choice::<RdbFormat>(), Mutable, Live;
 
-        /// Whether snapshots, full resyncs and rewritten logs contain the data that modules of another server had written
-        /// beside the keys, such as definitions of search indexes. `INFO modules` lists these data. Redis and Valkey
-        /// load such a snapshot only if they have the modules.
+        /// Whether snapshots, full resyncs and rewritten logs contain the data of modules beside the keys: the definitions
+        /// of search indexes, and what `INFO modules` lists as carried. Redis and Valkey load such a snapshot only if they
+        /// have the modules. With no, restarts and full resyncs lose the indexes.
         rdb_save_module_data: bool = true,
         "rdb-save-module-data", Kind::Bool, Mutable, Live;
 

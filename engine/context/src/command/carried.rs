@@ -11,7 +11,7 @@ use dovetail_seam::value_type::{ModuleValue, TypeName};
 pub const LOG_ADVICE: &str = "run BGREWRITEAOF with aof-use-rdb-preamble yes on the server that wrote the log, while no \
     client uses the module; this server keeps the data of any module in a snapshot";
 
-/// A widely used module that this server does not have.
+/// A widely used module that this server may not have, or whose types it has only in part.
 struct Foreign {
     /// The name in the reply of MODULE LIST on servers that have it.
     name: &'static str,
@@ -39,19 +39,21 @@ const FOREIGN: &[Foreign] = &[
     },
 ];
 
-/// The one of `modules` that has the type `name`, in any version.
+/// The one of `modules` that the type `name` belongs to, in any version.
 #[must_use]
 pub fn module_with_type<'m>(modules: &[&'m Module], name: TypeName) -> Option<&'m Module> {
-    let has_it = |module: &&Module| module.types.iter().any(|it| it.name == name);
-    modules.iter().copied().find(has_it)
+    let wanted = module_name(modules, name)?;
+    modules.iter().copied().find(|module| module.name == wanted)
 }
 
 /// The name of the module that has the type `name`: one of `modules`, or a widely used one.
 #[must_use]
 pub fn module_name(modules: &[&Module], name: TypeName) -> Option<&'static str> {
     let has_it = |module: &&Foreign| module.types.split(' ').any(|it| it == name.as_str());
-    let own = module_with_type(modules, name).map(|module| module.name);
-    own.or_else(|| Some(FOREIGN.iter().find(has_it)?.name))
+    let mut own = modules.iter();
+    let own = own.find(|module| module.types.iter().any(|it| it.name == name));
+    own.map(|module| module.name)
+        .or_else(|| Some(FOREIGN.iter().find(has_it)?.name))
 }
 
 /// Names a carried type, and says why a server with `modules` cannot read it. The text begins with "the type".
@@ -77,22 +79,23 @@ fn missing(module: &str) -> String {
     format!("the module '{module}', which this server does not have")
 }
 
-/// The widely used module that has the command `name`.
-fn foreign_with_command(name: &[u8]) -> Option<&'static Foreign> {
+/// The widely used module that has the command `name`, unless it is one of `modules`.
+fn foreign_with_command(modules: &[&Module], name: &[u8]) -> Option<&'static Foreign> {
     let is_it = |known: &str| match known.ends_with('.') {
         true => {
             (name.get(..known.len())).is_some_and(|it| it.eq_ignore_ascii_case(known.as_bytes()))
         }
         false => name.eq_ignore_ascii_case(known.as_bytes()),
     };
-    FOREIGN.iter().find(|it| it.commands.split(' ').any(is_it))
+    let found = FOREIGN.iter().find(|it| it.commands.split(' ').any(is_it));
+    found.filter(|it| modules.iter().all(|module| module.name != it.name))
 }
 
-/// For a command `name` that a server with `modules` does not know, a text such as "the module 'search', which this
+/// For a command `name` that a server with `modules` does not know, a text such as "the module 'graph', which this
 /// server does not have". `None` if the name does not look like that of a missing module's command.
 #[must_use]
 pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
-    if let Some(foreign) = foreign_with_command(name) {
+    if let Some(foreign) = foreign_with_command(modules, name) {
         return Some(missing(foreign.name));
     }
     // By convention, the commands of a module share a prefix that ends with a dot.
@@ -142,7 +145,7 @@ pub fn reason_for_error(
 /// module it needs. Only a client that may read the key learns about its value.
 #[must_use]
 pub fn reason_for_unknown_command(ctx: &Ctx<'_>, args: &Args<'_>) -> Option<String> {
-    if let Some(foreign) = foreign_with_command(args.get(0)) {
+    if let Some(foreign) = foreign_with_command(ctx.commands.modules(), args.get(0)) {
         return Some(format!("it needs {}", missing(foreign.name)));
     }
     let key = args.try_get(1)?;

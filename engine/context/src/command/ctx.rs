@@ -6,6 +6,7 @@
 
 use super::CmdError;
 use super::migration::Migration;
+use super::module::ModuleStates;
 use super::propagation::{Propagation, RemovalCommand};
 use super::table::CommandTable;
 use crate::conn::computation::Computation;
@@ -259,6 +260,8 @@ pub struct Effects {
     pub computed_ns: u64,
     /// Run the command again when the cold values that it has asked for have arrived; see [`super::cold::await_values`].
     pub awaits_values: bool,
+    /// Run the command again soon, for the next slice of its work; see [`super::module::suspend()`].
+    pub goes_on_later: bool,
     /// Block the client, until the deadline if there is one.
     pub block: Option<(BlockedOn, Option<Micros>)>,
     /// A rewritten request, which runs instead of the original when the blocked client is woken.
@@ -269,7 +272,7 @@ impl Effects {
     /// Whether the command blocks its client, or waits for a long computation or for cold values, and so has no reply yet.
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
-        self.block.is_some() || self.compute.is_some() || self.awaits_values
+        self.block.is_some() || self.compute.is_some() || self.awaits_values || self.goes_on_later
     }
 }
 
@@ -307,6 +310,8 @@ pub struct Ctx<'a> {
     pub migrations: &'a mut SlotMigrations,
     /// The command table.
     pub commands: &'a CommandTable,
+    /// The states of modules; see [`super::module::state()`].
+    pub modules: &'a ModuleStates,
     /// Statistics, slow log, latency.
     pub observed: &'a mut Observed,
     /// The random number generator.
@@ -368,6 +373,7 @@ impl Ctx<'_> {
             cluster: self.cluster,
             migrations: self.migrations,
             commands: self.commands,
+            modules: self.modules,
             observed: self.observed,
             rng: self.rng,
             host: self.host,
@@ -540,6 +546,7 @@ impl Ctx<'_> {
         let context = SaveContext {
             keyspace: self.keyspace,
             functions: &self.scripts.functions,
+            modules: self.modules,
             config: self.config,
             host: self.host,
             now: self.now,

@@ -151,6 +151,7 @@ pub enum Group {
     TopK,
     Tdigest,
     TimeSeries,
+    Search,
     /// The commands of any other module.
     Module,
 }
@@ -184,6 +185,7 @@ impl Group {
             Self::TopK => "topk",
             Self::Tdigest => "tdigest",
             Self::TimeSeries => "timeseries",
+            Self::Search => "search",
             Self::Module => "module",
         }
     }
@@ -640,6 +642,7 @@ const fn group_category(group: Group) -> Categories {
         Group::TopK => Categories::TOPK,
         Group::Tdigest => Categories::TDIGEST,
         Group::TimeSeries => Categories::TIMESERIES,
+        Group::Search => Categories::SEARCH,
         // The flag PUBSUB adds this category.
         Group::Pubsub => Categories::none(),
         Group::Cluster | Group::Sentinel | Group::Server | Group::Module => Categories::none(),

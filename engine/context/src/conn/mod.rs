@@ -12,6 +12,7 @@ mod multi;
 mod pause;
 mod session;
 mod table;
+pub mod unfinished;
 mod users;
 
 pub use client_memory::ClientMemory;

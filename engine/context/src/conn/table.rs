@@ -2,6 +2,7 @@
 
 use super::client_memory::{EXEMPT, MemoryTotals};
 use super::computation::Computations;
+use super::unfinished::Unfinished;
 use super::{Conn, HeldSlots, Pause, Postponed, SessionFlags, WritePause};
 use dovetail_base::map::{Map, map};
 use dovetail_base::{ConnId, Micros};
@@ -34,6 +35,8 @@ pub struct Clients {
     pub pause: Option<Pause>,
     /// The clients whose next request is postponed, for example by CLIENT PAUSE.
     pub postponed: Postponed,
+    /// The requests that do long work in slices.
+    pub unfinished: Unfinished,
     /// A bit for each running [`WritePause`].
     write_pauses: u8,
     /// How many running operations may postpone commands: each pause of writes counts, and so does a long
@@ -72,6 +75,7 @@ impl Clients {
             with_timeout: 0,
             pause: None,
             postponed: Postponed::default(),
+            unfinished: Unfinished::default(),
             write_pauses: 0,
             delaying: 0,
             held_slots: None,

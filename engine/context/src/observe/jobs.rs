@@ -29,8 +29,10 @@ jobs! {
     Defrag "defrag",
     /// Writing a snapshot without a child process.
     Snapshot "snapshot",
-    /// Computing a long result, such as that of BITOP.
+    /// Computing a long result, such as that of BITOP or of a search.
     Computation "computation",
+    /// The background work of modules, such as building an index.
+    Modules "modules",
     /// Sending the keys of hash slots to another node.
     SlotExport "slot_export",
     /// Storing the keys that another node sends.

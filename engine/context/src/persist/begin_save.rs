@@ -109,7 +109,7 @@ impl Persist {
             save.purpose, purpose,
             "the result would count for the other kind of save"
         );
-        let options = context.snapshot_options();
+        let mut options = context.snapshot_options();
         if save.format == persistence::Format::Commands && !options.allows_child() {
             // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
             save.format = persistence::Format::Rdb;
@@ -117,8 +117,9 @@ impl Persist {
                         child process, which cannot read this tiered-store";
             context.log(log_event::SNAPSHOT_FORMAT, line);
         }
-        if save.format == persistence::Format::Rdb {
-            self.report_format(context, options.format);
+        match save.format {
+            persistence::Format::Rdb => self.report_format(context, options.format),
+            persistence::Format::Commands => options.prefer_commands(context.modules),
         }
         let begun = self.begin_background(Some(&save), context, &options);
         if begun.is_err() {

@@ -19,7 +19,7 @@ mod write_dataset;
 pub use key_commands::{StringBatch, write_key_part};
 pub use log_position::STORED_OFFSET_LIMIT;
 pub use resume::{COLD_KEYS_FIELD, Resumable, Resuming};
-pub use save::{FinishedSave, SaveContext};
+pub use save::{FinishedSave, ModuleCommands, SaveContext};
 pub use schedule::DueSave;
 
 use dovetail_base::{Micros, Now};

@@ -14,11 +14,21 @@ use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
+use dovetail_seam::value_type::ModuleId;
 use std::rc::Rc;
 use std::task::Poll;
 
 /// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
 const SIGNAL_WITHOUT_FAILURE: i32 = 10;
+
+/// The states of modules, as a base file of commands needs them.
+pub trait ModuleCommands {
+    /// Whether [`Self::commands`] stand for the blocks with `id`.
+    fn has_commands_for(&self, id: ModuleId) -> bool;
+
+    /// Gives `out` the commands that build the states.
+    fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+}
 
 /// What a save needs from the engine.
 pub struct SaveContext<'w> {
@@ -26,6 +36,8 @@ pub struct SaveContext<'w> {
     pub keyspace: &'w mut Keyspace,
     /// The libraries of functions, which are a part of the dataset.
     pub functions: &'w Functions,
+    /// The states of modules.
+    pub modules: &'w dyn ModuleCommands,
     /// The configuration.
     pub config: &'w Config,
     /// The host process.
@@ -85,6 +97,7 @@ impl SaveContext<'_> {
                 true => self.keyspace.module_blocks(),
                 false => Rc::default(),
             },
+            module_commands: Vec::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 //! Shape: [`write_file`] writes to a temporary file, syncs it and renames it, so that the target is
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
 
+use super::ModuleCommands;
 use super::key_commands::{CommandOutput, write_key};
 use crate::replication::{SnapshotParts, StreamPosition};
 use crate::script::Functions;
@@ -20,6 +21,7 @@ use dovetail_seam::host::ProgressReporter;
 use dovetail_seam::persistence::{Format, Save, SaveKind};
 use dovetail_seam::poller::SystemError;
 use dovetail_seam::save_file::SaveFile;
+use dovetail_seam::value_type::ModuleValue as _;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -49,6 +51,8 @@ pub(super) struct SnapshotOptions {
     pub(super) parts: SnapshotParts,
     /// The data of modules that are written beside the keys.
     pub(super) module_blocks: Rc<[ModuleBlock]>,
+    /// The records that a base file of commands has instead of some blocks.
+    pub(super) module_commands: Vec<u8>,
     /// The cold values of the snapshot; `None` if tiering is off.
     pub(super) cold: Option<Rc<ColdSnapshot>>,
 }
@@ -57,6 +61,16 @@ impl SnapshotOptions {
     /// Whether a forked child can read all values of the snapshot.
     pub(super) fn allows_child(&self) -> bool {
         self.cold.as_ref().is_none_or(|cold| cold.allows_child())
+    }
+
+    /// Replaces the blocks that the states of `modules` read by commands.
+    pub(super) fn prefer_commands(&mut self, modules: &dyn ModuleCommands) {
+        let mut blocks = self.module_blocks.to_vec();
+        blocks.retain(|block| !modules.has_commands_for(block.data.id()));
+        if blocks.len() < self.module_blocks.len() {
+            self.module_blocks = blocks.into();
+            modules.commands(&mut |words| log::command(&mut self.module_commands, words));
+        }
     }
 }
 
@@ -398,7 +412,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     writer.finish().map(|(_, written)| written)
 }
 
-/// A snapshot with the data of modules and no keys, as the beginning of a base file of commands. No command could
+/// A snapshot with the carried data of modules and no keys, as the beginning of a base file of commands. No command could
 /// bring these data back, and all servers accept a snapshot before the commands of a base file.
 fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), options.encoding);
@@ -429,6 +443,7 @@ fn write_commands(
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
         log::timestamp(&mut out.bytes, time);
     }
+    out.bytes.extend_from_slice(&options.module_commands);
     for library in dataset.functions.libraries() {
         log::command(
             &mut out.bytes,

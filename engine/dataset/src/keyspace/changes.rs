@@ -1,5 +1,5 @@
 //! Collects changes of keys. The databases add them. The executor reads them after each command, to serve WATCH,
-//! blocked clients, client-side caching, keyspace notifications, the log and the replicas.
+//! blocked clients, client-side caching, keyspace notifications, the states of modules, the log and the replicas.
 //!
 //! Shape: a database tells its [`Observers`] about each change. They add to [`Changes`] only what a feature in use
 //! needs, so an unused feature costs nothing. After a command, the executor tests one flag. If it is set, the
@@ -39,6 +39,8 @@ pub enum Change {
     Changed(KeyName),
     /// The whole contents of a database were removed or replaced.
     Replaced(DbIndex),
+    /// This key of database 0 has changed, and the state of a module follows the keys.
+    Followed(Box<[u8]>),
 }
 
 /// A keyspace event, such as `set` or `expired`, with the key that it concerns.
@@ -163,7 +165,9 @@ pub(super) struct Observers {
     pub(super) waiters: Waiters,
     /// Set while any client uses client-side caching. Every changed key is then noted, for invalidation messages.
     has_copies: bool,
-    /// Set if any client watches, is blocked on or caches a key. If it is not set, writes skip all three checks.
+    /// Set while the state of a module follows the keys, as the indexes of search do.
+    pub(super) is_followed: bool,
+    /// Set if any client watches, is blocked on or caches a key, or the keys are followed. If not, writes skip these checks.
     any: bool,
 }
 
@@ -175,19 +179,24 @@ impl Observers {
             watch: Watch::new(hasher.clone()),
             waiters: Waiters::new(hasher.clone()),
             has_copies: false,
+            is_followed: false,
             any: false,
         }
     }
 
-    /// Whether any client watches a key (WATCH), is blocked on a key, or uses client-side caching.
+    /// Whether any client watches a key (WATCH), is blocked on a key, or uses client-side caching, or the keys are followed.
     #[inline]
     pub(super) fn has_any(&self) -> bool {
         self.any
     }
 
-    /// Recomputes the flag `any`. Call it whenever WATCH, blocking or client-side caching starts or ends.
+    /// Recomputes the flag `any`. Call it whenever WATCH, blocking, client-side caching or following starts or ends.
     pub(super) fn note_clients(&mut self) {
-        self.any = self.watch.len() + self.waiters.len() > 0 || self.has_copies;
+        self.any = self.is_needed();
+    }
+
+    fn is_needed(&self) -> bool {
+        self.watch.len() + self.waiters.len() > 0 || self.has_copies || self.is_followed
     }
 
     pub(super) fn set_copies(&mut self, has_copies: bool) {
@@ -218,6 +227,13 @@ impl Observers {
             self.key_ready(key);
         }
         self.copies_changed(key);
+        self.followed_changed(key);
+    }
+
+    fn followed_changed(&self, key: &[u8]) {
+        if self.is_followed {
+            self.common.changes.add(Change::Followed(key.into()));
+        }
     }
 
     /// Notes a change of `key` only for the clients that may have cached it.
@@ -267,6 +283,7 @@ impl Observers {
         if self.waiters.has(key) {
             self.key_ready(key);
         }
+        self.followed_changed(key);
     }
 
     /// Notes a change of each key that clients watch or are blocked on, if `has_changed` returns true for it.
@@ -295,8 +312,7 @@ impl Observers {
     pub(super) fn check(&self) {
         self.watch.check();
         self.waiters.check();
-        let any = self.watch.len() + self.waiters.len() > 0 || self.has_copies;
-        assert_eq!(self.any, any, "whether changes are noted");
+        assert_eq!(self.any, self.is_needed(), "whether changes are noted");
     }
 
     /// Notes that a lookup found `key` expired, so that the keyspace removes it later.
@@ -353,6 +369,18 @@ mod tests {
         assert!(keyspace.has_changes());
         assert_eq!(keyspace.take_changes(), [Change::Watched(CLIENT)]);
         assert!(!keyspace.has_changes());
+    }
+
+    #[test]
+    fn only_the_keys_of_database_0_are_followed() {
+        let mut keyspace = keyspace();
+        keyspace.set_followed(true);
+        set(&mut keyspace, DbIndex(1), b"other", Deadline::Clear);
+        set(&mut keyspace, DB, b"first", Deadline::Clear);
+        keyspace.set_followed(false);
+        set(&mut keyspace, DB, b"second", Deadline::Clear);
+        let first = Change::Followed(b"first"[..].into());
+        assert_eq!(keyspace.take_changes(), [first]);
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Keyspace {
         self.common.modules.borrow().stored.clone()
     }
 
-    /// The data that modules had written beside the keys of the loaded snapshot, such as definitions of indexes.
+    /// The data of modules beside the keys, such as definitions of indexes: from the loaded snapshot, or from a state.
     #[must_use]
     pub fn module_blocks(&self) -> Rc<[ModuleBlock]> {
         Rc::clone(&self.common.modules.borrow().blocks)

@@ -396,6 +396,19 @@ impl Keyspace {
         }
     }
 
+    /// Sets whether the state of a module follows the keys of database 0. If it does, every change of one is noted.
+    pub fn set_followed(&mut self, is_on: bool) {
+        let observers = &mut self.dbs[0].observers;
+        observers.is_followed = is_on;
+        observers.note_clients();
+    }
+
+    /// Whether the state of a module follows the keys of database 0.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        self.dbs[0].observers.is_followed
+    }
+
     /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Client-side caching sets it while it
     /// collects invalidations, so that the executor calls it again when the turn ends.
     pub fn collect_until_end_of_turn(&self, is_collecting: bool) {

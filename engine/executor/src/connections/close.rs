@@ -49,6 +49,7 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     let waited = world.blocked.forget(id, &mut world.keyspace);
     world.migrations.has_misled_replicas |= waited.is_some_and(|on| on.completes_import());
     world.clients.postponed.forget(id);
+    world.clients.unfinished.forget(id);
     cancel_computation(world, id);
     end_debug_child(world, id);
     let Some(conn) = world.clients.get_mut(id) else {

@@ -10,14 +10,20 @@ use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use crate::memory_keeping::Fetching;
 use crate::monitoring::{begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::waiting::drop_unused_result;
-use crate::world::{Shutdown, World};
+use crate::world::{Shutdown, Slice, World};
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_config::Config;
 use dovetail_context::conn::{Partial, SessionFlags};
+use dovetail_context::observe::jobs::Job;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
+
+/// No further slice of an unfinished request begins in a turn after this many nanoseconds.
+const UNFINISHED_NANOS: u64 = 200_000;
+/// The maximum number of slices that all unfinished requests get in one turn.
+const UNFINISHED_SLICES_MAX: u32 = 4;
 
 /// A buffer of requests.
 enum Chunk<'a> {
@@ -207,11 +213,33 @@ impl Requests {
         }
     }
 
+    /// Runs the next slices of requests that do long work, one client after the other.
+    pub(crate) fn resume_unfinished(&mut self, world: &mut World) {
+        if world.clients.unfinished.queue.is_empty() {
+            return;
+        }
+        let slice = Slice::begin(world, Job::Computation);
+        let mut slice = slice.limited(UNFINISHED_NANOS, UNFINISHED_SLICES_MAX);
+        // The requests behind a finished one run too, and may leave a script suspended.
+        while world.scripts.busy.is_none()
+            && let Some(conn) = world.clients.unfinished.queue.pop_front()
+        {
+            self.retry(world, conn);
+            if !slice.goes_on() {
+                break;
+            }
+        }
+        slice.finish(world);
+    }
+
     /// Ends the wait of a client whose request was postponed, and runs its requests.
     fn retry(&mut self, world: &mut World, conn: ConnId) {
         world.clients.unblock(conn, world.now.monotonic);
         self.resume_client(world, conn);
         end_late_requests(world, conn);
+        let ended = world.clients.get(conn).map(|it| it.session.commands);
+        let unfinished = &mut world.clients.unfinished;
+        unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
     }
 
     /// Continues a request whose large word has been received completely.

@@ -1,33 +1,44 @@
-//! Tells the operator which data of missing modules a snapshot has brought.
+//! Hands the blocks of a snapshot to the modules, and tells the operator which data of modules are only carried.
 
 use super::Loading;
 use crate::world::World;
 use dovetail_context::command::carried::describe;
+use dovetail_context::command::module;
+use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
 use dovetail_seam::value_type::ModuleValue as _;
 
-/// At most this many lines are logged for one snapshot.
+/// At most this many lines are logged for the values of one snapshot, and as many for its blocks.
 const LINES_MAX: usize = 32;
 
-/// Logs a line for each carried type of values, and for each block of data beside the keys.
+/// Logs a line for each carried type of values.
 pub(super) fn log_carried(world: &mut World, loading: &Loading) {
-    let modules = world.commands.modules();
-    let values = loading.carried.iter().map(|(carried, keys)| {
-        let what = describe(modules, *carried);
-        format!("Kept unchanged: values of {what}. Keys: {keys}. They can be saved, moved and deleted, but not used")
-    });
+    for (carried, keys) in loading.carried.iter().take(LINES_MAX) {
+        let what = describe(world.commands.modules(), *carried);
+        let line = format!(
+            "Kept unchanged: values of {what}. Keys: {keys}. They can be saved, moved and deleted, but not used"
+        );
+        world.host.log(log_event::LOAD_CARRIED, &line);
+    }
+}
+
+/// Lets the states of modules read the `blocks` of the snapshot whose keys are now in place. Logs a line for each block that
+/// none of them can read.
+pub(super) fn install_blocks(world: &mut World, blocks: Vec<ModuleBlock>) {
+    let ids: Vec<_> = blocks.iter().map(|block| block.data.id()).collect();
+    world.keyspace.set_module_blocks(blocks);
+    module::dataset_replaced(&mut world.ctx());
     let fate = match world.config.persistence.rdb_save_module_data {
         true => {
             "Snapshots contain them, and other servers need that module to load those (see rdb-save-module-data)"
         }
         false => "Snapshots leave them out, because rdb-save-module-data is no",
     };
-    let blocks = loading.module_blocks.iter().map(|block| {
-        let what = describe(modules, StoredType::carried(block.data.id()));
-        format!("Kept unchanged: data beside the keys, of {what}. {fate}")
-    });
-    for line in values.chain(blocks).take(LINES_MAX) {
+    let carried = ids.into_iter().filter(|id| !world.modules.reads_block(*id));
+    for id in carried.take(LINES_MAX) {
+        let what = describe(world.commands.modules(), StoredType::carried(id));
+        let line = format!("Kept unchanged: data beside the keys, of {what}. {fate}");
         world.host.log(log_event::LOAD_CARRIED, &line);
     }
 }

@@ -1,5 +1,6 @@
 //! The end of loading: the new dataset is served, or the process ends.
 
+use super::carried::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
 use crate::world::{Shutdown, World};
 use dovetail_base::DbIndex;
@@ -18,7 +19,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
     if loading.reason == LoadReason::PrimaryStream {
         cancel_obsolete_save(world);
         world.keyspace.finish_async_load();
-        world.keyspace.set_module_blocks(loading.module_blocks);
+        install_blocks(world, loading.module_blocks);
         if let Some(functions) = loading.functions {
             world.scripts.functions = functions;
         }

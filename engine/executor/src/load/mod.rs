@@ -22,6 +22,7 @@ use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::OpenSlot;
+use dovetail_context::command::module;
 use dovetail_context::conn::{Conn, LOADER};
 use dovetail_context::persist::LoadProgress;
 use dovetail_context::replication::{
@@ -410,6 +411,7 @@ fn has_whole_snapshot(world: &World) -> bool {
 
 fn flush_all(world: &mut World) {
     world.keyspace.flush_all();
+    module::dataset_replaced(&mut world.ctx());
     world.scripts.functions.flush();
 }
 

@@ -1,6 +1,6 @@
 //! Loading a snapshot into an empty keyspace, in batches of keys.
 
-use super::carried::log_carried;
+use super::carried::{install_blocks, log_carried};
 use super::log::{LogPart, reader_of};
 use super::source::FileSource;
 use super::spilling::keys_that_fit;
@@ -270,8 +270,7 @@ fn end_snapshot(
     log_carried(world, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
     if loading.reason != LoadReason::PrimaryStream {
-        let blocks = std::mem::take(&mut loading.module_blocks);
-        world.keyspace.set_module_blocks(blocks);
+        install_blocks(world, std::mem::take(&mut loading.module_blocks));
     }
     let file = &loading.parts[loading.index];
     let skipped = reader.skipped();

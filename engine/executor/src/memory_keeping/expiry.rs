@@ -6,6 +6,7 @@
 //! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
 //! the time.
 
+use crate::messages::pass_on_changes;
 use crate::world::{Slice, World, cron_period};
 use dovetail_base::DbIndex;
 use dovetail_config::ExpiryCycle;
@@ -77,6 +78,7 @@ impl Expiry {
             && !world.clients.is_paused()
         {
             world.keyspace.expire_own_keys();
+            tell_modules(world);
         }
     }
 
@@ -132,6 +134,7 @@ impl Expiry {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS;
                 world.keyspace.expire_due(index, &mut steps);
                 world.keyspace.expire_elements(index, &mut steps);
+                tell_modules(world);
                 if steps > 0 {
                     break;
                 }
@@ -200,6 +203,7 @@ impl Expiry {
             loop {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
                 world.keyspace.expire_elements(index, &mut steps);
+                tell_modules(world);
                 if steps > 0 {
                     break;
                 }
@@ -211,6 +215,13 @@ impl Expiry {
                 }
             }
         }
+    }
+}
+
+/// Passes removed keys on at once if the state of a module follows them: its work then counts for the slice.
+fn tell_modules(world: &mut World) {
+    if world.keyspace.has_changes() && world.keyspace.is_followed() {
+        pass_on_changes(&mut world.ctx());
     }
 }
 
@@ -256,6 +267,7 @@ fn draw_keys(world: &mut World, index: DbIndex) -> (u32, u32) {
         }
         looked += 1;
     }
+    tell_modules(world);
     debug_assert!(stale <= looked, "{stale} of {looked} keys were due");
     (looked, stale)
 }

@@ -1,4 +1,4 @@
-//! Reads the events of keys, and passes them on to clients, the log and the replicas.
+//! Reads the events of keys, and passes them on to clients, the states of modules, the log and the replicas.
 
 use super::deliver::publish_event;
 use super::tracking::{announce_change, announce_replaced};
@@ -10,8 +10,8 @@ use dovetail_dataset::keyspace::{Change, EventClasses, ExpiredElements, KeyEvent
 use dovetail_dataset::value::Kind;
 
 /// Passes on what has happened to keys: fails the transactions of clients that WATCH them, records a DEL
-/// for each key that the server itself removed, publishes keyspace notifications, and tells clients whose cached keys
-/// are not valid any more.
+/// for each key that the server itself removed, publishes keyspace notifications, tells clients whose cached keys
+/// are not valid any more, and tells the states of modules.
 #[cold]
 pub(crate) fn pass_on_changes(ctx: &mut Ctx<'_>) {
     let mut replaced = Vec::new();
@@ -38,6 +38,14 @@ pub(crate) fn pass_on_changes(ctx: &mut Ctx<'_>) {
                 announce_change(ctx, db, &key, Some(ctx.conn));
             }
             Change::Replaced(db) => replaced.push(db),
+            Change::Followed(key) => {
+                for state in ctx.modules.iter() {
+                    let mut state = state.borrow_mut();
+                    if state.follows_keys() {
+                        state.key_changed(ctx.keyspace, &key);
+                    }
+                }
+            }
         }
     }
     if !replaced.is_empty() {

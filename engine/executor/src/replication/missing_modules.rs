@@ -20,7 +20,10 @@ pub(super) fn warn_of_missing_modules(world: &mut World) {
     let mut types = world.keyspace.stored_module_types();
     if world.config.persistence.rdb_save_module_data {
         let blocks = world.keyspace.module_blocks();
-        types.extend(blocks.iter().map(|it| StoredType::carried(it.data.id())));
+        types.extend(blocks.iter().map(|it| it.data.id()).map(|id| StoredType {
+            name: id.name(),
+            carried_version: (!world.modules.reads_block(id)).then(|| id.version()),
+        }));
     }
     let modules = world.commands.modules();
     let replicas = world.replication.replicas.iter_mut();

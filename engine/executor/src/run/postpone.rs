@@ -19,6 +19,12 @@ pub(super) fn wait_for_store(ctx: &mut Ctx<'_>) -> Flow {
     )
 }
 
+/// Like [`postpone_request`], for a request that has done a slice of its work, and queues for the next one.
+pub(super) fn wait_for_next_slice(ctx: &mut Ctx<'_>) -> Flow {
+    ctx.clients.unfinished.queue.push_back(ctx.conn);
+    hold_request(ctx, SessionFlags::PAUSED)
+}
+
 /// Makes the client wait with the flags `how`, and undoes what the start of its request has changed in its session.
 fn hold_request(ctx: &mut Ctx<'_>, how: SessionFlags) -> Flow {
     ctx.clients.begin_wait(ctx.conn, how);

@@ -21,7 +21,7 @@ use dovetail_cluster::ClusterBus;
 use dovetail_config::{Config, ShutdownOptions};
 use dovetail_context::command::ctx::{Reload, Stopwatch};
 use dovetail_context::command::migration::Migration;
-use dovetail_context::command::module::{self, Module};
+use dovetail_context::command::module::{self, Module, ModuleStates};
 use dovetail_context::command::{CommandTable, Ctx, Effects, Propagation, Spec};
 use dovetail_context::conn::{Clients, PRIMARY, SessionFlags, WritePause};
 use dovetail_context::observe::Observed;
@@ -95,6 +95,7 @@ pub(crate) struct World {
     pub(crate) cluster: Option<Box<ClusterBus>>,
     pub(crate) migrations: SlotMigrations,
     pub(crate) commands: CommandTable,
+    pub(crate) modules: ModuleStates,
     pub(crate) observed: Observed,
     pub(crate) rng: Rng,
     pub(crate) host: Box<dyn Host>,
@@ -167,6 +168,7 @@ impl World {
             cluster: parts.cluster,
             migrations: SlotMigrations::default(),
             commands,
+            modules: ModuleStates::open(parts.modules, !seed),
             observed,
             rng,
             host,
@@ -254,6 +256,7 @@ impl World {
                 persist: &mut self.persist,
                 replication: &mut self.replication,
                 commands: &self.commands,
+                modules: &self.modules,
                 host: &mut *self.host,
                 identity: &self.identity,
                 command: u16::MAX,

@@ -20,6 +20,7 @@ mod text;
 
 pub use document::ValueRef;
 pub use persist::JSON;
+pub use text::print;
 
 use document::Document;
 use dovetail_context::command::Module;
@@ -32,6 +33,7 @@ pub static MODULE: Module = Module {
     version: 80200,
     types: &[&JSON],
     families: &[commands::SPECS],
+    state: None,
 };
 
 /// Returns the root of the document that a key holds, or `None` if the key holds another type.

@@ -26,4 +26,5 @@ pub static MODULE: Module = Module {
     version: 80200,
     types: &[&saved::TYPE],
     families: &[commands::SPECS],
+    state: None,
 };

@@ -32,6 +32,7 @@ pub static MODULE: Module = Module {
         top_k::SPECS,
         tdigest::SPECS,
     ],
+    state: None,
 };
 
 /// The error for a wrong number of arguments of the running command.

@@ -3,7 +3,7 @@
 //! Shape: a sorted list of sorted leaves. A change moves the numbers of one leaf, and seldom the list of leaves.
 //! Invariant: no leaf is empty, and two neighbours together are more than half of a full leaf.
 
-use crate::index::Node;
+use dovetail_indexes::vectors::graph::Node;
 use dovetail_memory::heap_bytes;
 
 /// The number of nodes in a full leaf.

@@ -17,9 +17,10 @@
 #[cfg(test)]
 mod tests;
 
-use crate::index::{Form, LEVEL_MAX, Node, Quantization, Vector};
 use crate::projection::Projection;
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, Element, M_DEFAULT, M_RANGE, VectorSet};
+use crate::vector::{Form, Quantization, Vector};
+use dovetail_indexes::vectors::graph::{LEVEL_MAX, Node};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
 };
@@ -82,7 +83,7 @@ fn save_header(set: &VectorSet, out: &mut dyn ItemWriter) {
 /// Writes the vector and the links of `node`.
 fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
     let graph = set.graph();
-    let (vector, top) = (graph.vector(node), graph.level(node));
+    let (vector, top) = (set.vector(node), graph.level(node));
     let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
     for level in 0..=top {
         let links = graph.neighbours(node, level);
@@ -159,7 +160,7 @@ impl ModuleValue for VectorSet {
         for node in self.range(Bound::Unbounded, Bound::Unbounded) {
             text(self.name(node));
             text(self.attributes(node).unwrap_or_default());
-            text(self.graph().vector(node).0);
+            text(self.vector(node).0);
         }
     }
 }

@@ -4,9 +4,11 @@
 //! Invariant: nothing depends on chance. The level of a node is a hash of its name, so a replica that gets the same
 //! commands builds the same graph.
 
-use crate::index::{Form, Graph, Node, Rows, Vector};
 use crate::order::{Order, Place};
 use crate::projection::Projection;
+use crate::vector::{Form, Vector};
+use dovetail_indexes::vectors::Rows;
+use dovetail_indexes::vectors::graph::{Graph, Node};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
 use siphasher::sip::SipHasher13;
@@ -20,9 +22,6 @@ pub(crate) const ELEMENTS_MAX: usize = Node::MAX as usize - 1;
 pub(crate) const M_RANGE: RangeInclusive<usize> = 4..=4096;
 /// The value of M if none is given.
 pub(crate) const M_DEFAULT: usize = 16;
-/// A graph uses no higher M than this. Each node has room for all its links, so with more a small payload could
-/// claim gigabytes; and more links find no more.
-const M_USED_MAX: usize = 128;
 
 /// What a set knows about a node, besides its vector.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +40,7 @@ impl Element {
 /// A vector set.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorSet {
-    graph: Graph,
+    graph: Graph<Form>,
     /// The option M, as it was given.
     m: usize,
     projection: Option<Projection>,
@@ -57,7 +56,7 @@ impl VectorSet {
     /// An empty set. `m` is within [`M_RANGE`], and `projection` makes vectors of the dimension of `form`.
     pub(crate) fn new(form: Form, m: usize, projection: Option<Projection>) -> Self {
         Self {
-            graph: Graph::new(form, m.min(M_USED_MAX)),
+            graph: Graph::new(form, m),
             m,
             projection,
             elements: Rows::new(1),
@@ -68,7 +67,7 @@ impl VectorSet {
     }
 
     /// The vectors and their links.
-    pub(crate) fn graph(&self) -> &Graph {
+    pub(crate) fn graph(&self) -> &Graph<Form> {
         &self.graph
     }
 
@@ -104,6 +103,11 @@ impl VectorSet {
     /// The name of the element with this node.
     pub(crate) fn name(&self, node: Node) -> &[u8] {
         &self.element(node).name
+    }
+
+    /// The vector of the element with this node.
+    pub(crate) fn vector(&self, node: Node) -> Vector<'_> {
+        Vector(self.graph.vector(node))
     }
 
     /// The attributes of the element with this node, if it has any.
@@ -143,13 +147,15 @@ impl VectorSet {
     /// must have fewer than [`ELEMENTS_MAX`] elements.
     pub(crate) fn put(&mut self, name: &[u8], vector: Vector<'_>, ef: usize) -> (Node, Put) {
         match self.locate(name) {
-            (_, Some(node)) if self.graph.vector(node) == vector => (node, Put::Unchanged),
+            (_, Some(node)) if self.vector(node) == vector => (node, Put::Unchanged),
             (_, Some(node)) => {
-                self.graph.replace(node, vector, ef);
+                self.graph.replace(node, vector.0, ef);
                 (node, Put::Replaced)
             }
             (place, None) => {
-                let node = self.graph.insert(vector, SipHasher13::new().hash(name), ef);
+                let node = self
+                    .graph
+                    .insert(vector.0, SipHasher13::new().hash(name), ef);
                 let (name, attributes) = (name.into(), Box::default());
                 self.push(place, node, Element { name, attributes });
                 (node, Put::Added)
@@ -210,7 +216,7 @@ impl VectorSet {
         let (place, None) = self.locate(&element.name) else {
             return false;
         };
-        let node = self.graph.load(vector, levels);
+        let node = self.graph.load(vector.0, levels);
         self.push(place, node, element);
         true
     }
@@ -275,7 +281,7 @@ impl ValueType for VectorSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index::Quantization;
+    use crate::vector::Quantization;
     use dovetail_base::rng::Rng;
     use std::collections::BTreeMap;
 
@@ -312,7 +318,7 @@ mod tests {
         }
         set.check();
         let found = set.range(Bound::Unbounded, Bound::Unbounded).map(|node| {
-            let (vector, attributes) = (set.graph.vector(node), set.attributes(node));
+            let (vector, attributes) = (set.vector(node), set.attributes(node));
             (
                 set.name(node).to_vec(),
                 (vector.0.to_vec(), attributes.unwrap_or_default().to_vec()),

@@ -187,7 +187,9 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
         let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
         out.put("module", format_args!("name={name},ver={version},{rest}"));
     }
-    for (index, block) in view.ctx.keyspace.module_blocks().iter().enumerate() {
+    let (blocks, states) = (view.ctx.keyspace.module_blocks(), view.ctx.modules);
+    let carried = blocks.iter().filter(|it| !states.reads_block(it.data.id()));
+    for (index, block) in carried.enumerate() {
         let (id, place, bytes) = (block.data.id(), block.place.name(), block.file_bytes);
         let (name, version) = (id.name(), id.version());
         out.put(

@@ -30,6 +30,12 @@ impl Opaque {
             text_memory,
         }
     }
+
+    /// The items, in their order.
+    #[must_use]
+    pub fn items(&self) -> &[ModuleItem] {
+        &self.items
+    }
 }
 
 impl ValueType for Opaque {

@@ -9,6 +9,7 @@ mod tests;
 
 pub(crate) use narrow::Narrow;
 pub(crate) use parse::{Parsed, parse};
+pub use print::print;
 pub(crate) use print::{
-    Printer, Style, brackets, print, print_name, print_number, print_run, print_string_part,
+    Printer, Style, brackets, print_name, print_number, print_run, print_string_part,
 };

@@ -7,7 +7,7 @@ use crate::path::{Node, Number, View};
 use dovetail_base::number::{Digits, write_i64};
 
 /// Appends the text of `value`, without white space.
-pub(crate) fn print(value: ValueRef<'_>, out: &mut Vec<u8>) {
+pub fn print(value: ValueRef<'_>, out: &mut Vec<u8>) {
     match value.0 {
         Form::Packed(bytes) => print_packed(bytes, out),
         Form::Large(large) => print_large(large, out),

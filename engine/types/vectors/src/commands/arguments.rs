@@ -1,7 +1,7 @@
 //! Reads the vectors and numbers of VADD and VSIM.
 
-use crate::index::{Form, Vector};
 use crate::set::DIMENSION_MAX;
+use crate::vector::{Form, Vector};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_context::command::CmdError;

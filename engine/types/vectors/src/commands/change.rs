@@ -5,9 +5,9 @@ use super::arguments::{
     wrong_input,
 };
 use super::wrong_arity;
-use crate::index::{Form, Quantization, Vector};
 use crate::projection::{ENTRIES_MAX, Projection};
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, M_DEFAULT, M_RANGE, Put, VectorSet};
+use crate::vector::{Form, Quantization, Vector};
 use dovetail_context::command::collections::{notify_write, remove_emptied};
 use dovetail_context::command::options::Options;
 use dovetail_context::command::{CmdError, Ctx, Outcome, module};
@@ -31,6 +31,8 @@ struct Addition<'a> {
     /// Whether the log or the primary has sent it. Redis accepts more than clients may send here, and a replica must
     /// not lose such elements.
     is_replayed: bool,
+    /// The positions of the word CAS. It only lets Redis search in another thread, so the log and the replicas do not get it.
+    cas_at: Vec<usize>,
 }
 
 impl<'a> Addition<'a> {
@@ -48,6 +50,7 @@ impl<'a> Addition<'a> {
             attributes: None,
             m: M_DEFAULT,
             is_replayed: ctx.replays_records(),
+            cas_at: Vec::new(),
         };
         while options.left() > 0 {
             if options.take("noquant") {
@@ -63,8 +66,9 @@ impl<'a> Addition<'a> {
                     number(options.next(), M_RANGE).ok_or(CmdError::fixed("ERR invalid M"))?;
             } else if take_with_value(&mut options, "setattr") {
                 wanted.attributes = options.next();
-            } else if !options.take("cas") {
-                // CAS only lets Redis search in another thread.
+            } else if options.take("cas") {
+                wanted.cas_at.push(options.position() - 1);
+            } else {
                 return Err(CmdError::fixed("ERR invalid option after element"));
             }
         }
@@ -142,16 +146,22 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.db(ctx.db);
     if let Some(mut entry) = db.edit(&key) {
         let put = wanted.apply(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?)?;
-        if put != Put::Unchanged {
-            module::changed(ctx, &key, "vadd");
-        }
         ctx.reply.boolean(put == Put::Added);
+        if put == Put::Unchanged {
+            return Ok(());
+        }
+        module::changed(ctx, &key, "vadd");
     } else {
         let mut set = wanted.new_set()?;
         wanted.apply(&mut set)?;
         let stored = db.put_module(&key, Box::new(set), Deadline::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "vadd");
         ctx.reply.boolean(true);
+    }
+    if !wanted.cas_at.is_empty() {
+        let is_kept = |at: &usize| wanted.cas_at.binary_search(at).is_err();
+        let words = (0..args.len()).filter(is_kept).map(|at| args.get(at));
+        ctx.propagate_as(&words.collect::<Vec<_>>());
     }
     Ok(())
 }

@@ -1,15 +1,16 @@
 //! The commands that show a vector set or its elements, without a search.
 
 use super::{read, score, set_of, wrong_arity};
-use crate::index::{Node, Quantization};
 use crate::projection::Projection;
 use crate::set::VectorSet;
+use crate::vector::Quantization;
 use dovetail_base::number::parse_i64;
 use dovetail_base::rng::Rng;
 use dovetail_context::command::collections::{notify_key_miss, read_number};
 use dovetail_context::command::options::is;
 use dovetail_context::command::sample::SampleRequest;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_indexes::vectors::graph::Node;
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -51,7 +52,7 @@ fn name_of(quantization: Quantization) -> &'static str {
 pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_raw = ends_with(args, "raw").ok_or(CmdError::fixed("ERR invalid option"))?;
     read_element(ctx, args, |set, node, reply| {
-        let (form, vector) = (set.form(), set.graph().vector(node));
+        let (form, vector) = (set.form(), set.vector(node));
         if !is_raw {
             reply.array(form.dimension);
             return form

@@ -6,11 +6,11 @@ use super::arguments::{
 };
 use super::{read, score};
 use crate::filter::{Expression, Invalid};
-use crate::index::{Filter, Near, Vector};
 use crate::set::VectorSet;
 use dovetail_base::double::parse_score;
 use dovetail_context::command::options::Options;
 use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_indexes::vectors::graph::{Filter, Near};
 use dovetail_resp::{Args, Reply};
 
 const COUNT_DEFAULT: usize = 10;
@@ -44,7 +44,7 @@ pub(super) fn similar(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let mut options = Options::from(args, 2);
             let vector = query_vector(set, &mut options)?;
             let query = Query::parse(options)?;
-            query.reply(set, &query.search(set, Vector(&vector))?, reply);
+            query.reply(set, &query.search(set, &vector)?, reply);
             Ok(())
         },
     )
@@ -58,7 +58,7 @@ fn query_vector(set: &VectorSet, options: &mut Options<'_>) -> Result<Vec<u8>, C
             .find(options.value()?)
             .ok_or(CmdError::fixed("ERR element not found in set"))?;
         // Redis uses the vector that VEMB returns. Its scores differ a little from those of the stored one.
-        return Ok(form.encode(&form.decode(set.graph().vector(node))));
+        return Ok(form.encode(&form.decode(set.vector(node))));
     }
     let given = components(options).ok_or(INVALID_VECTOR)?;
     let vector = match set.projection() {
@@ -109,7 +109,7 @@ impl<'a> Query<'a> {
     }
 
     /// The results, the nearest first.
-    fn search(&self, set: &VectorSet, vector: Vector<'_>) -> Result<Vec<Near>, CmdError> {
+    fn search(&self, set: &VectorSet, vector: &[u8]) -> Result<Vec<Near>, CmdError> {
         let count = self.count.unwrap_or(COUNT_DEFAULT);
         let mut matcher = self.filter.as_ref().map(Expression::matcher);
         let accepts = &mut |node| match &mut matcher {

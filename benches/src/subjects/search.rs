@@ -1,0 +1,242 @@
+//! The costs of an index over hashes: building it, queries, writes, and how long other clients wait meanwhile.
+//!
+//! Each server gets the same documents and indexes them once. All parts then use that index.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::common::{CORES, KEYS, SECONDS, growth_of_each};
+use crate::load::client::{Client, Reply, encode};
+use crate::measure::latency::{Latencies, Percentiles};
+use crate::record::row::Row;
+use crate::round::{Subject, Trial};
+use crate::server::process::Server;
+use crate::words::{Role, Word};
+
+pub(super) static SUBJECT: Subject = Subject {
+    name: "search",
+    title: "Search in hashes",
+    text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 words. A query returns ten of them.",
+    words: &[
+        Word::text("part", "all", "building the index, a query, or a write").one_of(|| {
+            let queries = QUERIES.iter().map(|it| it.0);
+            let reads = ["create", "walk"].into_iter().chain(queries);
+            reads.chain(["add", "replace"]).collect()
+        }),
+        KEYS.usually("100k").within(10_000.0, 1e8),
+        SECONDS.usually("0.5").with_role(Role::Setting),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 3,
+    measure: |round| {
+        round.measure_prepared(
+            |trial, earlier| earlier.map_or_else(|| index(trial), Ok),
+            |trial, (server, built), row| server.watched(|it| measure(trial, it, built, row)),
+        )
+    },
+};
+
+const CREATE: &str = "FT.CREATE,index,SCHEMA,tag,TAG,number,NUMERIC,SORTABLE,text,TEXT";
+const GROUP: &str = "FT.AGGREGATE,index,*,GROUPBY,1,@tag,REDUCE,COUNT,0,LIMIT,0,10";
+/// Queries that read a field of every document.
+const WALKS: [&str; 2] = [GROUP, "FT.SEARCH,index,*,SORTBY,tag"];
+const TAGS: u32 = 1000;
+const NUMBERS: u32 = 10_000;
+const VOCABULARY: f64 = 20_000.0;
+/// The queries that are sent together, and the writes of a measurement.
+const PIPELINE: u32 = 10;
+const WRITES: u32 = 10_000;
+/// The pauses between two PINGs of the other client, and between two looks at the progress of the index.
+const PING_PAUSE: Duration = Duration::from_micros(200);
+const INFO_PAUSE: Duration = Duration::from_millis(50);
+
+/// A kind of query: its name, and its words for a number below [`TAGS`], separated by commas.
+type Query = (&'static str, fn(u32) -> String);
+
+#[rustfmt::skip]
+const QUERIES: &[Query] = &[
+    ("tag", |n| format!("FT.SEARCH,index,@tag:{{t{n}}}")),
+    ("tag-range", |n| format!("FT.SEARCH,index,@tag:{{t{n}}} @number:[{n} ({}]", n + NUMBERS / 2)),
+    ("range", |n| format!("FT.SEARCH,index,@number:[{n} ({}]", n + NUMBERS / 10)),
+    ("range-sorted", |n| format!("FT.SEARCH,index,@number:[{n} ({}],SORTBY,number", n + NUMBERS / 10)),
+    ("word", |_| format!("FT.SEARCH,index,{}", word(11))),
+    ("two-words", |_| format!("FT.SEARCH,index,{} {}", word(11), word(22))),
+    ("prefix", |_| format!("FT.SEARCH,index,{}*", &word(11)[..2])),
+    ("fuzzy", |_| format!("FT.SEARCH,index,%{}%", word(17))),
+    ("groupby", |_| GROUP.to_owned()),
+];
+
+/// What building the index has cost. Memory and CPU time are for one document.
+struct Built {
+    waits: Percentiles,
+    cpu_us: f64,
+    bytes: Option<f64>,
+    hash_bytes: Option<f64>,
+}
+
+/// The word that is at this place in the order of frequencies.
+fn word(rank: u32) -> String {
+    let bits = u64::from(rank).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let letters = bits.to_be_bytes().map(|it| char::from(b'a' + it % 26));
+    letters[..6].iter().collect()
+}
+
+/// Writes `count` random documents, with the keys from `first` on.
+fn write(client: &mut Client, first: u32, count: u32, seed: u64) -> Result<()> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    client.send_each(count, |number, out| {
+        let key = format!("doc:{}", first + number);
+        let tag = format!("t{}", rng.random_range(0..TAGS));
+        let number = rng.random_range(0..NUMBERS).to_string();
+        // The frequency of a word falls with its rank, as by Zipf's law.
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a rank is small"
+        )]
+        let text = [(); 20]
+            .map(|()| word(VOCABULARY.powf(rng.random()) as u32))
+            .join(" ");
+        encode(
+            &["HSET", &key, "tag", &tag, "number", &number, "text", &text],
+            out,
+        );
+    })
+}
+
+/// The words of a query. Without a limit of time, no server returns only a part of the results.
+fn words_of(query: &str) -> Vec<&str> {
+    query
+        .split(',')
+        .chain(["TIMEOUT", "0", "DIALECT", "2"])
+        .collect()
+}
+
+/// Runs `work`, and returns how long another client has waited for each of its PINGs meanwhile.
+fn waits_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Result<Percentiles> {
+    let (mut other, is_done) = (server.client()?, AtomicBool::new(false));
+    thread::scope(|scope| {
+        let pings = scope.spawn(|| {
+            let mut waits = Latencies::new();
+            while !is_done.load(Ordering::Relaxed) {
+                let sent = Instant::now();
+                other.call(&["PING"])?;
+                waits.record(sent.elapsed(), 1);
+                thread::sleep(PING_PAUSE);
+            }
+            Ok(waits.percentiles())
+        });
+        let result = work();
+        is_done.store(true, Ordering::Relaxed);
+        result.and(
+            pings
+                .join()
+                .map_err(|_| anyhow!("the other client has panicked"))?,
+        )
+    })
+}
+
+/// A whole number in the reply to FT.INFO.
+fn info(client: &mut Client, name: &str) -> Result<i64> {
+    let (reply, wanted) = (
+        client.call(&["FT.INFO", "index"])?,
+        Reply::Text(Some(name.into())),
+    );
+    let pair = reply.elements().chunks_exact(2).find(|it| it[0] == wanted);
+    match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
+        Reply::Number(number) => Ok(number),
+        other => Ok(other.into_text()?.parse()?),
+    }
+}
+
+/// Starts a server, writes the documents, and then builds the index.
+fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
+    let (mut server, keys) = (trial.start_server(&[])?, trial.load.whole_of("keys"));
+    let built = server.watched(|server| {
+        let mut client = server.client()?;
+        let empty = client.used_memory()?;
+        write(&mut client, 0, keys, trial.seed)?;
+        let filled = client.used_memory()?;
+        let build = || {
+            client.call(&CREATE.split(',').collect::<Vec<_>>())?;
+            while info(&mut client, "indexing")? != 0 {
+                thread::sleep(INFO_PAUSE);
+            }
+            Ok(())
+        };
+        let (waits, usage) = server
+            .process()
+            .usage_during(|| waits_during(server, build))?;
+        let indexed = info(&mut client, "num_docs")?;
+        ensure!(
+            indexed == i64::from(keys),
+            "the index has {indexed} documents"
+        );
+        Ok(Built {
+            waits,
+            cpu_us: 1e6 * usage.cpu / f64::from(keys),
+            bytes: growth_of_each(filled, client.used_memory()?, keys),
+            hash_bytes: growth_of_each(empty, filled, keys),
+        })
+    })?;
+    Ok((server, built))
+}
+
+fn put_waits(row: &mut Row, waits: Percentiles) {
+    row.less("longest wait of another client, us", waits.max);
+    row.detail("wait p99 us", waits.p99);
+}
+
+fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
+    let (process, mut client) = (server.process(), server.client()?);
+    match trial.load.text_of("part") {
+        "create" => {
+            put_waits(row, built.waits);
+            row.less("memory of the index for a document, bytes", built.bytes);
+            row.detail("hash bytes", built.hash_bytes);
+            row.detail("CPU us/document", built.cpu_us);
+        }
+        "walk" => {
+            let mut walks = WALKS.repeat(3).into_iter();
+            let walk = || walks.try_for_each(|it| client.call(&words_of(it)).map(drop));
+            put_waits(row, waits_during(server, walk)?);
+        }
+        part @ ("add" | "replace") => {
+            let first = if part == "add" {
+                trial.load.whole_of("keys")
+            } else {
+                0
+            };
+            let writes = || write(&mut client, first, WRITES, !trial.seed);
+            let ((), usage) = process.usage_during(writes)?;
+            row.less(
+                "CPU time of an HSET, us",
+                1e6 * usage.cpu / f64::from(WRITES),
+            );
+        }
+        part => {
+            let query = QUERIES.iter().find(|it| it.0 == part);
+            let query = query.context("the part is unknown")?.1;
+            if let [Reply::Number(hits), ..] = client.call(&words_of(&query(0)))?.elements() {
+                row.detail("hits", *hits as f64);
+            }
+            let (end, mut sent) = (Instant::now() + trial.load.time_of("seconds"), 0);
+            let ((), usage) = process.usage_during(|| {
+                while sent == 0 || Instant::now() < end {
+                    let ask = |n, out: &mut _| encode(&words_of(&query((sent + n) % TAGS)), out);
+                    client.send_each(PIPELINE, ask)?;
+                    sent += PIPELINE;
+                }
+                Ok(())
+            })?;
+            row.less("CPU time of a query, us", 1e6 * usage.cpu / f64::from(sent));
+        }
+    }
+    Ok(())
+}

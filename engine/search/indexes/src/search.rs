@@ -1,0 +1,40 @@
+//! What the searches of all members share: where they continue, and how they add documents to a set.
+
+use dovetail_seam::index::{DocId, DocSet, Progress, Resume};
+
+/// Up to this number, documents are added to a set one by one.
+const FEW: usize = 8;
+/// If one of so many documents is found, setting bits is quicker than sorting.
+const DENSE: usize = 256;
+
+/// What [`pause`] has kept; the default for a search that begins.
+pub(crate) fn resume<T: Default + 'static>(from: &mut Resume) -> T {
+    let kept = from.take().and_then(|kept| kept.downcast().ok());
+    kept.map_or_else(T::default, |kept| *kept)
+}
+
+/// Keeps the place at which the search continues.
+pub(crate) fn pause<T: 'static>(from: &mut Resume, place: T) -> Progress {
+    *from = Some(Box::new(place));
+    Progress::More
+}
+
+/// Adds `docs` to `found`. They may have any order, and repeat.
+pub(crate) fn add_all(found: &mut DocSet, docs: &[DocId]) {
+    if docs.len() <= FEW {
+        return found.extend(docs);
+    }
+    let last = docs.iter().copied().fold(0, DocId::max) as usize;
+    if last / DENSE < docs.len() {
+        let mut bits = vec![0_u8; last / 8 + 1];
+        for &doc in docs {
+            bits[doc as usize / 8] |= 1 << (doc % 8);
+        }
+        *found |= DocSet::from_lsb0_bytes(0, &bits);
+    } else {
+        let mut docs = docs.to_vec();
+        docs.sort_unstable();
+        docs.dedup();
+        *found |= DocSet::from_sorted_iter(docs).expect("they are sorted");
+    }
+}

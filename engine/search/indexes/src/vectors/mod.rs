@@ -1,0 +1,227 @@
+//! The indexes of vectors: [`FLAT`] compares all of them, and [`HNSW`] walks along a graph.
+//!
+//! Both are the same type, with or without a graph. Linking a vector costs as much as several searches, so a new one first
+//! waits in a list, which searches compare as a whole.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `search` | a search that can pause; it chooses between a walk and comparing all |
+//! | `store` | the vectors of each document, in the list or in the graph |
+//! | [`graph`] | the graph, which vector sets use too |
+//! | `space` | the types of components, and the distances |
+//! | `rows` | an array that grows without a pause |
+
+pub mod graph;
+mod rows;
+mod search;
+mod space;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use rows::Rows;
+pub use space::encode;
+
+use crate::search::{pause, resume};
+use dovetail_seam::index::{
+    Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Nearest, Progress, Resume, Settings,
+    Sizes, Steps, Value, VectorSettings,
+};
+use search::{Question, Ranking, Search, WALK_STEPS};
+use space::Space;
+use std::cell::RefCell;
+use std::rc::Rc;
+use store::Store;
+
+/// Compares the vector of a search with all others.
+pub static FLAT: IndexType = IndexType {
+    name: "flat",
+    kind: Kind::Vector,
+    is_exact: true,
+    open: |settings| open(settings, false),
+};
+
+/// Compares the vector of a search with those that a walk along a [`graph`] meets.
+pub static HNSW: IndexType = IndexType {
+    name: "hnsw",
+    kind: Kind::Vector,
+    is_exact: false,
+    open: |settings| open(settings, true),
+};
+
+/// If more vectors wait for their links, a write links as many as it adds. Otherwise searches would get ever slower.
+const BACKLOG_MAX: usize = 4096;
+/// The most candidates for the links of a node, which are chosen in one piece.
+const EF_CONSTRUCTION_MAX: usize = 1024;
+/// A walk to the vectors within a radius keeps at least this many candidates, so that it finds its way there.
+const RANGE_EF_MIN: usize = 32;
+
+/// The vector of a question: as it was given, and in its stored form.
+type Query = (Vec<u8>, Rc<[u8]>);
+
+/// The index of a field of vectors.
+#[derive(Debug)]
+struct VectorIndex {
+    settings: VectorSettings,
+    store: Store,
+    /// The vector of the last question. A query may ask for its distance from many documents.
+    last_query: RefCell<Option<Query>>,
+}
+
+fn open(settings: &Settings, has_graph: bool) -> Box<dyn FieldIndex> {
+    let settings = settings.vector.expect("a field of vectors has settings");
+    let space = Space::new(settings.component, settings.metric, settings.bytes());
+    Box::new(VectorIndex {
+        settings,
+        store: Store::new(space, has_graph.then_some(settings.links)),
+        last_query: RefCell::default(),
+    })
+}
+
+impl VectorIndex {
+    /// The stored form of a question's vector. `None` if it has the wrong length.
+    fn query(&self, vector: &[u8]) -> Option<Rc<[u8]>> {
+        let mut last = self.last_query.borrow_mut();
+        if last.as_ref().is_none_or(|it| it.0 != vector) {
+            let stored = self.store.space().stored(vector)?;
+            *last = Some((vector.to_vec(), stored.into()));
+        }
+        last.as_ref().map(|it| Rc::clone(&it.1))
+    }
+
+    /// Links a waiting vector, and returns about how many steps that has taken.
+    fn link_one(&mut self) -> u64 {
+        let ef = self.settings.ef_construction.min(EF_CONSTRUCTION_MAX);
+        self.store.link_one(ef);
+        let graph = self.store.graph();
+        let compared = graph.map_or(0, |it| it.len().min(ef * it.capacity(1)));
+        compared as u64 * (WALK_STEPS + self.settings.bytes() as u64 / 32)
+    }
+}
+
+impl FieldIndex for VectorIndex {
+    fn insert(&mut self, doc: DocId, values: &[Value<'_>]) {
+        self.replace(doc, values);
+    }
+
+    fn remove(&mut self, doc: DocId) {
+        self.store.remove(doc);
+    }
+
+    fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
+        let stored = |value: &Value<'_>| match value {
+            Value::Vector(vector) => self.store.space().stored(vector),
+            _ => None,
+        };
+        let vectors: Vec<_> = values.iter().filter_map(stored).collect();
+        if (self.store.vectors(doc)).eq(vectors.iter().map(Vec::as_slice)) {
+            return;
+        }
+        self.store.remove(doc);
+        self.store.add(doc, &vectors);
+        while self.store.backlog() > BACKLOG_MAX {
+            self.link_one();
+        }
+    }
+
+    /// Nothing is known about a radius. As any other condition is cheaper, it should be asked last.
+    fn estimate(&self, condition: &Condition) -> u64 {
+        match condition {
+            Condition::Near { .. } => self.store.docs().len(),
+            _ => 0,
+        }
+    }
+
+    fn find(
+        &self,
+        condition: &Condition,
+        from: &mut Resume,
+        steps: &mut Steps,
+        found: &mut DocSet,
+    ) -> Progress {
+        let Condition::Near {
+            vector,
+            radius,
+            epsilon,
+        } = condition
+        else {
+            return Progress::Done;
+        };
+        let Some(query) = self.query(vector) else {
+            return Progress::Done;
+        };
+        let question = Question {
+            store: &self.store,
+            query: &query,
+            among: None,
+        };
+        let beyond = radius.abs() * epsilon.unwrap_or(self.settings.epsilon);
+        #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
+        let reach = radius.max(radius + beyond) as f32;
+        let ef = self.settings.ef_runtime.max(RANGE_EF_MIN);
+        let mut search =
+            resume::<Option<_>>(from).unwrap_or_else(|| Search::new(question, ef, Some(reach)));
+        let visit = |doc, distance| {
+            if distance <= *radius {
+                found.insert(doc);
+            }
+        };
+        match search.advance(question, steps, visit) {
+            Progress::Done => Progress::Done,
+            Progress::More => pause(from, Some(search)),
+        }
+    }
+
+    fn matches(&self, doc: DocId, condition: &Condition) -> bool {
+        matches!(condition, Condition::Near { vector, radius, .. }
+            if self.distance(doc, vector).is_some_and(|it| it <= *radius))
+    }
+
+    fn nearest(
+        &self,
+        search: Nearest<'_>,
+        from: &mut Resume,
+        steps: &mut Steps,
+        found: &mut Vec<(DocId, f64)>,
+    ) -> Progress {
+        let Some(query) = self.query(search.vector).filter(|_| search.count > 0) else {
+            return Progress::Done;
+        };
+        let question = Question {
+            store: &self.store,
+            query: &query,
+            among: search.among,
+        };
+        let ef = (search.effort.unwrap_or(self.settings.ef_runtime)).max(search.count);
+        let mut ranking = resume::<Option<_>>(from)
+            .unwrap_or_else(|| Ranking::new(Search::new(question, ef, None)));
+        match ranking.advance((question, search.count), steps, found) {
+            Progress::Done => Progress::Done,
+            Progress::More => pause(from, Some(ranking)),
+        }
+    }
+
+    fn distance(&self, doc: DocId, vector: &[u8]) -> Option<f64> {
+        Some(self.store.distance(doc, &self.query(vector)?)?.0)
+    }
+
+    fn has_work(&self) -> bool {
+        self.store.backlog() > 0
+    }
+
+    fn work(&mut self, steps: &mut Steps) {
+        while self.has_work() && steps.spend(self.link_one()) {}
+    }
+
+    fn sizes(&self) -> Sizes {
+        self.store.sizes()
+    }
+
+    fn drain(&mut self, steps: &mut Steps) -> Progress {
+        self.store.drain(steps)
+    }
+
+    fn check(&self) {
+        self.store.check();
+    }
+}

@@ -1,0 +1,229 @@
+//! A search for near vectors that can pause: a walk collects candidates, and then each of them is compared.
+//!
+//! Where a walk costs more than it saves, all allowed documents are the candidates, and the result is exact. They are
+//! compared in the order of their numbers, which no change of the index moves. As the distances come from that second
+//! phase only, a walk during which the graph has changed can miss a document, but cannot give a wrong one.
+
+use super::graph::{Node, Trail};
+use super::store::Store;
+use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+/// How many documents before its comparison the vector of a document is loaded into the processor's cache.
+const AHEAD: usize = 4;
+/// The steps of a comparison, besides those for the bytes: in a scan, and in a walk, which jumps about in memory.
+const SCAN_STEPS: u64 = 2;
+pub(super) const WALK_STEPS: u64 = 6;
+
+/// What all calls of a search have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Question<'q> {
+    pub(super) store: &'q Store,
+    /// The vector in its stored form.
+    pub(super) query: &'q [u8],
+    /// Only these documents may be results.
+    pub(super) among: Option<&'q DocSet>,
+}
+
+impl Question<'_> {
+    /// The document of `node`, if it may be a result.
+    #[inline]
+    fn allowed_doc(self, node: Node) -> Option<DocId> {
+        Some(self.store.doc_of(node)).filter(|doc| self.among.is_none_or(|it| it.contains(*doc)))
+    }
+
+    #[inline]
+    fn accepts(self, node: Node) -> bool {
+        self.among.is_none() || self.allowed_doc(node).is_some()
+    }
+
+    /// The steps for the bytes of a vector.
+    fn steps(self) -> u64 {
+        self.query.len() as u64 / 32
+    }
+}
+
+/// The state of a search. The default one compares all allowed documents.
+#[derive(Default)]
+pub(super) struct Search {
+    /// The walk, until it has ended, and the number of comparisons at which it is given up.
+    walk: Option<(Trail, u64)>,
+    /// The documents to compare; `None` for all that are allowed.
+    candidates: Option<DocSet>,
+    /// The documents below this one have been compared.
+    next: DocId,
+}
+
+impl Search {
+    /// A search whose walk keeps `ef` documents, and also goes to all within `reach`.
+    pub(super) fn new(question: Question<'_>, ef: usize, reach: Option<f32>) -> Self {
+        Self::with_walk(question, ef, reach).unwrap_or_default()
+    }
+
+    /// `None` if a walk does not pay.
+    fn with_walk(question: Question<'_>, ef: usize, reach: Option<f32>) -> Option<Self> {
+        let Question { store, among, .. } = question;
+        let (graph, docs) = (store.graph()?, store.docs().len());
+        let allowed = among.map_or(docs, |it| it.len().min(docs));
+        // A walk compares about this many vectors, each at twice the cost of a scan. It compares more in the same measure
+        // as fewer are allowed.
+        let compared = (ef as u64).saturating_mul(graph.capacity(0) as u64);
+        if allowed * allowed <= compared.saturating_mul(2 * docs) {
+            return None;
+        }
+        let each = store.sizes().records.div_ceil(docs);
+        let walk = graph.walk_by(store.space(), question.query);
+        let nodes = usize::try_from(ef as u64 * each).ok()?;
+        let mut trail = walk.begin((walk.descend(0)?, 0), nodes, &mut |it| question.accepts(it));
+        if let Some(distance) = reach {
+            trail.reach(distance);
+        }
+        let waiting = store.waiting();
+        Some(Self {
+            walk: Some((trail, allowed * each / 2)),
+            candidates: Some(among.map_or_else(|| waiting.clone(), |it| waiting & it)),
+            next: 0,
+        })
+    }
+
+    /// Whether it compares all allowed documents.
+    fn is_exact(&self) -> bool {
+        self.candidates.is_none()
+    }
+
+    /// Calls `visit` with the next candidates and their distances. Each comes once.
+    pub(super) fn advance(
+        &mut self,
+        question: Question<'_>,
+        steps: &mut Steps,
+        mut visit: impl FnMut(DocId, f64),
+    ) -> Progress {
+        if self.walk_on(question, steps) == Progress::More {
+            return Progress::More;
+        }
+        let store = question.store;
+        let docs = (self.candidates.as_ref().or(question.among)).unwrap_or(store.docs());
+        let docs = docs.range(self.next..);
+        let mut ahead = docs.clone().skip(AHEAD);
+        for doc in docs {
+            if let Some(later) = ahead.next() {
+                store.prefetch(later);
+            }
+            let mut cost = 1;
+            if let Some((distance, vectors)) = store.distance(doc, question.query) {
+                visit(doc, distance);
+                cost = vectors * (SCAN_STEPS + question.steps());
+            }
+            if let (false, Some(next)) = (steps.spend(cost), doc.checked_add(1)) {
+                self.next = next;
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// Continues the walk, if there is one.
+    fn walk_on(&mut self, question: Question<'_>, steps: &mut Steps) -> Progress {
+        let (Some((trail, limit)), Some(candidates), Some(graph)) =
+            (&mut self.walk, &mut self.candidates, question.store.graph())
+        else {
+            return Progress::Done;
+        };
+        let walk = graph.walk_by(question.store.space(), question.query);
+        let mut compared = trail.compared() as u64;
+        while let Some(node) = walk.step(trail, &mut |it| question.accepts(it)) {
+            if let Some(doc) = question.allowed_doc(node) {
+                candidates.insert(doc);
+            }
+            let before = std::mem::replace(&mut compared, trail.compared() as u64);
+            if compared > *limit {
+                self.candidates = None;
+                break;
+            }
+            if !steps.spend((1 + compared - before) * (WALK_STEPS + question.steps())) {
+                return Progress::More;
+            }
+        }
+        walk.end(trail);
+        self.walk = None;
+        Progress::Done
+    }
+}
+
+/// A document with its distance. Nearer ones sort first; of equally near ones, the lower number.
+#[derive(Clone, Copy)]
+struct Ranked(DocId, f64);
+
+impl Ord for Ranked {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.1.total_cmp(&other.1).then(self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for Ranked {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Ranked {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Ranked {}
+
+/// A search for the nearest documents.
+pub(super) struct Ranking {
+    /// `None` when `best` is complete.
+    search: Option<Search>,
+    best: BinaryHeap<Ranked>,
+}
+
+impl Ranking {
+    pub(super) fn new(search: Search) -> Self {
+        Self {
+            search: Some(search),
+            best: BinaryHeap::new(),
+        }
+    }
+
+    /// When it is done, `found` has the `count` nearest documents, the nearest first.
+    pub(super) fn advance(
+        &mut self,
+        (question, count): (Question<'_>, usize),
+        steps: &mut Steps,
+        found: &mut Vec<(DocId, f64)>,
+    ) -> Progress {
+        let best = &mut self.best;
+        while let Some(search) = &mut self.search {
+            let progress = search.advance(question, steps, |doc, distance| {
+                let ranked = Ranked(doc, distance);
+                if best.len() < count {
+                    best.push(ranked);
+                } else if let Some(mut farthest) = best.peek_mut().filter(|it| ranked < **it) {
+                    *farthest = ranked;
+                }
+            });
+            if progress == Progress::More {
+                return progress;
+            }
+            // A walk finds too few if its nodes belong to few documents, or if these were removed meanwhile.
+            self.search = (best.len() < count && !search.is_exact()).then(|| {
+                best.clear();
+                Search::default()
+            });
+        }
+        while let Some(Ranked(doc, distance)) = best.pop() {
+            found.push((doc, distance));
+            if !steps.spend(10) {
+                return Progress::More;
+            }
+        }
+        found.reverse();
+        Progress::Done
+    }
+}

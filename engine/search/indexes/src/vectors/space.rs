@@ -1,0 +1,329 @@
+//! The types of components, and the distances between vectors of them.
+//!
+//! Shape: a vector is stored as the client has sent it. Only for the cosine, one of floats is first divided by its length
+//! and rounded to its type again. Redis does that too, so the distances have the same rounding errors.
+//! Invariant: sums are taken in a fixed order, so every machine finds the same distances and builds the same graph.
+
+use super::graph::Measure;
+use dovetail_seam::index::{Component, Metric};
+use std::ops::{Add, Mul, Sub};
+
+/// The number of partial sums. They are independent, so the compiler computes them with vector instructions.
+const LANES: usize = 16;
+/// The smallest positive `Float16`. Numbers below 1,024 times this are multiples of it, and have no exponent.
+const HALF_UNIT: f32 = 1.0 / 16_777_216.0;
+/// What the exponent of a `Float32` has more than that of the same `Float16`, at its place.
+const HALF_BIAS: u32 = (127 - 15) << 23;
+/// The bits of an infinite `Float16`.
+const HALF_INFINITY: u32 = 0x7c00;
+
+/// Appends `numbers` to `out` as the components of a vector. Floats are rounded; integers are cut to their range.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the numbers are to be rounded"
+)]
+pub fn encode(component: Component, numbers: impl Iterator<Item = f64>, out: &mut Vec<u8>) {
+    let short = |bits: u32| (bits as u16).to_le_bytes();
+    for number in numbers {
+        let float = number as f32;
+        match component {
+            Component::Float64 => out.extend(number.to_le_bytes()),
+            Component::Float32 => out.extend(float.to_le_bytes()),
+            Component::BFloat16 if float.is_nan() => out.extend(short(0x7fc0)),
+            Component::BFloat16 => out.extend(short(rounded(float.to_bits(), 16))),
+            Component::Float16 => {
+                let size = match float.abs() {
+                    size if size.is_nan() => HALF_INFINITY | 0x200,
+                    size if size < 1024.0 * HALF_UNIT => {
+                        (size / HALF_UNIT).round_ties_even() as u32
+                    }
+                    size => rounded(size.to_bits() - HALF_BIAS, 13).min(HALF_INFINITY),
+                };
+                out.extend(short(float.to_bits() >> 31 << 15 | size));
+            }
+            Component::Int8 => out.push((number as i8).cast_unsigned()),
+            Component::Uint8 => out.push(number as u8),
+        }
+    }
+}
+
+/// `bits` without the lowest `dropped` ones, rounded to the nearest number; a tie goes to the even one.
+fn rounded(bits: u32, dropped: u32) -> u32 {
+    (bits + (1 << (dropped - 1)) - 1 + (bits >> dropped & 1)) >> dropped
+}
+
+#[inline]
+fn from_brain_float(bytes: [u8; 2]) -> f32 {
+    f32::from_bits(u32::from(u16::from_le_bytes(bytes)) << 16)
+}
+
+#[inline]
+fn from_half(bytes: [u8; 2]) -> f32 {
+    let bits = (i32::from(i16::from_le_bytes(bytes)) << 13).cast_unsigned() & 0x8fff_e000;
+    let is_finite = bits & (HALF_INFINITY << 13) != HALF_INFINITY << 13;
+    let bits = if is_finite { bits } else { bits | 0x7000_0000 };
+    // A product corrects the exponent also for numbers that have none.
+    f32::from_bits(bits) * f32::from_bits(1.0_f32.to_bits() + HALF_BIAS)
+}
+
+/// How the distance between two stored vectors is computed.
+#[derive(Clone, Copy, Debug)]
+enum Formula {
+    /// The sum of the squared differences.
+    Squares,
+    /// One minus the inner product.
+    Product,
+    /// One minus the cosine, for vectors of any length.
+    Angle,
+    /// `Squares` after each vector is divided by the square of its length (the Moebius transformation).
+    Inverted,
+}
+
+/// What is summed over the pairs of components.
+#[derive(Clone, Copy)]
+enum Term {
+    SquaredDifference,
+    Product,
+}
+
+/// What all vectors of a field have in common.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    component: Component,
+    formula: Formula,
+    /// Whether vectors are stored with the length 1.
+    is_unit: bool,
+    bytes: usize,
+}
+
+impl Space {
+    /// The space of vectors with so many bytes.
+    pub(super) const fn new(component: Component, metric: Metric, bytes: usize) -> Self {
+        let (formula, is_unit) = match (metric, component) {
+            (Metric::L2, _) => (Formula::Squares, false),
+            (Metric::InnerProduct, _) => (Formula::Product, false),
+            (Metric::Cosine, Component::Int8 | Component::Uint8) => (Formula::Angle, false),
+            (Metric::Cosine, _) => (Formula::Product, true),
+        };
+        Self {
+            component,
+            formula,
+            is_unit,
+            bytes,
+        }
+    }
+
+    /// The space in which a graph chooses its links. That needs a true distance: by the inner product, all vectors would be
+    /// nearest to the few longest ones, which have no room for so many links. The inversion brings the long vectors close
+    /// to each other, so that a walk can pass between them. For vectors of length 1 it changes nothing.
+    pub(super) fn for_links(self) -> Self {
+        let formula = match self.formula {
+            Formula::Product if self.is_unit => Formula::Squares,
+            Formula::Product => Formula::Inverted,
+            other => other,
+        };
+        Self { formula, ..self }
+    }
+
+    /// The stored form of a vector. `None` if it has the wrong length.
+    pub(super) fn stored(self, vector: &[u8]) -> Option<Vec<u8>> {
+        if vector.len() != self.bytes {
+            return None;
+        }
+        Some(match (self.is_unit, self.component) {
+            (true, Component::Float64) => self.unit(vector, f64::from_le_bytes),
+            (true, Component::Float32) => self.unit(vector, f32::from_le_bytes),
+            (true, Component::BFloat16) => self.unit(vector, from_brain_float),
+            (true, Component::Float16) => self.unit(vector, from_half),
+            _ => vector.to_vec(),
+        })
+    }
+
+    /// `vector` divided by its length.
+    fn unit<const N: usize, T: Into<f64>>(
+        self,
+        vector: &[u8],
+        read: impl Fn([u8; N]) -> T,
+    ) -> Vec<u8> {
+        let numbers = || vector.as_chunks().0.iter().map(|it| read(*it).into());
+        let length = self.round(numbers().map(|it: f64| it * it).sum::<f64>().sqrt());
+        let mut unit = Vec::with_capacity(self.bytes);
+        encode(self.component, numbers().map(|it| it / length), &mut unit);
+        unit
+    }
+
+    /// `number` with the digits that Redis computes with.
+    #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "it is to be rounded")]
+    fn round(self, number: f64) -> f64 {
+        match self.component {
+            Component::Float64 => number,
+            _ => f64::from(number as f32),
+        }
+    }
+
+    /// The distance between two stored vectors. It is NaN for the cosine of a vector of length 0, and can be so for
+    /// components that are not finite.
+    #[inline]
+    pub(super) fn between(self, one: &[u8], other: &[u8]) -> f64 {
+        let product = |pair| self.sum(Term::Product, pair);
+        let lengths = || product((one, one)) * product((other, other));
+        self.round(match self.formula {
+            Formula::Squares => self.sum(Term::SquaredDifference, (one, other)),
+            Formula::Product => 1.0 - product((one, other)),
+            Formula::Angle => 1.0 - product((one, other)) / lengths().sqrt(),
+            Formula::Inverted => self.sum(Term::SquaredDifference, (one, other)) / lengths(),
+        })
+    }
+
+    fn sum(self, term: Term, pair: Pair<'_>) -> f64 {
+        match self.component {
+            Component::Float64 => term.of_floats(pair, f64::from_le_bytes),
+            Component::Float32 => term.of_floats(pair, f32::from_le_bytes),
+            Component::BFloat16 => term.of_floats(pair, from_brain_float),
+            Component::Float16 => term.of_floats(pair, from_half),
+            Component::Int8 => term.of_integers(pair, |it| it.cast_signed().into()),
+            Component::Uint8 => term.of_integers(pair, i16::from),
+        }
+    }
+}
+
+/// Two vectors of the same length.
+type Pair<'v> = (&'v [u8], &'v [u8]);
+
+impl Term {
+    fn of_floats<const N: usize, T>(self, pair: Pair<'_>, read: impl Fn([u8; N]) -> T) -> f64
+    where
+        T: Copy + From<u8> + Into<f64> + Add<Output = T> + Sub<Output = T> + Mul<Output = T>,
+    {
+        let square = |it: T| it * it;
+        let sum = match self {
+            Self::SquaredDifference => sum_of_floats(pair, |a, b| square(read(a) - read(b))),
+            Self::Product => sum_of_floats(pair, |a, b| read(a) * read(b)),
+        };
+        sum.into()
+    }
+
+    fn of_integers(self, pair: Pair<'_>, read: impl Fn(u8) -> i16) -> f64 {
+        let twice = |it| (it, it);
+        match self {
+            Self::SquaredDifference => sum_of_integers(pair, |a, b| twice(read(a) - read(b))),
+            Self::Product => sum_of_integers(pair, |a, b| (read(a), read(b))),
+        }
+    }
+}
+
+/// The sum of `term` for each pair of components. The compiler vectorizes these plain loops best.
+#[inline(never)]
+fn sum_of_floats<const N: usize, T: Copy + From<u8> + Add<Output = T>>(
+    (left, right): Pair<'_>,
+    term: impl Fn([u8; N], [u8; N]) -> T,
+) -> T {
+    let (left, left_rest) = left.as_chunks::<N>().0.as_chunks::<LANES>();
+    let (right, right_rest) = right.as_chunks::<N>().0.as_chunks::<LANES>();
+    let mut sums = [T::from(0); LANES];
+    for (left, right) in left.iter().zip(right) {
+        for (lane, sum) in sums.iter_mut().enumerate() {
+            *sum = *sum + term(left[lane], right[lane]);
+        }
+    }
+    let mut sum = T::from(0);
+    for (left, right) in left_rest.iter().zip(right_rest) {
+        sum = sum + term(*left, *right);
+    }
+    for lane in &sums {
+        sum = sum + *lane;
+    }
+    sum
+}
+
+/// The sum of the products of the two `factors` for each pair of components. It cannot overflow: 32,768 times 255
+/// times 255 is less than 2 to the power of 31.
+fn sum_of_integers((left, right): Pair<'_>, factors: impl Fn(u8, u8) -> (i16, i16)) -> f64 {
+    let factors = left.iter().zip(right).map(|it| factors(*it.0, *it.1));
+    let products = factors.map(|(one, other)| i32::from(one) * i32::from(other));
+    products.fold(0, i32::wrapping_add).into()
+}
+
+impl Measure for Space {
+    const LINES_AHEAD: usize = 8;
+
+    fn bytes(self) -> usize {
+        self.bytes
+    }
+
+    fn is_same(one: &[u8], other: &[u8]) -> bool {
+        one == other
+    }
+
+    /// A vector without distances is far from all but its copies. These then link to each other, and leave the rest alone.
+    #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
+    fn distance(self, one: &[u8], other: &[u8]) -> f32 {
+        match self.between(one, other) {
+            distance if !distance.is_nan() => distance as f32,
+            _ if one == other => 0.0,
+            _ => f32::INFINITY,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(component: Component, numbers: &[f64]) -> Vec<u8> {
+        let mut vector = Vec::new();
+        encode(component, numbers.iter().copied(), &mut vector);
+        vector
+    }
+
+    #[test]
+    fn each_float_of_16_bits_is_written_as_it_was_read() {
+        for bytes in (0..=u16::MAX).map(u16::to_le_bytes) {
+            for (component, number) in [
+                (Component::Float16, from_half(bytes)),
+                (Component::BFloat16, from_brain_float(bytes)),
+            ] {
+                assert!(number.is_nan() || encoded(component, &[number.into()]) == bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn numbers_are_rounded_to_the_nearest_component() {
+        let half = |number| {
+            let bytes = encoded(Component::Float16, &[number]);
+            from_half([bytes[0], bytes[1]])
+        };
+        let numbers = [-1.5, 2049.0, 2051.0, 65519.0, 1e9, 4e-8, 2e-8];
+        let expected = [-1.5, 2048.0, 2052.0, 65504.0, f32::INFINITY, HALF_UNIT, 0.0];
+        assert_eq!(numbers.map(half), expected);
+        assert!(half(f64::NAN).is_nan());
+        assert_eq!(encoded(Component::Int8, &[-2.0, 300.0]), [0xfe, 127]);
+        assert_eq!(encoded(Component::Uint8, &[-2.0, 300.0]), [0, 255]);
+    }
+
+    #[test]
+    fn each_type_has_the_distances_of_each_metric() {
+        use Component::{BFloat16, Float16, Float32, Float64, Int8, Uint8};
+        // 18 components, so that there are whole lanes and a rest. The lengths are 15 and 39.
+        let (one, other) = ([3.0, 4.0].repeat(9), [12.0, 5.0].repeat(9));
+        for component in [Float64, Float32, BFloat16, Float16, Int8, Uint8] {
+            let (one, other) = (encoded(component, &one), encoded(component, &other));
+            let distance = |metric| {
+                let space = Space::new(component, metric, one.len());
+                space.between(&space.stored(&one).unwrap(), &space.stored(&other).unwrap())
+            };
+            assert_eq!(distance(Metric::L2), 738.0);
+            assert_eq!(distance(Metric::InnerProduct), -503.0);
+            let error = match component {
+                Float64 => 1e-15,
+                BFloat16 | Float16 => 4e-3,
+                _ => 2e-7,
+            };
+            assert!((distance(Metric::Cosine) - 9.0 / 65.0).abs() < error);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Keeps the vectors of each document: in a list, or in the graph once they are linked.
+//!
+//! Shape: list and graph have no gaps, so a removal moves their last vector. Each vector therefore knows its owner, and
+//! each owner the slot of its vector.
+
+use super::Rows;
+use super::graph::{Graph, Measure, Node};
+use super::space::Space;
+use crate::Blocks;
+use dovetail_base::rng::Rng;
+use dovetail_seam::index::{DocId, DocSet, Progress, Sizes, Steps};
+use std::collections::BTreeMap;
+
+/// The estimated bytes of an entry of [`Store::further`].
+const ENTRY_BYTES: usize = 28;
+/// The steps for freeing an allocation. Most are small, and a few are large blocks.
+const FREE_STEPS: u64 = 100;
+
+/// Where a vector is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Slot {
+    Listed(u32),
+    Linked(Node),
+}
+
+/// A document, and the position of a vector among those of the document.
+type Owner = (DocId, u32);
+
+/// The vectors of a field, in their stored form.
+#[derive(Debug)]
+pub(super) struct Store {
+    space: Space,
+    /// Without a graph, all vectors stay in the list.
+    graph: Option<Graph<Space>>,
+    linked_owners: Rows<Owner>,
+    list: Rows<u8>,
+    listed_owners: Rows<Owner>,
+    /// The slot of each document's first vector.
+    first: Blocks<Option<Slot>>,
+    /// The slots of all other vectors.
+    further: BTreeMap<Owner, Slot>,
+    docs: DocSet,
+    /// The documents with a vector that waits for its links.
+    waiting: DocSet,
+    /// Chooses the levels of nodes. Its seed is fixed, so the same changes build the same graph.
+    levels: Rng,
+}
+
+impl Store {
+    /// An empty store. It has a graph if the `links` of a node are given.
+    pub(super) fn new(space: Space, links: Option<usize>) -> Self {
+        Self {
+            space,
+            graph: links.map(|m| Graph::new(space.for_links(), m)),
+            linked_owners: Rows::new(1),
+            list: Rows::new(space.bytes()),
+            listed_owners: Rows::new(1),
+            first: Blocks::default(),
+            further: BTreeMap::new(),
+            docs: DocSet::new(),
+            waiting: DocSet::new(),
+            levels: Rng::new(0),
+        }
+    }
+
+    pub(super) fn space(&self) -> Space {
+        self.space
+    }
+
+    pub(super) fn graph(&self) -> Option<&Graph<Space>> {
+        self.graph.as_ref()
+    }
+
+    /// All documents that have a vector.
+    pub(super) fn docs(&self) -> &DocSet {
+        &self.docs
+    }
+
+    /// The documents with a vector that no walk can find yet.
+    pub(super) fn waiting(&self) -> &DocSet {
+        &self.waiting
+    }
+
+    /// The number of vectors that wait for their links.
+    pub(super) fn backlog(&self) -> usize {
+        self.graph.as_ref().map_or(0, |_| self.list.len())
+    }
+
+    /// The document of a node of the graph.
+    #[inline]
+    pub(super) fn doc_of(&self, node: Node) -> DocId {
+        self.linked_owners.get(node as usize)[0].0
+    }
+
+    #[inline]
+    fn first_slot(&self, doc: DocId) -> Option<Slot> {
+        *self.first.get(doc)?
+    }
+
+    #[inline]
+    fn slots(&self, doc: DocId) -> impl Iterator<Item = Slot> {
+        let further = self.further.range((doc, 1)..=(doc, u32::MAX));
+        self.first_slot(doc)
+            .into_iter()
+            .chain(further.map(|it| *it.1))
+    }
+
+    #[inline]
+    fn vector(&self, slot: Slot) -> &[u8] {
+        match (slot, &self.graph) {
+            (Slot::Linked(node), Some(graph)) => graph.vector(node),
+            (Slot::Listed(row) | Slot::Linked(row), _) => self.list.get(row as usize),
+        }
+    }
+
+    /// The vectors of a document, in the order in which they were added.
+    pub(super) fn vectors(&self, doc: DocId) -> impl Iterator<Item = &[u8]> {
+        self.slots(doc).map(|slot| self.vector(slot))
+    }
+
+    /// Loads the first vector of a document into the processor's cache.
+    #[inline]
+    pub(super) fn prefetch(&self, doc: DocId) {
+        if let Some(slot) = self.first_slot(doc) {
+            Space::prefetch(self.vector(slot));
+        }
+    }
+
+    /// The distance from `query` to the nearest vector of a document, and the number of its vectors. A NaN has no sign, so
+    /// that it sorts last.
+    #[inline]
+    pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(f64, u64)> {
+        let to = |vector| self.space.between(query, vector);
+        let (mut nearest, mut count) = (to(self.vector(self.first_slot(doc)?)), 1);
+        if !self.further.is_empty() {
+            for vector in self.vectors(doc).skip(1) {
+                (nearest, count) = (nearest.min(to(vector)), count + 1);
+            }
+        }
+        Some((
+            if nearest.is_nan() {
+                nearest.abs()
+            } else {
+                nearest
+            },
+            count,
+        ))
+    }
+
+    /// Replaces the slot of `owner`, and returns the old one.
+    fn set_slot(&mut self, owner: Owner, slot: Option<Slot>) -> Option<Slot> {
+        match (owner, slot) {
+            ((doc, 0), _) => std::mem::replace(self.first.slot(doc), slot),
+            (_, Some(slot)) => self.further.insert(owner, slot),
+            (_, None) => self.further.remove(&owner),
+        }
+    }
+
+    /// Appends the vectors of a document that has none to the list.
+    pub(super) fn add(&mut self, doc: DocId, vectors: &[Vec<u8>]) {
+        for (vector, position) in vectors.iter().zip(0..) {
+            let row = u32::try_from(self.list.len()).expect("no memory holds so many vectors");
+            self.list.push().copy_from_slice(vector);
+            self.listed_owners.push()[0] = (doc, position);
+            self.set_slot((doc, position), Some(Slot::Listed(row)));
+            self.docs.insert(doc);
+            if self.graph.is_some() {
+                self.waiting.insert(doc);
+            }
+        }
+    }
+
+    /// Removes all vectors of a document.
+    pub(super) fn remove(&mut self, doc: DocId) {
+        if !self.docs.remove(doc) {
+            return;
+        }
+        self.waiting.remove(doc);
+        let mut position = 0;
+        while let Some(slot) = self.set_slot((doc, position), None) {
+            self.free(slot);
+            position += 1;
+        }
+    }
+
+    /// Removes the vector in `slot`, and tells the owner of the one that takes its place.
+    fn free(&mut self, slot: Slot) {
+        let (owners, index) = match (slot, &mut self.graph) {
+            (Slot::Linked(node), Some(graph)) => {
+                graph.swap_remove(node);
+                (&mut self.linked_owners, node as usize)
+            }
+            (Slot::Listed(row) | Slot::Linked(row), _) => {
+                self.list.swap_remove(row as usize);
+                (&mut self.listed_owners, row as usize)
+            }
+        };
+        owners.swap_remove(index);
+        if index < owners.len() {
+            let moved = owners.get(index)[0];
+            self.set_slot(moved, Some(slot));
+        }
+    }
+
+    /// Moves the last vector of the list into the graph. `ef` is the number of candidates for its links.
+    pub(super) fn link_one(&mut self, ef: usize) {
+        let (Some(graph), Some(last)) = (&mut self.graph, self.list.len().checked_sub(1)) else {
+            return;
+        };
+        let node = graph.insert(self.list.get(last), self.levels.bits(), ef);
+        let owner = self.listed_owners.get(last)[0];
+        self.linked_owners.push()[0] = owner;
+        if let Some(old) = self.set_slot(owner, Some(Slot::Linked(node))) {
+            self.free(old);
+        }
+        if !self.slots(owner.0).any(|it| matches!(it, Slot::Listed(_))) {
+            self.waiting.remove(owner.0);
+        }
+    }
+
+    pub(super) fn sizes(&self) -> Sizes {
+        let vectors = self.list.memory() + self.graph().map_or(0, Graph::memory);
+        let owners = self.listed_owners.memory() + self.linked_owners.memory();
+        let slots = self.first.bytes() + self.further.len() * ENTRY_BYTES;
+        Sizes {
+            words: 0,
+            records: (self.listed_owners.len() + self.linked_owners.len()) as u64,
+            bytes: (vectors + owners + slots) as u64,
+        }
+    }
+
+    /// Frees a part of the store, after which it can only be freed further.
+    pub(super) fn drain(&mut self, steps: &mut Steps) -> Progress {
+        while self.graph.as_mut().is_some_and(Graph::free_one)
+            || self.list.drop_block()
+            || self.listed_owners.drop_block()
+            || self.linked_owners.drop_block()
+            || self.further.pop_last().is_some()
+        {
+            if !steps.spend(FREE_STEPS) {
+                return Progress::More;
+            }
+        }
+        self.first.drain(steps, |_| 1)
+    }
+
+    /// Asserts that owners and slots refer to each other.
+    pub(super) fn check(&self) {
+        self.graph.iter().for_each(Graph::check);
+        assert_eq!(self.graph().map_or(0, Graph::len), self.linked_owners.len());
+        assert_eq!(self.list.len(), self.listed_owners.len());
+        let (mut records, mut waiting) = (0, DocSet::new());
+        for doc in &self.docs {
+            assert!(self.first_slot(doc).is_some(), "{doc} has no vector");
+            for (slot, position) in self.slots(doc).zip(0..) {
+                let owner = match slot {
+                    Slot::Listed(row) => self.listed_owners.get(row as usize),
+                    Slot::Linked(node) => self.linked_owners.get(node as usize),
+                };
+                assert_eq!(owner, [(doc, position)]);
+                records += 1;
+                if self.graph.is_some() && matches!(slot, Slot::Listed(_)) {
+                    waiting.insert(doc);
+                }
+            }
+        }
+        assert_eq!((records, &waiting), (self.sizes().records, &self.waiting));
+    }
+}

@@ -1,0 +1,261 @@
+//! The graph finds what comparing all vectors finds: with each metric, with filters, and while it changes.
+
+use super::{BACKLOG_MAX, FLAT, HNSW, encode};
+use dovetail_base::rng::Rng;
+use dovetail_seam::index::{
+    Component, Condition, DocId, DocSet, FieldIndex, Metric, Nearest, Progress, Settings, Steps,
+    Value, VectorSettings,
+};
+
+const DOCS: DocId = 3000;
+
+/// The same documents in both members.
+struct Pair {
+    flat: Box<dyn FieldIndex>,
+    graph: Box<dyn FieldIndex>,
+    component: Component,
+    rng: Rng,
+}
+
+impl Pair {
+    fn new(component: Component, metric: Metric) -> Self {
+        let vector = Some(VectorSettings {
+            component,
+            dimension: 16,
+            metric,
+            links: 8,
+            ef_construction: 40,
+            ef_runtime: 20,
+            epsilon: 0.01,
+        });
+        let settings = Settings {
+            vector,
+            ..Settings::default()
+        };
+        let (flat, graph) = ((FLAT.open)(&settings), (HNSW.open)(&settings));
+        Self {
+            flat,
+            graph,
+            component,
+            rng: Rng::new(1),
+        }
+    }
+
+    /// Linked documents with `each` vectors.
+    fn filled(component: Component, metric: Metric, each: usize) -> Self {
+        let mut pair = Self::new(component, metric);
+        (0..DOCS).for_each(|doc| pair.put(doc, each));
+        pair.link();
+        pair
+    }
+
+    /// A vector near one of 20 directions. The lengths differ by a factor of two.
+    fn vector(&mut self) -> Vec<u8> {
+        let (mut centre, length) = (Rng::new(self.rng.below(20)), 40 + self.rng.below(40));
+        let number = |rng: &mut Rng| rng.below(2001) as f64 / 1000.0 - 1.0;
+        let component = |_| length as f64 * (number(&mut centre) + 0.5 * number(&mut self.rng));
+        let mut vector = Vec::new();
+        encode(self.component, (0..16).map(component), &mut vector);
+        vector
+    }
+
+    fn put(&mut self, doc: DocId, count: usize) {
+        let vectors: Vec<_> = (0..count).map(|_| self.vector()).collect();
+        self.put_these(doc, &vectors);
+    }
+
+    fn put_these(&mut self, doc: DocId, vectors: &[Vec<u8>]) {
+        let values: Vec<_> = vectors.iter().map(|it| Value::Vector(it)).collect();
+        self.flat.replace(doc, &values);
+        self.graph.replace(doc, &values);
+    }
+
+    fn remove(&mut self, doc: DocId) {
+        self.flat.remove(doc);
+        self.graph.remove(doc);
+    }
+
+    fn link(&mut self) {
+        self.graph.work(&mut Steps(u64::MAX));
+    }
+
+    /// How many of the ten nearest documents 100 searches find together, and their steps as a share of the exact ones'.
+    fn recall(&mut self, among: Option<&DocSet>) -> (usize, f64) {
+        self.flat.check();
+        self.graph.check();
+        let (mut hits, mut walked, mut scanned) = (0, 0, 0);
+        for _ in 0..100 {
+            let vector = self.vector();
+            let (exact, all) = nearest(&*self.flat, ten(&vector, among));
+            let (found, some) = nearest(&*self.graph, ten(&vector, among));
+            assert!(found.len() == 10 && found.is_sorted_by_key(|it| it.1));
+            hits += found.iter().filter(|it| exact.contains(it)).count();
+            (walked, scanned) = (walked + some, scanned + all);
+        }
+        (hits, walked as f64 / scanned as f64)
+    }
+}
+
+fn ten<'n>(vector: &'n [u8], among: Option<&'n DocSet>) -> Nearest<'n> {
+    Nearest {
+        vector,
+        count: 10,
+        effort: None,
+        among,
+    }
+}
+
+/// The result of a search, and its steps.
+fn nearest(index: &dyn FieldIndex, search: Nearest<'_>) -> (Vec<(DocId, f64)>, u64) {
+    let (mut found, mut steps) = (Vec::new(), Steps::ALL);
+    let progress = index.nearest(search, &mut None, &mut steps, &mut found);
+    assert_eq!(progress, Progress::Done);
+    (found, Steps::ALL.0 - steps.0)
+}
+
+#[test]
+fn a_walk_finds_the_nearest_documents_by_each_metric() {
+    for component in [Component::Float32, Component::Int8] {
+        for metric in [Metric::L2, Metric::InnerProduct, Metric::Cosine] {
+            let (hits, work) = Pair::filled(component, metric, 1).recall(None);
+            assert!(hits >= 930 && work < 0.3, "{metric:?}: {hits}, {work}");
+        }
+    }
+}
+
+#[test]
+fn the_nearest_vector_of_a_document_counts() {
+    let (hits, work) = Pair::filled(Component::Float16, Metric::L2, 3).recall(None);
+    assert!(hits >= 950 && work < 0.3, "{hits}, {work}");
+}
+
+#[test]
+fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
+    let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
+    for step in 0..2 * DOCS {
+        pair.put(step * 7 % DOCS, 1 + usize::from(step % 50 == 0));
+        if step % 100 == 0 {
+            pair.link();
+        }
+    }
+    (0..DOCS).step_by(2).for_each(|doc| pair.remove(doc));
+    assert!(pair.graph.has_work());
+    let (hits, _) = pair.recall(None);
+    assert!(hits >= 950, "{hits}");
+}
+
+#[test]
+fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
+    let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
+    for doc in DOCS..2 * DOCS {
+        pair.put_these(doc, &[vec![0; 64]]);
+    }
+    pair.link();
+    let (hits, _) = pair.recall(None);
+    assert!(hits >= 930, "{hits}");
+    let (vector, among) = (pair.vector(), DocSet::from_iter([0, DOCS]));
+    let (found, _) = nearest(&*pair.graph, ten(&vector, Some(&among)));
+    assert!(matches!(found[..], [(0, _), (DOCS, distance)] if distance.is_nan()));
+}
+
+#[test]
+fn a_filter_is_walked_if_it_allows_many_and_compared_if_few() {
+    let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
+    let many: DocSet = (0..DOCS).filter(|doc| doc % 4 != 0).collect();
+    let (hits, work) = pair.recall(Some(&many));
+    assert!(hits >= 950 && work < 0.5, "{hits}, {work}");
+    let few: DocSet = (0..2 * DOCS).step_by(50).collect();
+    assert_eq!(pair.recall(Some(&few)), (1000, 1.0));
+}
+
+#[test]
+fn a_walk_that_finds_too_few_documents_is_followed_by_a_comparison_of_all() {
+    let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
+    let vector = pair.vector();
+    pair.put_these(0, &vec![vector.clone(); 200]);
+    pair.link();
+    let [exact, found] = [&pair.flat, &pair.graph].map(|it| nearest(&**it, ten(&vector, None)).0);
+    assert_eq!(found, exact);
+}
+
+#[test]
+fn a_walk_finds_the_documents_within_a_radius() {
+    for metric in [Metric::L2, Metric::InnerProduct] {
+        let mut pair = Pair::filled(Component::Float64, metric, 1);
+        for count in [1, 100, 2000] {
+            let vector = pair.vector();
+            let (exact, _) = nearest(
+                &*pair.flat,
+                Nearest {
+                    count,
+                    ..ten(&vector, None)
+                },
+            );
+            let (radius, epsilon) = (exact[count - 1].1, None);
+            let near = Condition::Near {
+                vector,
+                radius,
+                epsilon,
+            };
+            let (mut from, mut found) = (None, DocSet::new());
+            while pair
+                .graph
+                .find(&near, &mut from, &mut Steps(50), &mut found)
+                == Progress::More
+            {}
+            assert!(found.is_subset(&exact.iter().map(|it| it.0).collect()));
+            assert!(found.len() * 100 >= count as u64 * 95, "{}", found.len());
+        }
+    }
+}
+
+#[test]
+fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
+    for pause in [1, 5, 20, 30] {
+        let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
+        let (vector, mut from, mut found) = (pair.vector(), None, Vec::new());
+        for call in 1.. {
+            let search = ten(&vector, None);
+            if pair
+                .graph
+                .nearest(search, &mut from, &mut Steps(1), &mut found)
+                == Progress::Done
+            {
+                break;
+            }
+            if call == pause {
+                (0..DOCS - 20).for_each(|doc| pair.remove(doc));
+            }
+        }
+        assert_eq!(found.iter().map(|it| it.0).collect::<DocSet>().len(), 10);
+        let is_true =
+            |it: &(DocId, f64)| pair.flat.distance(it.0, &vector).is_none_or(|d| d == it.1);
+        assert!(found.iter().all(is_true));
+    }
+}
+
+#[test]
+fn an_unchanged_vector_is_not_linked_again() {
+    let mut pair = Pair::new(Component::BFloat16, Metric::Cosine);
+    let vectors = [pair.vector(), pair.vector()];
+    pair.put_these(7, &vectors);
+    pair.link();
+    pair.put_these(7, &vectors);
+    assert!(!pair.graph.has_work());
+    pair.put_these(7, &vectors[..1]);
+    assert!(pair.graph.has_work() && !pair.flat.has_work());
+}
+
+#[test]
+fn writers_link_vectors_when_too_many_wait() {
+    let mut pair = Pair::new(Component::Uint8, Metric::L2);
+    (0..)
+        .take(BACKLOG_MAX + 100)
+        .for_each(|doc| pair.put(doc, 1));
+    let mut left = 0;
+    while pair.graph.has_work() {
+        pair.graph.work(&mut Steps(1));
+        left += 1;
+    }
+    assert_eq!(left, BACKLOG_MAX);
+}

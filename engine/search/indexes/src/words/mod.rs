@@ -1,0 +1,267 @@
+//! The members for text and for tags: the documents of each word, and the words of each document.
+
+mod dictionary;
+mod pattern;
+mod postings;
+mod record;
+
+pub use pattern::selector;
+
+use crate::blocks::Blocks;
+use crate::search::{pause, resume};
+use dictionary::Dictionary;
+use dovetail_memory::{heap_bytes, prefetch};
+use dovetail_seam::index::{
+    Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Occurrences, Pattern, Progress, Resume,
+    Sizes, Steps, TextFields, Value, Word,
+};
+use pattern::{Matcher, Verdict};
+use record::{Occurrence, Record};
+use std::ops::ControlFlow;
+
+/// The member for text.
+pub(crate) static TEXT: IndexType = IndexType {
+    name: "text",
+    kind: Kind::Text,
+    is_exact: true,
+    open: |settings| Box::new(Words::new(Kind::Text, settings.seed)),
+};
+
+/// The member for tags.
+pub(crate) static TAGS: IndexType = IndexType {
+    name: "tags",
+    kind: Kind::Tag,
+    is_exact: true,
+    open: |settings| Box::new(Words::new(Kind::Tag, settings.seed)),
+};
+
+/// The steps for finding a word in the dictionary.
+const SEEK_STEPS: u64 = 20;
+/// About how much memory a document takes among those of a word.
+const POSTING_BYTES: usize = 4;
+
+#[derive(Debug)]
+struct Words {
+    kind: Kind,
+    dictionary: Dictionary,
+    records: Blocks<Record>,
+    /// The pairs of a document and one of its words.
+    pairs: usize,
+    /// The memory that the records own.
+    record_bytes: usize,
+}
+
+impl Words {
+    fn new(kind: Kind, seed: u64) -> Self {
+        Self {
+            kind,
+            dictionary: Dictionary::new(seed),
+            records: Blocks::default(),
+            pairs: 0,
+            record_bytes: 0,
+        }
+    }
+
+    /// The record for `values`. Adds their words to the dictionary; each must then get a document.
+    fn record(&mut self, values: &[Value<'_>]) -> Record {
+        let mut all = Vec::with_capacity(values.len());
+        for value in values {
+            let (text, field, position, weight) = match (*value, self.kind) {
+                (Value::Tag(tag), Kind::Tag) => (tag, 0, 0, 0),
+                (
+                    Value::Word {
+                        word,
+                        field,
+                        position,
+                        weight,
+                    },
+                    Kind::Text,
+                ) => (word, field, position, weight),
+                _ => continue,
+            };
+            let word = self.dictionary.intern(text);
+            all.push(Occurrence {
+                word,
+                position,
+                weight,
+                field,
+            });
+        }
+        Record::new(&mut all, self.kind == Kind::Text)
+    }
+
+    /// The number of the word that `condition` asks for.
+    fn wanted(&self, condition: &Condition) -> Option<u32> {
+        match condition {
+            Condition::Word(text) => self.dictionary.id(text),
+            _ => None,
+        }
+    }
+
+    /// Visits the words that `matcher` selects, from `next` on. Returns the bytes at which it has paused.
+    fn walk(
+        &self,
+        matcher: &Matcher<'_>,
+        mut next: Vec<u8>,
+        steps: &mut Steps,
+        visit: &mut dyn FnMut(Word<'_>) -> ControlFlow<()>,
+    ) -> Option<Vec<u8>> {
+        let prefix = matcher.prefix();
+        if next[..] < *prefix {
+            next = prefix.to_vec();
+        }
+        'seek: loop {
+            for (id, text) in self.dictionary.iter_from(&next) {
+                if !text.starts_with(prefix) {
+                    break;
+                }
+                let may_go_on = steps.spend(matcher.steps(text));
+                match matcher.judge(text) {
+                    Verdict::Yes => visit(self.dictionary.word(id)).continue_value()?,
+                    Verdict::No => {}
+                    Verdict::NoneBeginsWith(hopeless) => {
+                        // The first bytes that follow all words with this beginning.
+                        let last = hopeless.iter().rposition(|&byte| byte < u8::MAX)?;
+                        next.clear();
+                        next.extend_from_slice(&hopeless[..=last]);
+                        next[last] += 1;
+                        if steps.spend(SEEK_STEPS) {
+                            continue 'seek;
+                        }
+                        return Some(next);
+                    }
+                }
+                if !may_go_on {
+                    return Some([text, &[0]].concat());
+                }
+            }
+            return None;
+        }
+    }
+}
+
+impl FieldIndex for Words {
+    fn insert(&mut self, doc: DocId, values: &[Value<'_>]) {
+        self.replace(doc, values);
+    }
+
+    fn remove(&mut self, doc: DocId) {
+        if self.records.get(doc).is_some() {
+            self.replace(doc, &[]);
+        }
+    }
+
+    /// Only the words that come or go have their documents changed.
+    fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
+        let new = self.record(values);
+        let old = self.records.slot(doc);
+        if *old == new {
+            return;
+        }
+        for word in new.words().filter(|&word| old.find(word).is_none()) {
+            self.dictionary.add(word, doc);
+        }
+        for word in old.words().filter(|&word| new.find(word).is_none()) {
+            self.dictionary.remove(word, doc);
+        }
+        self.pairs = self.pairs + new.len() - old.len();
+        self.record_bytes = self.record_bytes + heap_bytes(new.bytes()) - heap_bytes(old.bytes());
+        *old = new;
+    }
+
+    fn estimate(&self, condition: &Condition) -> u64 {
+        let word = self.wanted(condition);
+        word.map_or(0, |word| self.dictionary.postings(word).len())
+    }
+
+    fn find(
+        &self,
+        condition: &Condition,
+        from: &mut Resume,
+        steps: &mut Steps,
+        found: &mut DocSet,
+    ) -> Progress {
+        let next = self.wanted(condition).and_then(|word| {
+            let postings = self.dictionary.postings(word);
+            postings.add_to(found, resume(from), steps)
+        });
+        next.map_or(Progress::Done, |next| pause(from, next))
+    }
+
+    fn matches(&self, doc: DocId, condition: &Condition) -> bool {
+        let word = self.wanted(condition);
+        word.is_some_and(|word| self.dictionary.postings(word).contains(doc))
+    }
+
+    fn words(
+        &self,
+        pattern: &Pattern,
+        from: &mut Resume,
+        steps: &mut Steps,
+        visit: &mut dyn FnMut(Word<'_>) -> ControlFlow<()>,
+    ) -> Progress {
+        steps.spend(SEEK_STEPS);
+        if let Pattern::Exact(text) = pattern {
+            if let Some(id) = self.dictionary.id(text) {
+                let _is_the_last = visit(self.dictionary.word(id));
+            }
+            return Progress::Done;
+        }
+        let next = self.walk(&Matcher::new(pattern), resume(from), steps, visit);
+        next.map_or(Progress::Done, |next| pause(from, next))
+    }
+
+    fn occurrences(
+        &self,
+        doc: DocId,
+        word: u32,
+        positions: Option<&mut Vec<u32>>,
+    ) -> Option<Occurrences> {
+        let record = self.records.get(doc)?;
+        let at = record.find(word)?;
+        Some(match self.kind {
+            Kind::Text => record.occurrences(at, positions),
+            _ => Occurrences {
+                frequency: 1,
+                fields: TextFields::MAX,
+            },
+        })
+    }
+
+    fn prefetch(&self, docs: &[DocId]) {
+        let records = || docs.iter().filter_map(|&doc| self.records.get(doc));
+        records().for_each(prefetch);
+        records().for_each(Record::prefetch_cells);
+    }
+
+    fn sizes(&self) -> Sizes {
+        let records = self.records.bytes() + self.record_bytes;
+        Sizes {
+            words: self.dictionary.len() as u64,
+            records: self.pairs as u64,
+            bytes: (self.dictionary.bytes() + self.pairs * POSTING_BYTES + records) as u64,
+        }
+    }
+
+    fn drain(&mut self, steps: &mut Steps) -> Progress {
+        match self.records.drain(steps, |_| 5) {
+            Progress::Done => self.dictionary.drain(steps),
+            Progress::More => Progress::More,
+        }
+    }
+
+    fn check(&self) {
+        let (mut pairs, mut bytes) = (0, 0);
+        for (doc, record) in self.records.iter() {
+            assert!(
+                record
+                    .words()
+                    .all(|word| self.dictionary.postings(word).contains(doc))
+            );
+            pairs += record.len();
+            bytes += heap_bytes(record.bytes());
+        }
+        assert_eq!((pairs, bytes), (self.pairs, self.record_bytes));
+        self.dictionary.check(pairs as u64);
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides whether a pattern selects a word.
+
+use dovetail_seam::index::Pattern;
+
+/// The largest distance of a fuzzy pattern.
+const MAX_DISTANCE: usize = 4;
+
+/// What a pattern says of a word.
+#[derive(Debug)]
+pub(super) enum Verdict<'w> {
+    Yes,
+    No,
+    /// Not this word, and no other that begins with this part of it.
+    NoneBeginsWith(&'w [u8]),
+}
+
+/// A pattern that is prepared for many words.
+#[derive(Debug)]
+pub(super) struct Matcher<'p> {
+    pattern: &'p Pattern,
+    /// The characters of a fuzzy pattern.
+    letters: Vec<u32>,
+}
+
+/// A test of whether `pattern` selects a word, for words that are in no index.
+pub fn selector(pattern: &Pattern) -> impl Fn(&[u8]) -> bool {
+    let matcher = Matcher::new(pattern);
+    move |word| matches!(matcher.judge(word), Verdict::Yes)
+}
+
+/// The first character. Its first byte decides its length, also in text that is not UTF-8.
+fn first_letter(text: &[u8]) -> &[u8] {
+    let ones = text.first().map_or(0, |byte| byte.leading_ones() as usize);
+    &text[..ones.clamp(1, 4).min(text.len())]
+}
+
+/// A number for each character, and how many bytes follow it.
+fn letters(mut text: &[u8]) -> impl Iterator<Item = (u32, usize)> {
+    std::iter::from_fn(move || {
+        let letter = first_letter(text);
+        text = &text[letter.len()..];
+        let number = letter.iter().map(|&byte| u32::from(byte));
+        Some((number.reduce(|high, low| high << 8 | low)?, text.len()))
+    })
+}
+
+impl<'p> Matcher<'p> {
+    pub(super) fn new(pattern: &'p Pattern) -> Self {
+        let letters = match pattern {
+            Pattern::Fuzzy(text, _) => letters(text).map(|(letter, _)| letter).collect(),
+            _ => Vec::new(),
+        };
+        Self { pattern, letters }
+    }
+
+    /// All selected words begin with these bytes.
+    pub(super) fn prefix(&self) -> &'p [u8] {
+        match self.pattern {
+            Pattern::Exact(text) | Pattern::Prefix(text) => text,
+            Pattern::Wildcard(text) => {
+                &text[..memchr::memchr3(b'*', b'?', b'\\', text).unwrap_or(text.len())]
+            }
+            Pattern::Suffix(_) | Pattern::Infix(_) | Pattern::Fuzzy(..) => &[],
+        }
+    }
+
+    /// About the steps for fetching a word and judging it.
+    pub(super) fn steps(&self, word: &[u8]) -> u64 {
+        let work = match self.pattern {
+            Pattern::Wildcard(text) => text.len() + word.len(),
+            Pattern::Fuzzy(_, distance) => 4 * usize::from(*distance) * word.len(),
+            _ => word.len(),
+        };
+        4 + work as u64 / 4
+    }
+
+    pub(super) fn judge<'w>(&self, word: &'w [u8]) -> Verdict<'w> {
+        let is_selected = match self.pattern {
+            Pattern::Exact(text) => word == text,
+            Pattern::Prefix(text) => word.starts_with(text),
+            Pattern::Suffix(text) => word.ends_with(text),
+            Pattern::Infix(text) => {
+                text.len() <= word.len() && memchr::memmem::find(word, text).is_some()
+            }
+            Pattern::Wildcard(text) => fits_wildcard(text, word),
+            Pattern::Fuzzy(_, distance) => return judge_fuzzy(&self.letters, *distance, word),
+        };
+        if is_selected {
+            Verdict::Yes
+        } else {
+            Verdict::No
+        }
+    }
+}
+
+fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
+    // What follows the last star, and the rest of the word at which that was tried.
+    let mut retry = None;
+    loop {
+        (pattern, word) = match (pattern, word) {
+            ([], []) | ([b'*'], _) => return true,
+            ([b'*', rest @ ..], _) => *retry.insert((rest, word)),
+            (_, []) => return false,
+            ([b'?', rest @ ..], _) => (rest, &word[first_letter(word).len()..]),
+            ([b'\\', plain, rest @ ..], [byte, tail @ ..]) if plain == byte => (rest, tail),
+            ([plain, rest @ ..], [byte, tail @ ..])
+                if plain == byte && (*plain != b'\\' || rest.is_empty()) =>
+            {
+                (rest, tail)
+            }
+            _ => match retry {
+                Some((rest, tried)) => *retry.insert((rest, &tried[first_letter(tried).len()..])),
+                None => return false,
+            },
+        };
+    }
+}
+
+/// Computes the table of Levenshtein row by row, but only the cells within `distance` of its diagonal.
+fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w> {
+    const FAR: usize = usize::MAX / 2;
+    let distance = usize::from(distance).min(MAX_DISTANCE);
+    // After `read` characters of the word, cell `at` has their distance to the first `read + at - distance` of the pattern.
+    let length = |read: usize, at: usize| {
+        let length = (read + at).checked_sub(distance);
+        length.filter(|&length| length <= pattern.len() && at <= 2 * distance)
+    };
+    let mut row: [usize; 2 * MAX_DISTANCE + 2] =
+        std::array::from_fn(|at| length(0, at).unwrap_or(FAR));
+    let mut read = 0;
+    for (letter, left) in letters(word) {
+        read += 1;
+        let (mut before, mut least) = (FAR, FAR);
+        for at in 0..=2 * distance {
+            before = match length(read, at) {
+                None => FAR,
+                Some(0) => read,
+                Some(length) => {
+                    let replaced = row[at] + usize::from(pattern[length - 1] != letter);
+                    replaced.min(row[at + 1] + 1).min(before + 1)
+                }
+            };
+            row[at] = before;
+            least = least.min(before);
+        }
+        // The last character may be cut off, and is then the beginning of other characters.
+        if least > distance && left > 0 {
+            return Verdict::NoneBeginsWith(&word[..word.len() - left]);
+        }
+    }
+    let whole = (pattern.len() + distance).checked_sub(read);
+    match whole.and_then(|at| row.get(at)) {
+        Some(&found) if found <= distance => Verdict::Yes,
+        _ => Verdict::No,
+    }
+}

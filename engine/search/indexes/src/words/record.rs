@@ -1,0 +1,175 @@
+//! The words of one document, in a single allocation.
+//!
+//! | bytes | meaning |
+//! | --- | --- |
+//! | 4 | the number of words |
+//! | 1 | the bytes of a cell, from 2 to 8 |
+//! | 1 | the low bits of a cell that hold an offset |
+//! | a cell for each word, in rising order | the number of the word, and the offset of its details |
+//! | details for each word, not for tags | twice the frequency, plus 1 if the fields follow; the fields, unless it is only the first; the gaps between the positions |
+//!
+//! The numbers of the details are varints (LEB128).
+
+use dovetail_memory::prefetch;
+use dovetail_seam::index::{Occurrences, TextFields};
+
+/// The bytes before the cells. With the shortest cell they are eight, so each cell is the end of a `u64`.
+const HEADER: usize = 6;
+
+/// A word at one position.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Occurrence {
+    pub(super) word: u32,
+    pub(super) position: u32,
+    pub(super) weight: u32,
+    pub(super) field: u8,
+}
+
+/// The bytes that the table above describes; none for a document without words.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Record(Box<[u8]>);
+
+fn push(out: &mut Vec<u8>, mut number: u128) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+/// Reads a number that [`push`] has written, and advances past it.
+#[inline]
+fn take(bytes: &mut &[u8]) -> u128 {
+    let (mut number, mut shift) = (0, 0);
+    while let Some(&byte) = bytes.split_off_first() {
+        number |= u128::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+        shift += 7;
+    }
+    number
+}
+
+/// A number of a record that was a `u32` when it was written.
+fn narrow(number: impl TryInto<u32>) -> u32 {
+    number.try_into().unwrap_or(u32::MAX)
+}
+
+/// Appends the details of one word.
+fn push_details(out: &mut Vec<u8>, all: &[Occurrence]) {
+    let (mut frequency, mut fields): (u32, TextFields) = (0, 0);
+    for one in all {
+        frequency = frequency.saturating_add(one.weight);
+        fields |= 1 << (one.field % 128);
+    }
+    push(out, u128::from(frequency) << 1 | u128::from(fields != 1));
+    if fields != 1 {
+        push(out, fields);
+    }
+    let mut previous = 0;
+    for one in all {
+        push(out, u128::from(one.position - previous));
+        previous = one.position;
+    }
+}
+
+impl Record {
+    /// The record of `all` occurrences, which it sorts.
+    pub(super) fn new(all: &mut [Occurrence], has_details: bool) -> Self {
+        all.sort_unstable_by_key(|one| u64::from(one.word) << 32 | u64::from(one.position));
+        let mut details = Vec::with_capacity(if has_details { 4 * all.len() } else { 0 });
+        let mut cells = Vec::with_capacity(all.len());
+        for same in all.chunk_by(|a, b| a.word == b.word) {
+            cells.push((same[0].word, narrow(details.len())));
+            if has_details {
+                push_details(&mut details, same);
+            }
+        }
+        let Some(&(last_word, last_offset)) = cells.last() else {
+            return Self::default();
+        };
+        let bits = |number: u32| (u32::BITS - number.leading_zeros()).to_le_bytes()[0];
+        let offset_bits = bits(last_offset);
+        let width = (bits(last_word) + offset_bits).div_ceil(8).max(2);
+        let len = HEADER + cells.len() * usize::from(width) + details.len();
+        let mut bytes = Vec::with_capacity(len);
+        bytes.extend(narrow(cells.len()).to_le_bytes());
+        bytes.extend([width, offset_bits]);
+        for (word, offset) in cells {
+            let cell = u64::from(word) << offset_bits | u64::from(offset);
+            bytes.extend_from_slice(&cell.to_le_bytes()[..usize::from(width)]);
+        }
+        bytes.extend_from_slice(&details);
+        Self(bytes.into())
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Loads the first lines into the processor's cache. They are all of a short document.
+    pub(super) fn prefetch_cells(&self) {
+        self.0.iter().step_by(64).take(3).for_each(prefetch);
+    }
+
+    /// The number of different words.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        let count = self.0.first_chunk();
+        count.map_or(0, |&count| u32::from_le_bytes(count) as usize)
+    }
+
+    /// The offset of the cell `at`. That after the last cell is where the details begin.
+    #[inline]
+    fn start(&self, at: usize) -> usize {
+        HEADER + at * usize::from(self.0[4])
+    }
+
+    /// The word of a cell, and the offset of its details.
+    #[inline]
+    fn cell(&self, at: usize) -> (u32, usize) {
+        let (width, offset_bits) = (self.0[4], self.0[5]);
+        let bytes = self.0[..self.start(at + 1)].last_chunk();
+        let cell = bytes.map_or(0, |&bytes| u64::from_le_bytes(bytes)) >> (64 - 8 * width);
+        let offset = cell & ((1 << offset_bits) - 1);
+        (narrow(cell >> offset_bits), narrow(offset) as usize)
+    }
+
+    pub(super) fn words(&self) -> impl Iterator<Item = u32> {
+        (0..self.len()).map(|at| self.cell(at).0)
+    }
+
+    /// The cell of a word.
+    #[inline]
+    pub(super) fn find(&self, word: u32) -> Option<usize> {
+        let (mut at, mut left) = (0, self.len());
+        while left > 1 {
+            let middle = at + left / 2;
+            at = std::hint::select_unpredictable(self.cell(middle).0 <= word, middle, at);
+            left -= left / 2;
+        }
+        (left == 1 && self.cell(at).0 == word).then_some(at)
+    }
+
+    /// Reads the details of the cell `at`.
+    #[inline]
+    pub(super) fn occurrences(&self, at: usize, positions: Option<&mut Vec<u32>>) -> Occurrences {
+        let mut details = &self.0[self.start(self.len())..];
+        if positions.is_some() && at + 1 < self.len() {
+            details = &details[..self.cell(at + 1).1];
+        }
+        details = &details[self.cell(at).1..];
+        let head = take(&mut details);
+        let fields = if head & 1 == 0 { 1 } else { take(&mut details) };
+        if let Some(positions) = positions {
+            let mut position = 0;
+            while !details.is_empty() {
+                position += narrow(take(&mut details));
+                positions.push(position);
+            }
+        }
+        let frequency = narrow(head >> 1);
+        Occurrences { frequency, fields }
+    }
+}

@@ -1,0 +1,147 @@
+//! The stage of `GROUPBY`. It gives the groups in the order of their values.
+
+use super::reducers::{Reducer, State};
+use super::row::{Around, Costs, Next, Row};
+use crate::expression::Value;
+use dovetail_base::map::{Map, map};
+use dovetail_context::command::{CmdError, Outcome};
+use std::collections::BTreeMap;
+
+/// So many groups are kept in a hash table. More would make it grow with a pause.
+const FEW_MAX: usize = 1792;
+/// The lists of one row put it into at most so many groups.
+const COMBINATIONS_MAX: usize = 65_536;
+
+/// The groups.
+#[derive(Debug)]
+pub(super) struct Group {
+    columns: Vec<usize>,
+    reducers: Vec<Reducer>,
+    /// The first groups, until the last row has come.
+    few: Map<Box<[Value]>, Box<[State]>>,
+    many: BTreeMap<Box<[Value]>, Box<[State]>>,
+    /// The values that are looked up, and later the results for the first group.
+    scratch: Vec<Value>,
+    /// The number of groups that it has given.
+    given: u64,
+}
+
+impl Group {
+    /// One without groups.
+    pub(super) fn new(columns: Vec<usize>, reducers: Vec<Reducer>, seed: u64) -> Self {
+        Self {
+            columns,
+            reducers,
+            few: map(seed),
+            many: BTreeMap::new(),
+            scratch: Vec::new(),
+            given: 0,
+        }
+    }
+
+    /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their items.
+    pub(super) fn push(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+        let items = |column: &usize| match row.get(*column) {
+            Some(Value::List(items)) if !items.is_empty() => &items[..],
+            Some(Value::List(_)) | None => &[Value::Null],
+            Some(value) => std::slice::from_ref(value),
+        };
+        let lens = self.columns.iter().map(|column| items(column).len());
+        let combinations = lens.fold(1, usize::saturating_mul);
+        if combinations > COMBINATIONS_MAX {
+            return Err(CmdError::text("The lists of a row make too many groups"));
+        }
+        for mut combination in 0..combinations {
+            self.scratch.clear();
+            for items in self.columns.iter().map(items) {
+                self.scratch.push(items[combination % items.len()].clone());
+                combination /= items.len();
+            }
+            self.add(row, around)?;
+        }
+        self.scratch.clear();
+        Ok(())
+    }
+
+    /// Adds a row to the group of the values in `scratch`.
+    fn add(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+        let (key, reducers) = (&self.scratch[..], &self.reducers);
+        let reduce = |states: &mut [State], around: &mut Around<'_>| {
+            around.costs.steps += 5 + 3 * (key.len() + reducers.len()) as u64;
+            let mut pairs = reducers.iter().zip(states);
+            pairs.try_for_each(|(reducer, state)| reducer.add(state, row, around))
+        };
+        if let Some(states) = self.few.get_mut(key) {
+            return reduce(states, around);
+        }
+        around.costs.steps += 10 * u64::from((self.many.len() + 1).ilog2());
+        if let Some(states) = self.many.get_mut(key) {
+            return reduce(states, around);
+        }
+        let mut states: Box<[State]> = reducers.iter().map(|_| State::default()).collect();
+        reduce(&mut states, around)?;
+        around.costs.steps += 20;
+        around
+            .costs
+            .hold(size_of_val(&*states) + key.iter().map(Value::bytes).sum::<usize>())?;
+        match self.few.len() < FEW_MAX {
+            true => self.few.insert(key.into(), states),
+            false => self.many.insert(key.into(), states),
+        };
+        Ok(())
+    }
+
+    /// The number of groups, until it has given the first one.
+    pub(super) fn len_before_first(&self) -> Option<usize> {
+        (self.given == 0).then(|| self.few.len() + self.many.len())
+    }
+
+    /// Moves a group from the hash table into the tree. Returns false if all are there.
+    fn settle(&mut self) -> bool {
+        let next = self.few.extract_if(|_, _| true).next();
+        next.map(|(key, states)| self.many.insert(key, states))
+            .is_some()
+    }
+
+    /// Gives the next group as a row: its values, then the results of the reducers.
+    pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
+        costs.steps += 20;
+        if self.settle() {
+            return Next::Later;
+        }
+        let Some(mut first) = self.many.first_entry() else {
+            return Next::End;
+        };
+        for (reducer, state) in self
+            .reducers
+            .iter()
+            .zip(first.get_mut())
+            .skip(self.scratch.len())
+        {
+            let Some(result) = reducer.finish(state) else {
+                return Next::Later;
+            };
+            costs.copy(result.bytes());
+            self.scratch.push(result);
+        }
+        self.given += 1;
+        row.reset(0, self.given);
+        let values = first.remove_entry().0.into_iter();
+        row.values
+            .extend(values.chain(self.scratch.drain(..)).map(Some));
+        Next::Row
+    }
+
+    /// Frees a group, or a value of one. Returns false if there is none.
+    pub(super) fn free(&mut self) -> bool {
+        if self.many.is_empty() {
+            return self.settle();
+        }
+        if let Some(mut first) = self.many.first_entry()
+            && !first.get_mut().iter_mut().any(State::free)
+        {
+            first.remove();
+        }
+        true
+    }
+}

@@ -1,0 +1,244 @@
+//! The steps of FT.AGGREGATE.
+//!
+//! Each hit of the search becomes a row, and passes through the stages until one of them holds it: a sorting or a
+//! grouping. When the search is done, each such stage in turn gives its rows to those after it. Rows that pass the last
+//! stage are written to a page. The work can pause after each row, for other clients or until the next read of a cursor.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `row` | a row, and what the stages share |
+//! | `load` | the values of documents |
+//! | `sort` | `SORTBY`, and document order |
+//! | `reducers`, `group` | `GROUPBY` |
+//! | `stage` | all kinds of stages |
+//! | `request` | reads the words of a request |
+//! | `plan` | makes the stages for a request |
+//! | `page` | the rows of one reply |
+
+mod group;
+mod load;
+mod page;
+mod plan;
+mod reducers;
+mod request;
+mod row;
+mod sort;
+mod stage;
+
+pub(crate) use page::Page;
+pub(crate) use request::{Paging, Request};
+
+use crate::catalog::{Limits, Remainder, SharedIndex};
+use crate::expression::Value;
+use crate::matching::Search;
+use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_seam::index::{Progress, Steps};
+use plan::Plan;
+use row::{Around, Costs, Next, Row};
+use stage::Stage;
+use std::fmt;
+use std::mem::take;
+use std::rc::Rc;
+
+/// The steps of taking a row from the search or from a stage.
+const ROW_STEPS: u64 = 3;
+
+/// A running aggregation.
+pub(crate) struct Aggregation {
+    pub(crate) index: SharedIndex,
+    pub(crate) search: Search,
+    pub(crate) paging: Option<Paging>,
+    adds_scores: bool,
+    costs: Costs,
+    /// [`Costs::room`] at the start.
+    room: usize,
+    pipeline: Pipeline,
+}
+
+/// The stages, and how far the rows have come.
+struct Pipeline {
+    stages: Vec<Stage>,
+    /// The number of rows that have left each stage.
+    counters: Vec<u64>,
+    /// The columns after the last stage.
+    names: Vec<Vec<u8>>,
+    /// The stage that gives its rows at present.
+    giving: usize,
+    /// The total of a reply counts the rows that come to this stage; after a grouping it is the number of groups.
+    counted: usize,
+}
+
+impl Pipeline {
+    /// Sends a row through the stages, beginning with the one at `from`.
+    fn push(
+        &mut self,
+        from: usize,
+        row: &mut Row,
+        around: &mut Around<'_>,
+        page: &mut Page,
+    ) -> Outcome {
+        page.count += u64::from(from == self.counted);
+        for (at, stage) in self.stages.iter_mut().enumerate().skip(from) {
+            if !stage.push(row, around)? {
+                return Ok(());
+            }
+            self.counters[at] += 1;
+            if let Stage::Limit { left: 0, .. } = stage {
+                // Nothing more is wanted from the stages before it.
+                self.giving = at;
+            }
+        }
+        page.add(row, &self.names, around.costs)
+    }
+
+    /// Takes rows from the stages that hold them, until the page is full or all are empty.
+    fn pull(
+        &mut self,
+        around: &mut Around<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let mut row = Row::default();
+        while !page.is_full()
+            && let Some(stage) = self.stages.get_mut(self.giving)
+        {
+            if let Stage::Group(group) = stage
+                && let Some(groups) = group.len_before_first()
+            {
+                page.count = groups as u64;
+            }
+            match stage.pop(&mut row, around) {
+                Next::Row => {
+                    self.counters[self.giving] += 1;
+                    self.push(self.giving + 1, &mut row, around, page)?;
+                }
+                Next::Later => {}
+                Next::End => self.giving += 1,
+            }
+            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+}
+
+impl Aggregation {
+    /// Prepares the aggregation of `index` that `request` asks for. Its stages may hold `room` bytes.
+    pub(crate) fn start(
+        ctx: &mut Ctx<'_>,
+        index: SharedIndex,
+        request: Request<'_>,
+        limits: &Limits,
+        room: usize,
+    ) -> Result<Self, String> {
+        let (options, adds_scores) = (&request.matching, request.adds_scores);
+        let mut search = options.start(&index, request.query, limits, adds_scores)?;
+        let mut names = search.distance_names().to_vec();
+        names.extend(adds_scores.then(|| b"__score".to_vec()));
+        let hits_have_values = !names.is_empty();
+        let borrowed = index.borrow();
+        let mut plan = Plan::new(
+            borrowed.schema(),
+            names,
+            options.dialect(limits),
+            ctx.rng.bits(),
+        );
+        for step in request.steps {
+            plan.add(step)?;
+        }
+        let orders_hits = plan.order_hits(search.query().knn.as_ref().map(|_| 0), hits_have_values);
+        // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
+        let counted = usize::from(orders_hits && !request.counts_all);
+        let (stages, names) = (plan.stages, plan.names);
+        if let [Stage::Count] = stages[..] {
+            search.only_count();
+        }
+        let counters = vec![0; stages.len()];
+        Ok(Self {
+            index: Rc::clone(&index),
+            search,
+            paging: request.paging,
+            adds_scores,
+            costs: Costs { steps: 0, room },
+            room,
+            pipeline: Pipeline {
+                stages,
+                counters,
+                names,
+                giving: 0,
+                counted,
+            },
+        })
+    }
+
+    /// Continues until `page` is full, or there are no more rows.
+    pub(crate) fn advance(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let index = self.index.borrow();
+        let mut around = Around {
+            index: &index,
+            keyspace: ctx.keyspace,
+            rng: ctx.rng,
+            costs: &mut self.costs,
+            search: None,
+        };
+        let (mut row, mut outcome) = (Row::default(), Ok(()));
+        let progress = self.search.advance(steps, &mut |index, hit| {
+            row.reset(hit.doc, index.sequence_of(hit.doc));
+            row.values
+                .extend(hit.distances.iter().map(|it| it.map(Value::Number)));
+            if self.adds_scores {
+                row.values.push(Some(Value::Number(hit.score)));
+            }
+            if outcome.is_ok() {
+                outcome = self.pipeline.push(0, &mut row, &mut around, page);
+            }
+            ROW_STEPS + take(&mut around.costs.steps)
+        });
+        outcome?;
+        if progress.map_err(CmdError::text)? == Progress::More {
+            return Ok(Progress::More);
+        }
+        if let [Stage::Count] = self.pipeline.stages[..] {
+            page.count = self.search.hits();
+        }
+        around.search = Some(&mut self.search);
+        self.pipeline.pull(&mut around, page, steps)
+    }
+
+    /// The stages in the words of FT.PROFILE, each with the number of rows that have left it.
+    pub(crate) fn stages(&self) -> impl ExactSizeIterator<Item = (&'static str, u64)> {
+        let Pipeline {
+            stages, counters, ..
+        } = &self.pipeline;
+        stages.iter().map(Stage::name).zip(counters.iter().copied())
+    }
+}
+
+impl Remainder for Aggregation {
+    fn drain(&mut self, steps: &mut Steps) -> Progress {
+        for stage in &mut self.pipeline.stages {
+            while stage.free() {
+                if !steps.spend(10) {
+                    return Progress::More;
+                }
+            }
+        }
+        Progress::Done
+    }
+
+    fn bytes(&self) -> usize {
+        self.room.saturating_sub(self.costs.room)
+    }
+}
+
+impl fmt::Debug for Aggregation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_list().entries(self.stages()).finish()
+    }
+}

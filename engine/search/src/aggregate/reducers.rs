@@ -1,0 +1,212 @@
+//! The functions of `REDUCE`. They skip missing values; those for numbers also skip what is no number.
+
+use super::row::{Around, Row};
+use crate::expression::Value;
+use dovetail_context::command::{CmdError, Outcome};
+use std::collections::BTreeMap;
+
+/// What a reducer computes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Function {
+    Count,
+    Sum,
+    Average,
+    Min,
+    Max,
+    Deviation,
+    Quantile(f64),
+    Distinct,
+    List,
+    First { is_descending: bool },
+    Sample(usize),
+}
+
+/// A reducer with its columns.
+#[derive(Debug)]
+pub(super) struct Reducer {
+    pub(super) function: Function,
+    /// The column of the values; `COUNT` has none.
+    pub(super) of: Option<usize>,
+    /// `BY` of `FIRST_VALUE`.
+    pub(super) by: Option<usize>,
+}
+
+/// What a reducer knows of one group.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The values that have counted.
+    count: u64,
+    /// Their sum, minimum, maximum or mean.
+    number: f64,
+    /// The sum of their squared distances from the mean.
+    squares: f64,
+    kept: Option<Box<Kept>>,
+}
+
+/// The values that a reducer keeps.
+#[derive(Debug, Default)]
+struct Kept {
+    /// Each different value, and how often it came.
+    counts: BTreeMap<Value, u64>,
+    /// Values with the positions of their rows. `FIRST_VALUE` has its choice here, and then the value of `BY`.
+    chosen: Vec<(u64, Value)>,
+    /// For the result: the values that were taken out of `counts`, and the sum of their counts.
+    list: Vec<Value>,
+    passed: u64,
+}
+
+impl State {
+    /// Frees one of its values. Returns false if dropping the rest is quick.
+    pub(super) fn free(&mut self) -> bool {
+        self.kept
+            .as_mut()
+            .is_some_and(|kept| kept.counts.pop_first().is_some())
+    }
+
+    /// Counts a number.
+    fn add_number(&mut self, function: Function, number: f64) {
+        self.count += 1;
+        self.number = match function {
+            _ if self.count == 1 => number,
+            Function::Min => self.number.min(number),
+            Function::Max => self.number.max(number),
+            Function::Deviation => {
+                let mean = self.number + (number - self.number) / self.count as f64;
+                self.squares += (number - self.number) * (number - mean);
+                mean
+            }
+            _ => self.number + number,
+        };
+    }
+
+    /// Counts a value among its equals.
+    fn add_value(&mut self, function: Function, value: &Value, around: &mut Around<'_>) -> Outcome {
+        let counts = &mut self.kept.get_or_insert_default().counts;
+        let count = counts.entry(value.clone()).or_default();
+        *count += 1;
+        let is_new = *count == 1;
+        self.count += u64::from(is_new || function != Function::Distinct);
+        around.costs.steps += 5 * u64::from(counts.len().ilog2() + 1);
+        around.costs.hold(if is_new { value.bytes() } else { 0 })
+    }
+
+    /// Keeps a sample of `size` in which each value is equally likely.
+    fn add_to_sample(
+        &mut self,
+        size: usize,
+        item: (u64, Value),
+        around: &mut Around<'_>,
+    ) -> Outcome {
+        self.count += 1;
+        let chosen = &mut self.kept.get_or_insert_default().chosen;
+        if chosen.len() < size {
+            around.costs.hold(item.1.bytes())?;
+            chosen.push(item);
+        } else if let Ok(at) = usize::try_from(around.rng.below(self.count))
+            && at < size
+        {
+            chosen[at] = item;
+        }
+        Ok(())
+    }
+}
+
+/// Whether `value` is a list with a list in it.
+fn is_nested(value: &Value) -> bool {
+    matches!(value, Value::List(items) if items.iter().any(|item| matches!(item, Value::List(_))))
+}
+
+impl Reducer {
+    /// Adds a row of the group.
+    pub(super) fn add(&self, state: &mut State, row: &Row, around: &mut Around<'_>) -> Outcome {
+        let Some(column) = self.of else {
+            state.count += 1;
+            return Ok(());
+        };
+        let Some(value) = row.get(column) else {
+            return Ok(());
+        };
+        match self.function {
+            // Lists share their items, so each further level could multiply the size of a reply.
+            Function::List | Function::Sample(_) if is_nested(value) => {
+                return Err(CmdError::text("Lists are nested too deeply"));
+            }
+            Function::List | Function::Distinct => state.add_value(self.function, value, around)?,
+            Function::Sample(size) => {
+                state.add_to_sample(size, (row.position, value.clone()), around)?
+            }
+            Function::First { is_descending } => {
+                let by = self.by.and_then(|by| row.get(by)).unwrap_or(&Value::Null);
+                let chosen = &mut state.kept.get_or_insert_default().chosen;
+                let is_first = chosen.last().is_none_or(|(position, best)| {
+                    let order = if is_descending {
+                        best.compare(by)
+                    } else {
+                        by.compare(best)
+                    };
+                    order.then(row.position.cmp(position)).is_lt()
+                });
+                if is_first {
+                    around
+                        .costs
+                        .hold(if chosen.is_empty() { value.bytes() } else { 0 })?;
+                    chosen.clear();
+                    chosen.extend([value, by].map(|it| (row.position, it.clone())));
+                }
+            }
+            function => match (function, value.number()) {
+                (_, None) => {}
+                (Function::Quantile(_), Some(number)) => {
+                    state.add_value(function, &Value::Number(number), around)?
+                }
+                (_, Some(number)) => state.add_number(function, number),
+            },
+        }
+        Ok(())
+    }
+
+    /// The result, or `None` after one small step towards it.
+    pub(super) fn finish(&self, state: &mut State) -> Option<Value> {
+        let count = state.count as f64;
+        if let Some(kept) = &mut state.kept
+            && let Some((value, times)) = kept.counts.pop_first()
+        {
+            match self.function {
+                Function::List => kept.list.push(value),
+                Function::Quantile(share)
+                    if kept.passed == 0 || (kept.passed as f64) < share * count =>
+                {
+                    state.number = value.number().unwrap_or(f64::NAN);
+                }
+                _ => {}
+            }
+            kept.passed += times;
+            return None;
+        }
+        let mut kept = state.kept.take().map(|kept| *kept).unwrap_or_default();
+        Some(Value::Number(match self.function {
+            Function::List => return Some(Value::List(kept.list.into())),
+            Function::First { .. } => {
+                return Some(
+                    kept.chosen
+                        .into_iter()
+                        .next()
+                        .map_or(Value::Null, |it| it.1),
+                );
+            }
+            Function::Sample(_) => {
+                kept.chosen.sort_by_key(|it| it.0);
+                return Some(Value::List(
+                    kept.chosen.into_iter().map(|it| it.1).collect(),
+                ));
+            }
+            Function::Count | Function::Distinct => count,
+            Function::Deviation => (state.squares / (count - 1.0).max(1.0)).sqrt(),
+            Function::Min if state.count == 0 => f64::INFINITY,
+            Function::Max if state.count == 0 => f64::NEG_INFINITY,
+            _ if state.count == 0 => f64::NAN,
+            Function::Average => state.number / count,
+            _ => state.number,
+        }))
+    }
+}

@@ -1,0 +1,142 @@
+//! A row, and what the stages need to work on it.
+
+use crate::catalog::Index;
+use crate::expression::{MATCHED_TERMS, Value};
+use crate::matching::Search;
+use dovetail_base::rng::Rng;
+use dovetail_context::command::{CmdError, Outcome};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_resp::Reply;
+use dovetail_seam::index::DocId;
+
+/// A document or a group on its way through the stages.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Row {
+    /// The document; it means nothing in a group.
+    pub(super) doc: DocId,
+    /// The place in document order, or among the groups. It decides ties in sorting.
+    pub(super) sequence: u64,
+    /// As `sequence`, until a sorting gives the row a new place. It decides which row of a group is the first.
+    pub(super) position: u64,
+    /// The hash of the document's key, from the time when a sorting holds the row. Its number may be reused meanwhile.
+    pub(super) key_hash: Option<u64>,
+    /// By column. The last ones may be left out if they are missing.
+    pub(super) values: Vec<Option<Value>>,
+    /// The names and values that `LOAD *` has found.
+    pub(super) fields: Vec<(Box<[u8]>, Value)>,
+    /// The text that expressions have handled. They share one limit, because a row passes its stages without a pause.
+    pub(super) computed_bytes: usize,
+}
+
+impl Row {
+    /// Makes it an empty row, but keeps its memory.
+    pub(super) fn reset(&mut self, doc: DocId, sequence: u64) {
+        (self.doc, self.sequence, self.position) = (doc, sequence, sequence);
+        (self.key_hash, self.computed_bytes) = (None, 0);
+        self.values.clear();
+        self.fields.clear();
+    }
+
+    /// The value in a column.
+    pub(super) fn get(&self, column: usize) -> Option<&Value> {
+        self.values.get(column)?.as_ref()
+    }
+
+    /// Replaces the value in a column.
+    pub(super) fn set(&mut self, column: usize, value: Option<Value>) {
+        while self.values.len() <= column {
+            self.values.push(None);
+        }
+        self.values[column] = value;
+    }
+
+    /// About how much memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.values.iter().flatten();
+        let values = values.chain(self.fields.iter().map(|field| &field.1));
+        size_of::<Self>() + values.map(Value::bytes).sum::<usize>()
+    }
+
+    /// Writes the map of its values. A column hides a field of the same name.
+    pub(super) fn reply(&self, names: &[Vec<u8>], reply: &mut Reply<'_>) {
+        let columns = names
+            .iter()
+            .zip(&self.values)
+            .filter(|it| it.0 != MATCHED_TERMS);
+        let columns = columns.filter_map(|(name, value)| Some((&name[..], value.as_ref()?)));
+        let fields = self.fields.iter().map(|(name, value)| (&name[..], value));
+        let fields = fields.filter(|field| columns.clone().all(|column| column.0 != field.0));
+        let all = columns.clone().chain(fields);
+        reply.map(all.clone().count());
+        for (name, value) in all {
+            reply.bulk(name);
+            value.reply(reply);
+        }
+    }
+}
+
+/// What an aggregation has used.
+#[derive(Debug)]
+pub(super) struct Costs {
+    /// The steps that are not yet taken from those of the turn.
+    pub(super) steps: u64,
+    /// The bytes that sortings and groups may still take.
+    pub(super) room: usize,
+}
+
+impl Costs {
+    /// Counts the work for so many bytes.
+    pub(super) const fn copy(&mut self, bytes: usize) {
+        self.steps += bytes as u64 / 16;
+    }
+
+    /// Counts bytes that a stage keeps.
+    pub(super) fn hold(&mut self, bytes: usize) -> Outcome {
+        self.copy(bytes);
+        self.room = self
+            .room
+            .checked_sub(bytes)
+            .ok_or(CmdError::RESULT_TOO_LARGE)?;
+        Ok(())
+    }
+}
+
+/// The surroundings of the stages.
+pub(super) struct Around<'a> {
+    pub(super) index: &'a Index,
+    pub(super) keyspace: &'a Keyspace,
+    pub(super) rng: &'a mut Rng,
+    pub(super) costs: &'a mut Costs,
+    /// The search, when it is done.
+    pub(super) search: Option<&'a mut Search>,
+}
+
+impl Around<'_> {
+    /// The hash of the key of a document.
+    pub(super) fn key_hash(&self, doc: DocId) -> Option<u64> {
+        Some(
+            self.keyspace
+                .hasher()
+                .hash_one(self.index.document(doc)?.key),
+        )
+    }
+
+    /// Whether a document that has changed since it was found still matches the query.
+    pub(super) fn still_matches(&mut self, doc: DocId) -> bool {
+        self.costs.steps += 100;
+        self.search
+            .as_mut()
+            .is_some_and(|search| search.still_matches(self.index, doc))
+    }
+}
+
+/// What a stage that holds rows answers when it is asked for the next one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// It has written the row.
+    Row,
+    /// It has worked, but has no row yet.
+    Later,
+    /// It has no more rows.
+    End,
+}

@@ -1,0 +1,120 @@
+//! The cursors of aggregations, between two reads.
+
+use super::SharedIndex;
+use dovetail_base::Micros;
+use dovetail_seam::index::{Progress, Steps};
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+/// The most cursors of one index.
+pub(crate) const CURSORS_MAX: usize = 128;
+/// The work of one call of [`Cursors::expire`].
+const FREEING: Steps = Steps(2000);
+
+/// The rows that a cursor has yet to return.
+pub(crate) trait Remainder: Any + Debug {
+    /// Frees a part of them. When it is done, dropping the rest is quick.
+    fn drain(&mut self, steps: &mut Steps) -> Progress;
+
+    /// About how much memory they have taken.
+    fn bytes(&self) -> usize;
+}
+
+/// A cursor that waits for its next read.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    pub(crate) index: SharedIndex,
+    /// The name of that index.
+    pub(crate) name: Vec<u8>,
+    /// It is deleted at this time.
+    pub(crate) deadline: Micros,
+    pub(crate) remainder: Box<dyn Remainder>,
+}
+
+/// All cursors.
+#[derive(Debug, Default)]
+pub(crate) struct Cursors {
+    by_id: BTreeMap<u64, Cursor>,
+    deadlines: BTreeSet<(Micros, u64)>,
+    /// What is freed in the background.
+    discarded: Vec<Box<dyn Remainder>>,
+}
+
+impl Cursors {
+    /// The number of cursors.
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The number of cursors of an index, without those of a dropped one that had the same name.
+    pub(crate) fn count_of(&self, name: &[u8]) -> usize {
+        let named = self.by_id.values().filter(|cursor| cursor.name == name);
+        named
+            .filter(|cursor| {
+                !cursor
+                    .index
+                    .try_borrow()
+                    .is_ok_and(|index| index.is_dropped())
+            })
+            .count()
+    }
+
+    /// About how much memory all cursors hold, also those of dropped indexes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.by_id.values().map(|it| it.remainder.bytes()).sum()
+    }
+
+    /// The cursor with this id.
+    pub(crate) fn get(&self, id: u64) -> Option<&Cursor> {
+        self.by_id.get(&id)
+    }
+
+    /// Adds a cursor under the first free id from `id` on, and returns that id.
+    pub(crate) fn insert(&mut self, mut id: u64, cursor: Cursor) -> u64 {
+        while self.by_id.contains_key(&id) {
+            id += 1;
+        }
+        self.deadlines.insert((cursor.deadline, id));
+        self.by_id.insert(id, cursor);
+        id
+    }
+
+    /// Removes a cursor.
+    pub(crate) fn take(&mut self, id: u64) -> Option<Box<dyn Remainder>> {
+        let cursor = self.by_id.remove(&id)?;
+        self.deadlines.remove(&(cursor.deadline, id));
+        Some(cursor.remainder)
+    }
+
+    /// Frees rows that nobody will read: a few at once, many in the background.
+    pub(crate) fn discard(&mut self, mut remainder: Box<dyn Remainder>) {
+        if remainder.drain(&mut { FREEING }) == Progress::More {
+            self.discarded.push(remainder);
+        }
+    }
+
+    /// When [`Self::expire`] has something to do.
+    pub(crate) fn due(&self) -> Micros {
+        match self.discarded.is_empty() {
+            true => self
+                .deadlines
+                .first()
+                .map_or(Micros::NEVER, |first| first.0),
+            false => Micros(0),
+        }
+    }
+
+    /// Does one step: deletes a cursor that was idle for too long, or frees some rows.
+    pub(crate) fn expire(&mut self, now: Micros) {
+        let expired = self
+            .deadlines
+            .first()
+            .filter(|first| first.0 <= now)
+            .copied();
+        let remainder = expired.and_then(|(_, id)| self.take(id));
+        if let Some(remainder) = remainder.or_else(|| self.discarded.pop()) {
+            self.discard(remainder);
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! What an index keeps of one field: the member that finds documents, and the values by which they are sorted.
+
+use super::documents::FREE_STEPS;
+use super::source::Values;
+use super::texts::Texts;
+use crate::schema::{Field, FieldKind};
+use crate::text;
+use dovetail_indexes::{Blocks, places, shapes};
+use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps, Value};
+use std::borrow::Cow;
+use std::rc::Rc;
+
+/// Memory that serves all documents, one after the other.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
+    /// Those of the field that is being indexed.
+    pub(super) values: Values,
+    /// Those of all text fields so far.
+    pub(super) texts: Texts,
+    tags: Values,
+}
+
+/// How often a value could not be indexed.
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    pub(crate) count: u64,
+    /// The last error, and its key.
+    pub(crate) last: Option<(String, Vec<u8>)>,
+}
+
+impl Failures {
+    pub(super) fn note(&mut self, error: &str, key: &[u8]) {
+        self.count += 1;
+        self.last = Some((error.to_owned(), key.to_vec()));
+    }
+}
+
+/// The state of one field.
+#[derive(Debug, Default)]
+pub(super) struct FieldState {
+    /// `None` after NOINDEX, and for text: all text fields share one.
+    pub(super) member: Option<Box<dyn FieldIndex>>,
+    /// With INDEXMISSING, the documents that lack the field.
+    pub(super) missing: DocSet,
+    pub(super) failures: Failures,
+    /// The inverted bits of the first number, so that the default stands for a NaN, which no document has.
+    numbers: Blocks<u64>,
+    /// The first string of a SORTABLE field.
+    strings: Blocks<Option<Rc<[u8]>>>,
+    string_bytes: usize,
+}
+
+impl FieldState {
+    pub(super) fn new(member: Option<Box<dyn FieldIndex>>) -> Self {
+        Self {
+            member,
+            ..Self::default()
+        }
+    }
+
+    #[inline]
+    pub(super) fn number(&self, doc: DocId) -> Option<f64> {
+        let number = f64::from_bits(!*self.numbers.get(doc)?);
+        (!number.is_nan()).then_some(number)
+    }
+
+    pub(super) fn string(&self, doc: DocId) -> Option<&Rc<[u8]>> {
+        self.strings.get(doc)?.as_ref()
+    }
+
+    /// Replaces the values of `doc` by `buffers.values`. Text is only added to `buffers.texts`.
+    pub(super) fn put(
+        &mut self,
+        doc: DocId,
+        field: &Field,
+        buffers: &mut Buffers,
+    ) -> Result<(), String> {
+        let values = &buffers.values;
+        if field.is_sortable {
+            let first = values.strings().next();
+            let sorted = first.map(|it| match field.is_unnormalized {
+                true => Cow::Borrowed(it),
+                false => text::lower(it),
+            });
+            self.set_string(doc, sorted.as_deref());
+        }
+        let figures: Vec<_>;
+        let indexed: Vec<_> = match field.kind {
+            FieldKind::Text { .. } => {
+                buffers.texts.add(field, values);
+                return Ok(());
+            }
+            FieldKind::Tag {
+                separator,
+                is_case_sensitive,
+            } => {
+                buffers.tags.clear();
+                for value in values.strings() {
+                    let add = &mut |tag: &[u8]| buffers.tags.push(tag);
+                    text::tags(
+                        value,
+                        separator,
+                        is_case_sensitive,
+                        field.indexes_empty,
+                        add,
+                    );
+                }
+                buffers.tags.strings().map(Value::Tag).collect()
+            }
+            FieldKind::Numeric => {
+                *self.numbers.slot(doc) = values.numbers.first().map_or(0, |it| !it.to_bits());
+                values.numbers.iter().copied().map(Value::Number).collect()
+            }
+            FieldKind::Geo => {
+                let places = values
+                    .strings()
+                    .map(|it| places::parse(it).map(Value::Place));
+                places.collect::<Option<_>>().ok_or("Invalid geo string")?
+            }
+            FieldKind::Shape { .. } => {
+                let parsed: Result<_, _> = values.strings().map(shapes::parse).collect();
+                figures = parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
+                figures.iter().map(Value::Shape).collect()
+            }
+            FieldKind::Vector { settings, .. } => {
+                let vectors = values.strings().map(|it| vector(it, settings.bytes()));
+                vectors.collect::<Result<_, _>>()?
+            }
+        };
+        if let Some(member) = &mut self.member {
+            replace(member.as_mut(), doc, &indexed);
+        }
+        Ok(())
+    }
+
+    fn set_string(&mut self, doc: DocId, string: Option<&[u8]>) {
+        if self.string(doc).map(|it| &**it) != string {
+            let old = std::mem::replace(self.strings.slot(doc), string.map(Rc::from));
+            self.string_bytes += string.map_or(0, <[u8]>::len);
+            self.string_bytes -= old.map_or(0, |it| it.len());
+        }
+    }
+
+    pub(super) fn remove(&mut self, doc: DocId) {
+        if let Some(member) = &mut self.member {
+            member.remove(doc);
+        }
+        self.missing.remove(doc);
+        self.numbers.take(doc);
+        self.set_string(doc, None);
+    }
+
+    /// The memory of the values for sorting.
+    pub(super) fn sort_bytes(&self) -> usize {
+        self.numbers.bytes() + self.strings.bytes() + self.string_bytes
+    }
+
+    /// Frees a part. Returns whether nothing is left.
+    pub(super) fn drain(&mut self, steps: &mut Steps) -> bool {
+        drop((self.member).take_if(|member| member.drain(steps) == Progress::Done));
+        self.member.is_none()
+            && self.numbers.drain(steps, |_| 1) == Progress::Done
+            && self.strings.drain(steps, |_| FREE_STEPS) == Progress::Done
+    }
+}
+
+/// Gives `doc` these values in `member`, which may be none.
+pub(super) fn replace(member: &mut dyn FieldIndex, doc: DocId, values: &[Value<'_>]) {
+    match values {
+        [] => member.remove(doc),
+        _ => member.replace(doc, values),
+    }
+}
+
+fn vector(blob: &[u8], expected: usize) -> Result<Value<'_>, String> {
+    match blob.len() {
+        size if size == expected => Ok(Value::Vector(blob)),
+        size => Err(format!(
+            "Could not add vector with blob size {size} (expected size {expected})"
+        )),
+    }
+}

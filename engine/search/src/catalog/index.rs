@@ -1,0 +1,471 @@
+//! One index: what queries ask of it, how it takes a key, and its work in the background.
+
+use super::DB;
+use super::documents::{Document, Documents};
+use super::fields::{Buffers, Failures, FieldState, replace};
+use super::source::{Source, number};
+use super::texts::Texts;
+use crate::expression::Value;
+use crate::schema::{FieldKind, KeyType, Members, Schema};
+use crate::text::{Analysis, Language};
+use dovetail_base::Micros;
+use dovetail_context::command::cold::with_value;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_dataset::value::{Kind, kind_of};
+use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+
+/// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
+const BUCKET_STEPS: u64 = 30;
+const DOCUMENT_STEPS: u64 = 1000;
+/// A scan goes on after so many steps of the members, even if writes keep them busy.
+const SCAN_WAITS_MAX: u8 = 32;
+
+/// A scan over all keys.
+#[derive(Clone, Copy, Debug, Default)]
+struct Scan {
+    cursor: u64,
+    seen: usize,
+    /// How often the members have worked since its last step.
+    waits: u8,
+}
+
+/// The documents of a schema. Once it [is dropped](Self::is_dropped), nothing else may be asked of it.
+#[derive(Debug)]
+pub(crate) struct Index {
+    schema: Schema,
+    /// How often the schema has changed.
+    revision: u64,
+    documents: Documents,
+    text: Box<dyn FieldIndex>,
+    fields: Vec<FieldState>,
+    scan: Option<Scan>,
+    /// Whether a scan has begun, so that no key is left out when it ends.
+    was_scanned: bool,
+    watchers: Vec<Weak<RefCell<DocSet>>>,
+    failures: Failures,
+    uses: u64,
+    /// A bit for each dialect that a query has used.
+    dialects: Cell<u8>,
+    /// When the index was last used, or got a document.
+    active_at: Micros,
+    is_dropped: bool,
+    /// Whether `text` is freed, which is the last part to go.
+    is_freed: bool,
+    /// Whether it is in the catalog's queue of indexes with work.
+    pub(super) is_queued: bool,
+}
+
+/// What queries ask.
+impl Index {
+    pub(crate) const fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    pub(crate) const fn is_dropped(&self) -> bool {
+        self.is_dropped
+    }
+
+    /// All documents.
+    pub(crate) const fn all_docs(&self) -> &DocSet {
+        &self.documents.all
+    }
+
+    /// The documents that lack a field with INDEXMISSING.
+    pub(crate) fn missing(&self, field: usize) -> &DocSet {
+        &self.fields[field].missing
+    }
+
+    /// The index of all text fields.
+    pub(crate) fn text(&self) -> &dyn FieldIndex {
+        self.text.as_ref()
+    }
+
+    /// The index of a field. `None` for text, and after NOINDEX.
+    pub(crate) fn field_index(&self, field: usize) -> Option<&dyn FieldIndex> {
+        self.fields.get(field)?.member.as_deref()
+    }
+
+    /// The mean of [`Document::length`].
+    pub(crate) fn mean_length(&self) -> f64 {
+        self.documents.total_length as f64 / self.documents.len().max(1) as f64
+    }
+
+    pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
+        self.documents.get(doc)
+    }
+
+    /// Loads the documents, and perhaps their words, into the processor's cache. The loads overlap.
+    pub(crate) fn prefetch(&self, docs: &[DocId], with_words: bool) {
+        docs.iter().for_each(|&doc| self.documents.prefetch(doc));
+        if with_words {
+            self.text.prefetch(docs);
+        }
+    }
+
+    /// [`Document::sequence`], but faster.
+    #[inline]
+    pub(crate) fn sequence_of(&self, doc: DocId) -> u64 {
+        self.documents.sequence_of(doc)
+    }
+
+    pub(crate) fn doc_of(&self, key: &[u8]) -> Option<DocId> {
+        self.documents.doc_of(key)
+    }
+
+    /// The first value of any numeric field.
+    #[inline]
+    pub(crate) fn sort_number(&self, field: usize, doc: DocId) -> Option<f64> {
+        self.fields.get(field)?.number(doc)
+    }
+
+    /// The first value of a field that is numeric or SORTABLE.
+    pub(crate) fn sort_value(&self, field: usize, doc: DocId) -> Option<Value> {
+        let state = self.fields.get(field)?;
+        let string = || state.string(doc).cloned().map(Value::Text);
+        state.number(doc).map(Value::Number).or_else(string)
+    }
+
+    /// A set that gets each document that is added, updated or removed, as long as the caller keeps it.
+    pub(crate) fn watch_changes(&mut self) -> Rc<RefCell<DocSet>> {
+        let changed = Rc::default();
+        self.watchers.retain(|it| it.strong_count() > 0);
+        self.watchers.push(Rc::downgrade(&changed));
+        changed
+    }
+
+    /// Notes that a query has this dialect, from 1 to 4.
+    pub(crate) fn note_dialect(&self, dialect: u8) {
+        self.dialects.update(|bits| bits | (1 << dialect));
+    }
+
+    /// Counts a command that uses the index.
+    pub(crate) const fn count_use(&mut self, now: Micros) {
+        self.uses += 1;
+        self.keep_alive(now);
+    }
+}
+
+/// What FT.INFO shows.
+impl Index {
+    pub(crate) const fn uses(&self) -> u64 {
+        self.uses
+    }
+
+    pub(crate) const fn has_seen(&self, dialect: u8) -> bool {
+        self.dialects.get() & (1 << dialect) != 0
+    }
+
+    pub(crate) const fn last_sequence(&self) -> u64 {
+        self.documents.last_sequence
+    }
+
+    /// The failures in one field, or in all.
+    pub(crate) fn failures(&self, field: Option<usize>) -> &Failures {
+        field.map_or(&self.failures, |field| &self.fields[field].failures)
+    }
+
+    /// The number of keys that the scan has seen, while one runs.
+    pub(crate) fn scanned(&self) -> Option<usize> {
+        self.scan.map(|scan| scan.seen)
+    }
+
+    /// The memory of the table of documents, of the values for sorting, and of the table of keys.
+    pub(crate) fn table_bytes(&self) -> [usize; 3] {
+        let (documents, keys) = self.documents.bytes();
+        let sorted = self.fields.iter().map(FieldState::sort_bytes).sum();
+        [documents, sorted, keys]
+    }
+}
+
+/// What the catalog does.
+impl Index {
+    pub(super) fn new(schema: Schema, members: &Members, now: Micros) -> Self {
+        let states = schema.fields.iter().map(|it| members.open(it));
+        Self {
+            fields: states.map(FieldState::new).collect(),
+            schema,
+            revision: 0,
+            documents: Documents::new(members.seed),
+            text: members.open_text(),
+            scan: None,
+            was_scanned: false,
+            watchers: Vec::new(),
+            failures: Failures::default(),
+            uses: 0,
+            dialects: Cell::new(0),
+            active_at: now,
+            is_dropped: false,
+            is_freed: false,
+            is_queued: false,
+        }
+    }
+
+    /// Takes a schema that begins with the fields of the present one.
+    pub(super) fn add_to_schema(&mut self, schema: Schema, members: &Members) {
+        let added = schema.fields[self.fields.len()..].iter();
+        (self.fields).extend(added.map(|it| FieldState::new(members.open(it))));
+        self.schema = schema;
+        self.revision += 1;
+    }
+
+    /// Lets the idle time of a temporary index begin anew.
+    pub(super) const fn keep_alive(&mut self, now: Micros) {
+        self.active_at = now;
+    }
+
+    pub(super) fn expires_at(&self) -> Micros {
+        let after = |ms| self.active_at.plus(Micros::from_millis(ms));
+        self.schema.temporary_ms.map_or(Micros::NEVER, after)
+    }
+
+    pub(super) const fn mark_dropped(&mut self) {
+        self.is_dropped = true;
+    }
+
+    /// Takes the new state of a key that has one of the prefixes. `entry` is `None` if the key is gone.
+    pub(super) fn follow(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+    ) {
+        if self.take(keyspace, key, entry, buffers, false) {
+            self.keep_alive(keyspace.now().monotonic);
+        }
+    }
+
+    /// Makes a key a document, or removes it. Returns whether it is one. A document `keeps_order` when it is only scanned.
+    fn take(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+        keeps_order: bool,
+    ) -> bool {
+        let key_type = self.schema.key_type;
+        let put = |entry: Entry<'_>| {
+            let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
+            source.is_some_and(|source| self.put(key, &source, buffers, keeps_order))
+        };
+        let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
+        let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
+        let is_document = outcome.unwrap_or_else(|error| {
+            (self.failures).note(&String::from_utf8_lossy(&error.line()), key);
+            false
+        });
+        if !is_document && let Some(doc) = self.documents.doc_of(key) {
+            self.tell_watchers(doc);
+            self.text.remove(doc);
+            self.fields.iter_mut().for_each(|state| state.remove(doc));
+            self.documents.remove(doc);
+        }
+        is_document
+    }
+
+    /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
+    fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
+        self.schema.filter.as_ref().is_none_or(|filter| {
+            let result = filter.evaluate(&mut |position| {
+                let name = filter.properties()[position].as_slice();
+                match self.schema.field(name) {
+                    Some((_, field)) if matches!(field.kind, FieldKind::Numeric) => {
+                        number_at(source, &field.path).map(Value::Number)
+                    }
+                    Some((_, field)) => source.load(&field.path, 1),
+                    None if name == b"__key" => Some(Value::Text(key.into())),
+                    None => source.load(name, 1),
+                }
+            });
+            result.is_ok_and(|value| value.is_true())
+        })
+    }
+
+    /// Indexes all fields. Returns false if a value refuses the document, which the caller must then remove.
+    fn put(
+        &mut self,
+        key: &[u8],
+        source: &Source<'_>,
+        buffers: &mut Buffers,
+        keeps_order: bool,
+    ) -> bool {
+        let known = self.documents.doc_of(key);
+        let doc = known.unwrap_or_else(|| self.documents.add(key));
+        self.tell_watchers(doc);
+        buffers.texts.clear();
+        for (field, state) in self.schema.fields.iter().zip(&mut self.fields) {
+            let read = source.read(field, &mut buffers.values);
+            if field.indexes_missing {
+                match read {
+                    Ok(false) => state.missing.insert(doc),
+                    _ => state.missing.remove(doc),
+                };
+            }
+            // A text that is no figure only leaves the field empty.
+            let is_tolerant = read.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
+            if let Err(error) = read.and_then(|_| state.put(doc, field, buffers)) {
+                state.failures.note(&error, key);
+                self.failures.note(&error, key);
+                state.remove(doc);
+                if !is_tolerant {
+                    return false;
+                }
+            }
+        }
+        self.put_texts(doc, source, &mut buffers.texts);
+        let schema = &self.schema;
+        let score = (schema.score_field.as_deref()).and_then(|path| number_at(source, path));
+        #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
+        let score = score.unwrap_or(schema.score) as f32;
+        let payload = text_at(source, schema.payload_field.as_deref());
+        self.documents.describe(doc, score, payload.as_deref());
+        if known.is_none() || !keeps_order {
+            self.documents.move_to_end(doc);
+        }
+        true
+    }
+
+    /// Indexes the texts of a document, unless they would give the words that it has.
+    fn put_texts(&mut self, doc: DocId, source: &Source<'_>, texts: &mut Texts) {
+        let schema = &self.schema;
+        let language = text_at(source, schema.language_field.as_deref());
+        let language = language.and_then(|name| Language::from_name(&name));
+        let analysis = Analysis {
+            language: language.unwrap_or(schema.language),
+            stop_words: &schema.stop_words,
+            synonyms: &schema.synonyms,
+        };
+        let origin = (self.revision, analysis.language.number(), &*texts);
+        if self.documents.replace_fingerprint(doc, origin) {
+            let words = texts.words(&analysis);
+            replace(self.text.as_mut(), doc, &words.values().collect::<Vec<_>>());
+            (self.documents).set_counts(doc, words.length(), words.max_frequency());
+        }
+    }
+
+    fn tell_watchers(&mut self, doc: DocId) {
+        let tell = |changed: Rc<RefCell<DocSet>>| changed.borrow_mut().insert(doc);
+        self.watchers.retain(|it| it.upgrade().map(tell).is_some());
+    }
+
+    /// Starts to take all keys again. The documents stay in the meantime.
+    pub(super) fn begin_scan(&mut self) {
+        (self.scan, self.was_scanned) = (Some(Scan::default()), true);
+    }
+
+    /// Continues the scan.
+    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+        let store = keyspace.peek_db(DB).store();
+        while let Some(Scan {
+            cursor, mut seen, ..
+        }) = self.scan
+        {
+            let cursor = store.scan(cursor, &mut |entry| {
+                seen += 1;
+                if self.schema.covers(entry.key()) {
+                    self.take(keyspace, entry.key(), Some(entry), buffers, true);
+                    steps.spend(DOCUMENT_STEPS);
+                }
+            });
+            self.scan = (cursor != 0).then_some(Scan {
+                cursor,
+                seen,
+                waits: 0,
+            });
+            if !steps.spend(BUCKET_STEPS) {
+                break;
+            }
+        }
+    }
+
+    /// The text index and those of all other fields.
+    fn members(&self) -> impl Iterator<Item = &dyn FieldIndex> {
+        let others = (0..self.fields.len()).filter_map(|field| self.field_index(field));
+        others.chain([self.text()])
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        match self.is_dropped {
+            true => !self.is_freed,
+            false => self.scan.is_some() || self.members().any(FieldIndex::has_work),
+        }
+    }
+
+    /// Does a part of the work. The members come before a scan: if their work piled up, the scan would have to do it.
+    pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+        if self.is_dropped {
+            self.is_freed = self.fields.iter_mut().all(|it| it.drain(&mut steps))
+                && self.documents.drain(&mut steps)
+                && self.text.drain(&mut steps) == Progress::Done;
+            return;
+        }
+        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
+        let member = others.chain([&mut self.text]).find(|it| it.has_work());
+        match (member, &mut self.scan) {
+            (Some(member), None) => member.work(&mut steps),
+            (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {
+                scan.waits += 1;
+                member.work(&mut steps);
+            }
+            _ => self.scan(keyspace, buffers, steps),
+        }
+    }
+
+    /// Asserts that all documents are keys, and that all keys are documents unless there may be a reason why not.
+    pub(super) fn check(&self, keyspace: &Keyspace) {
+        self.members().for_each(FieldIndex::check);
+        let is_complete = self.was_scanned
+            && self.scan.is_none()
+            && self.schema.filter.is_none()
+            && self.failures.count == 0;
+        let (store, key_type) = (keyspace.peek_db(DB).store(), self.schema.key_type);
+        let (mut documents, mut length) = (0, 0);
+        let mut visit = |entry: Entry<'_>| {
+            let may_fit = self.schema.covers(entry.key())
+                && kind_of(entry) == stored_kind(key_type)
+                && (entry.is_cold() || Source::of(entry, key_type).is_some());
+            match self.doc_of(entry.key()).and_then(|doc| self.document(doc)) {
+                Some(document) => {
+                    assert!(may_fit && document.key == entry.key(), "a wrong document");
+                    (documents, length) = (documents + 1, length + u64::from(document.length));
+                }
+                None => assert!(
+                    !is_complete || !may_fit || entry.is_cold(),
+                    "a key is left out"
+                ),
+            }
+        };
+        let mut cursor = store.scan(0, &mut visit);
+        while cursor != 0 {
+            cursor = store.scan(cursor, &mut visit);
+        }
+        assert_eq!(documents, self.all_docs().len(), "each document is a key");
+        assert_eq!(length, self.documents.total_length, "the sum of lengths");
+    }
+}
+
+/// The kind of value that documents have, which is also known of a cold value.
+const fn stored_kind(key_type: KeyType) -> Kind {
+    match key_type {
+        KeyType::Hash => Kind::Hash,
+        KeyType::Json => Kind::Module,
+    }
+}
+
+fn text_at(source: &Source<'_>, path: Option<&[u8]>) -> Option<Rc<[u8]>> {
+    match source.load(path?, 1)? {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn number_at(source: &Source<'_>, path: &[u8]) -> Option<f64> {
+    match (source.load(path, 1)?, source) {
+        (Value::Number(number), _) => Some(number),
+        (Value::Text(text), Source::Hash(_)) => number(&text).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,301 @@
+//! All indexes, and how they follow the keys of database 0.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `source` | reads the fields of a hash or a JSON document |
+//! | `documents` | the numbers of the documents, and what is known of each |
+//! | `texts` | the texts of one document, on their way into words |
+//! | `fields` | what an index keeps of one field |
+//! | `index` | one index: how it takes a key, and scans the database |
+//! | `cursors` | aggregations that wait for their next read |
+//! | `saved` | the blocks in snapshots, and the commands for a rewritten log |
+
+mod cursors;
+mod documents;
+mod fields;
+mod index;
+mod saved;
+mod source;
+#[cfg(test)]
+mod tests;
+mod texts;
+
+pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, Remainder};
+pub(crate) use documents::Document;
+pub(crate) use fields::Failures;
+pub(crate) use index::Index;
+pub(crate) use source::Source;
+
+use crate::schema::{Members, Schema};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_context::command::Ctx;
+use dovetail_context::command::module::{self, ModuleState};
+use dovetail_dataset::keyspace::{EventClasses, Keyspace};
+use dovetail_dataset::rdb::ModuleBlock;
+use dovetail_seam::index::{IndexType, Steps};
+use dovetail_seam::value_type::ModuleId;
+use fields::Buffers;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+/// The database whose keys are documents.
+const DB: DbIndex = DbIndex(0);
+/// The work of one step in the background.
+const STEP: Steps = Steps(2000);
+/// A database with at most so many keys is scanned at once, so that the next command finds all documents.
+const SMALL_DATABASE: usize = 256;
+/// How often temporary indexes are looked at, even if none is about to expire: the server may have changed its role.
+const EXPIRY_RETRY: Micros = Micros::from_secs(1);
+
+/// An index, as the catalog and the searches that are under way share it.
+pub(crate) type SharedIndex = Rc<RefCell<Index>>;
+
+/// The settings of FT.CONFIG. `usize::MAX` stands for no limit.
+#[derive(Clone, Debug)]
+pub(crate) struct Limits {
+    pub(crate) default_dialect: u8,
+    pub(crate) default_scorer: Vec<u8>,
+    pub(crate) min_prefix: usize,
+    pub(crate) max_expansions: usize,
+    pub(crate) max_search_results: usize,
+    pub(crate) max_aggregate_results: usize,
+    /// TIMEOUT and ON_TIMEOUT are only shown: long queries run in slices, and are never cut short.
+    pub(crate) timeout_ms: usize,
+    pub(crate) on_timeout: &'static str,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            default_dialect: 1,
+            default_scorer: b"BM25STD".to_vec(),
+            min_prefix: 2,
+            max_expansions: 200,
+            max_search_results: 1_000_000,
+            max_aggregate_results: usize::MAX,
+            timeout_ms: 500,
+            on_timeout: "return",
+        }
+    }
+}
+
+/// The state of the module.
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    pub(crate) settings: Limits,
+    pub(crate) dictionaries: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    pub(crate) cursors: Cursors,
+    /// For each alias, the name of an index that exists.
+    pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) members: Members,
+    indexes: BTreeMap<Vec<u8>, SharedIndex>,
+    /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
+    busy: VecDeque<SharedIndex>,
+    /// No temporary index expires before this time.
+    next_expiry: Micros,
+    /// The blocks of this module that could not be read. They are saved again as they are.
+    carried: Vec<ModuleBlock>,
+    buffers: Buffers,
+}
+
+impl Catalog {
+    /// A catalog without indexes, whose fields will be indexed by the first of `types` that fits.
+    pub(crate) fn new(seed: u64, types: Vec<&'static IndexType>) -> Self {
+        Self {
+            settings: Limits::default(),
+            dictionaries: BTreeMap::new(),
+            cursors: Cursors::default(),
+            aliases: BTreeMap::new(),
+            members: Members { seed, types },
+            indexes: BTreeMap::new(),
+            busy: VecDeque::new(),
+            next_expiry: Micros::NEVER,
+            carried: Vec::new(),
+            buffers: Buffers::default(),
+        }
+    }
+
+    /// The names of all indexes.
+    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.indexes.keys().map(Vec::as_slice)
+    }
+
+    /// Whether an index, and not just an alias, has this name.
+    pub(crate) fn has_index(&self, name: &[u8]) -> bool {
+        self.indexes.contains_key(name)
+    }
+
+    /// The index with this name, or else with this alias.
+    pub(crate) fn find(&self, name: &[u8]) -> Option<SharedIndex> {
+        let by_alias = || self.indexes.get(self.aliases.get(name)?);
+        self.indexes.get(name).or_else(by_alias).cloned()
+    }
+
+    /// Adds an index, or changes the one with the name of `schema`: then it only gets more fields or synonyms. If it
+    /// `scans`, it also takes the keys that exist.
+    pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
+        let shared = match self.indexes.get(&schema.name) {
+            Some(shared) => {
+                shared.borrow_mut().add_to_schema(schema, &self.members);
+                Rc::clone(shared)
+            }
+            None => {
+                let name = schema.name.clone();
+                let index = Index::new(schema, &self.members, keyspace.now().monotonic);
+                let shared = Rc::new(RefCell::new(index));
+                self.indexes.insert(name, Rc::clone(&shared));
+                shared
+            }
+        };
+        let mut index = shared.borrow_mut();
+        self.next_expiry = self.next_expiry.min(index.expires_at());
+        if scans {
+            index.begin_scan();
+            if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
+                index.scan(keyspace, &mut self.buffers, Steps::ALL);
+            }
+        }
+        enqueue(&mut self.busy, &shared, &mut index);
+    }
+
+    /// Drops an index with its aliases, and perhaps `deletes` its documents. Tells `propagate` the commands that do the same.
+    pub(crate) fn drop_index(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &[u8],
+        deletes: bool,
+        propagate: fn(&mut Ctx<'_>, &[&[u8]]),
+    ) {
+        let Some(shared) = self.indexes.remove(name) else {
+            return;
+        };
+        self.aliases.retain(|_, target| target.as_slice() != name);
+        self.retire(&shared);
+        let index = shared.borrow();
+        let doomed = index.all_docs().iter().take_while(|_| deletes);
+        for document in doomed.filter_map(|doc| index.document(doc)) {
+            let key = ctx.keyspace.key(document.key);
+            if ctx.keyspace.db(DB).remove(&key) {
+                (ctx.keyspace).notify(EventClasses::GENERIC, "del", DB, document.key);
+                propagate(ctx, &[b"DEL", document.key]);
+            }
+        }
+        propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
+    }
+
+    /// Frees an index in the background.
+    fn retire(&mut self, shared: &SharedIndex) {
+        let mut index = shared.borrow_mut();
+        index.mark_dropped();
+        enqueue(&mut self.busy, shared, &mut index);
+    }
+
+    /// Lets the index whose turn it is do one step of its work.
+    fn step(&mut self, keyspace: &Keyspace) {
+        if let Some(shared) = self.busy.pop_front() {
+            let mut index = shared.borrow_mut();
+            index.is_queued = false;
+            index.work(keyspace, &mut self.buffers, STEP);
+            enqueue(&mut self.busy, &shared, &mut index);
+        }
+    }
+
+    /// Drops one temporary index that was idle for too long.
+    fn expire(&mut self, ctx: &mut Ctx<'_>) {
+        let now = ctx.now.monotonic;
+        if ctx.keeps_expired() {
+            // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
+            (self.indexes.values()).for_each(|index| index.borrow_mut().keep_alive(now));
+        }
+        let times = (self.indexes.iter()).map(|(name, it)| (it.borrow().expires_at(), name));
+        match times.min() {
+            None | Some((Micros::NEVER, _)) => self.next_expiry = Micros::NEVER,
+            Some(_) if ctx.keeps_expired() => self.next_expiry = now.plus(EXPIRY_RETRY),
+            Some((at, _)) if at > now => self.next_expiry = at.min(now.plus(EXPIRY_RETRY)),
+            Some((_, name)) => {
+                let name = name.clone();
+                self.drop_index(ctx, &name, true, module::propagate);
+                self.save(ctx.keyspace);
+            }
+        }
+    }
+}
+
+/// Gives `index`, which is the content of `shared`, a place in the queue if it has work to do.
+fn enqueue(busy: &mut VecDeque<SharedIndex>, shared: &SharedIndex, index: &mut Index) {
+    if !index.is_queued && index.has_work() {
+        index.is_queued = true;
+        busy.push_back(Rc::clone(shared));
+    }
+}
+
+impl ModuleState for Catalog {
+    fn follows_keys(&self) -> bool {
+        !self.indexes.is_empty()
+    }
+
+    fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]) {
+        for shared in self.indexes.values() {
+            let mut index = shared.borrow_mut();
+            if index.schema().covers(key) {
+                // An expired key stays a document until it is removed: on a replica it may yet lose its deadline.
+                let store = keyspace.peek_db(DB).store();
+                let entry = store.find(keyspace.key(key).hash, key);
+                index.follow(keyspace, key, entry, &mut self.buffers);
+                enqueue(&mut self.busy, shared, &mut index);
+            }
+        }
+    }
+
+    fn dataset_replaced(&mut self, keyspace: &Keyspace, is_in_cluster: bool) {
+        for shared in std::mem::take(&mut self.indexes).values() {
+            self.retire(shared);
+        }
+        self.aliases.clear();
+        self.dictionaries.clear();
+        self.load(keyspace, is_in_cluster);
+    }
+
+    fn reads_block(&self, id: ModuleId) -> bool {
+        self.owns(id)
+    }
+
+    fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
+        self.write_commands(out);
+    }
+
+    fn due(&self) -> Micros {
+        match self.busy.is_empty() {
+            true => self.next_expiry.min(self.cursors.due()),
+            false => Micros(0),
+        }
+    }
+
+    fn work(&mut self, ctx: &mut Ctx<'_>) {
+        let now = ctx.now.monotonic;
+        if self.cursors.due() <= now {
+            self.cursors.expire(now);
+        }
+        if self.next_expiry <= now {
+            self.expire(ctx);
+        }
+        self.step(ctx.keyspace);
+    }
+
+    fn check(&self, keyspace: &Keyspace) {
+        for (name, index) in &self.indexes {
+            let index = index.borrow();
+            assert_eq!(*name, index.schema().name, "an index is under its name");
+            assert!(
+                index.is_queued || !index.has_work(),
+                "work is not forgotten"
+            );
+            if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
+                index.check(keyspace);
+            }
+        }
+        let mut targets = self.aliases.values();
+        assert!(targets.all(|it| self.has_index(it)), "aliases have indexes");
+    }
+}

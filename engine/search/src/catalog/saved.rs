@@ -1,0 +1,149 @@
+//! What outlasts the process: the blocks of the module in snapshots, and the commands for a log without a snapshot.
+//!
+//! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count, then
+//! for each dictionary its name, a count, and its words, each with the score 1.
+
+use super::Catalog;
+use crate::schema::Schema;
+use crate::schema::saved::{Items, VERSIONS, list, string};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
+use dovetail_dataset::value::module::Opaque;
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ModuleId, ModuleItem, ModuleValue as _, TypeName,
+};
+use std::collections::BTreeSet;
+
+/// The blocks, in the versions that are written.
+const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), *VERSIONS.start());
+const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
+/// The most words in one FT.DICTADD of a rewritten log.
+const WORDS_IN_COMMAND: usize = 64;
+
+/// Whether a block belongs to this module, in any version.
+fn is_ours(block: &ModuleBlock) -> bool {
+    [INDEXES.name(), DICTIONARIES.name()].contains(&block.data.id().name())
+}
+
+/// Whether the format of such blocks is known.
+fn is_known(id: ModuleId) -> bool {
+    id == DICTIONARIES || (id.name() == INDEXES.name() && VERSIONS.contains(&id.version()))
+}
+
+impl Catalog {
+    /// Whether the catalog answers for the blocks with `id`: not if it could not read one, and has written none itself.
+    pub(super) fn owns(&self, id: ModuleId) -> bool {
+        let is_written = (id == INDEXES && !self.indexes.is_empty())
+            || (id == DICTIONARIES && !self.dictionaries.is_empty());
+        is_written || (is_known(id) && self.carried.iter().all(|it| it.data.id() != id))
+    }
+
+    /// Replaces the blocks of the module by those that say what the catalog has now.
+    pub(crate) fn save(&self, keyspace: &mut Keyspace) {
+        let mut indexes = Items::default();
+        indexes.count(self.indexes.len());
+        for (name, index) in &self.indexes {
+            index.borrow().schema().save(&mut indexes);
+            let aliases = self.aliases.iter().filter(|alias| alias.1 == name);
+            indexes.strings(&aliases.map(|alias| alias.0.clone()).collect::<Vec<_>>());
+        }
+        let mut dictionaries = Items::default();
+        dictionaries.count(self.dictionaries.len());
+        for (name, words) in &self.dictionaries {
+            dictionaries.string(name).count(words.len());
+            for word in words {
+                dictionaries.string(word).double(1.0);
+            }
+        }
+        let own = [
+            (INDEXES, BlockPlace::BeforeKeys, indexes.0),
+            (DICTIONARIES, BlockPlace::AfterKeys, dictionaries.0),
+        ];
+        // Without an empty block, a server that lacks the module can load the snapshot.
+        let own = own
+            .into_iter()
+            .filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
+        let own = own.map(|(id, place, items)| ModuleBlock {
+            place,
+            data: Opaque::new(id, items),
+            file_bytes: 0,
+        });
+        let before = keyspace.module_blocks();
+        let kept = (before.iter().filter(|block| !is_ours(block))).chain(&self.carried);
+        keyspace.set_module_blocks(kept.cloned().chain(own).collect());
+    }
+
+    /// Fills the empty catalog from the blocks. A block is taken as a whole, or carried.
+    pub(super) fn load(&mut self, keyspace: &Keyspace, is_in_cluster: bool) {
+        self.carried.clear();
+        for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
+            let id = block.data.id();
+            let items = &mut ItemReader::new(block.data.items().to_vec());
+            let is_read = !is_in_cluster
+                && is_known(id)
+                && match id {
+                    DICTIONARIES => self.load_dictionaries(items).is_ok(),
+                    _ => self.load_indexes(keyspace, items, id.version()).is_ok(),
+                };
+            if !is_read {
+                self.carried.push(block.clone());
+            }
+        }
+    }
+
+    fn load_indexes(
+        &mut self,
+        keyspace: &Keyspace,
+        items: &mut ItemReader,
+        version: u16,
+    ) -> Result<(), Damaged> {
+        let mut names = BTreeSet::new();
+        let indexes = list(items, |items| {
+            let schema = Schema::load(items, version, &self.members)?;
+            if self.has_index(&schema.name) || !names.insert(schema.name.clone()) {
+                return Err(Damaged("two indexes have the same name"));
+            }
+            Ok((schema, list(items, string)?))
+        })?;
+        check_end(items)?;
+        for (schema, aliases) in indexes {
+            let aliases = aliases.into_iter().map(|it| (it, schema.name.clone()));
+            self.aliases.extend(aliases);
+            self.define(keyspace, schema, true);
+        }
+        Ok(())
+    }
+
+    fn load_dictionaries(&mut self, items: &mut ItemReader) -> Result<(), Damaged> {
+        let word = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
+        let dictionaries = list(items, |items| Ok((string(items)?, list(items, word)?)))?;
+        check_end(items)?;
+        for (name, words) in dictionaries.into_iter().filter(|it| !it.1.is_empty()) {
+            self.dictionaries.entry(name).or_default().extend(words);
+        }
+        Ok(())
+    }
+
+    /// Gives `out` the commands that build all indexes, aliases and dictionaries.
+    pub(super) fn write_commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
+        for index in self.indexes.values() {
+            index.borrow().schema().commands(out);
+        }
+        for (alias, name) in &self.aliases {
+            out(&[b"FT._ALIASADDIFNX", alias, name]);
+        }
+        for (name, words) in &self.dictionaries {
+            let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
+            for some in words.chunks(WORDS_IN_COMMAND) {
+                out(&[&[b"FT.DICTADD".as_slice(), name], some].concat());
+            }
+        }
+    }
+}
+
+/// Items that are left over show that the format is another one.
+fn check_end(items: &ItemReader) -> Result<(), Damaged> {
+    (items.left() == 0)
+        .then_some(())
+        .ok_or(Damaged("items are left over"))
+}

@@ -1,0 +1,224 @@
+//! Reads the fields of a hash or a JSON document, for indexing and for replies.
+
+use crate::expression::Value;
+use crate::schema::{Field, FieldKind, KeyType, json_path};
+use dovetail_base::double::parse_score;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::hash::HashRef;
+use dovetail_dataset::value::with_text;
+use dovetail_indexes::vectors::encode;
+use dovetail_json::path::{Node, Number, View};
+use dovetail_json::{ValueRef, document_of, print};
+use dovetail_seam::index::VectorSettings;
+use std::ops::ControlFlow;
+
+/// From this dialect on, a JSONPath gives an array of all its matches.
+const DIALECT_OF_ARRAYS: u8 = 3;
+/// Buffers that have grown beyond so many entries are freed before their next use.
+const KEPT_CAPACITY: usize = 1 << 16;
+
+/// The value of a key that is a document.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source<'e> {
+    Hash(HashRef<'e>),
+    Json(ValueRef<'e>),
+}
+
+/// The values of one field: numbers for a numeric field, strings for all others.
+#[derive(Debug, Default)]
+pub(super) struct Values {
+    pub(super) numbers: Vec<f64>,
+    bytes: Vec<u8>,
+    /// Where each string ends in `bytes`.
+    ends: Vec<usize>,
+}
+
+impl Values {
+    pub(super) fn clear(&mut self) {
+        self.numbers.clear();
+        self.numbers.shrink_to(KEPT_CAPACITY);
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_CAPACITY);
+        self.ends.clear();
+        self.ends.shrink_to(KEPT_CAPACITY);
+    }
+
+    pub(super) fn push(&mut self, string: &[u8]) {
+        self.bytes.extend_from_slice(string);
+        self.ends.push(self.bytes.len());
+    }
+
+    pub(super) fn strings(&self) -> impl Iterator<Item = &[u8]> {
+        let mut start = 0;
+        (self.ends.iter()).map(move |&end| &self.bytes[std::mem::replace(&mut start, end)..end])
+    }
+
+    /// Adds what a JSONPath with a single match gives.
+    fn add_match(&mut self, node: ValueRef<'_>, kind: &FieldKind) -> Result<(), String> {
+        let problem = match (node.view(), kind) {
+            (View::String(_), FieldKind::Numeric | FieldKind::Vector { .. }) => {
+                "String type can represent only TEXT, TAG, GEO or GEOMETRY field"
+            }
+            (View::Bool(value), FieldKind::Tag { .. }) => {
+                self.push(if value { b"true" } else { b"false" });
+                return Ok(());
+            }
+            (View::Null | View::String(_), _)
+            | (View::Number(_), FieldKind::Numeric)
+            | (View::Array, FieldKind::Vector { .. }) => return self.add_element(node, kind),
+            (View::Array, FieldKind::Shape { .. }) => "Array type cannot represent GEOMETRY field",
+            (View::Array, _) => {
+                return (node.children()).try_for_each(|(_, child)| self.add_element(child, kind));
+            }
+            (View::Bool(_), _) => "Boolean type can be represent only TAG field",
+            (View::Number(_), _) => "Numeric type can represent only NUMERIC field",
+            (View::Object, _) => "Object type can represent only GEOMETRY fields",
+        };
+        Err(format!("Invalid JSON type: {problem}"))
+    }
+
+    /// Adds one of several values.
+    fn add_element(&mut self, node: ValueRef<'_>, kind: &FieldKind) -> Result<(), String> {
+        match (node.view(), kind) {
+            (View::Null, _) => {}
+            (View::Number(number), FieldKind::Numeric) => self.numbers.push(float(number)),
+            (_, FieldKind::Numeric) => {
+                return Err("NUMERIC fields can only contain numeric or nulls".into());
+            }
+            (_, FieldKind::Vector { settings, .. }) => self.add_vector(node, settings)?,
+            (View::String(text), _) => self.push(text),
+            _ => return Err("TEXT/TAG fields can only contain strings or nulls".into()),
+        }
+        Ok(())
+    }
+
+    fn add_vector(&mut self, node: ValueRef<'_>, settings: &VectorSettings) -> Result<(), String> {
+        let (wanted, length) = (settings.dimension, node.child_count());
+        if node.view() != View::Array || length == 0 {
+            return Err("Empty array for vector field on JSON document".into());
+        }
+        if length != wanted {
+            return Err(format!(
+                "Invalid vector length. Expected {wanted}, got {length}"
+            ));
+        }
+        let mut count = 0;
+        let numbers = node.children().map_while(|(_, child)| match child.view() {
+            View::Number(number) => Some(float(number)),
+            _ => None,
+        });
+        let numbers = numbers.inspect(|_| count += 1);
+        encode(settings.component, numbers, &mut self.bytes);
+        self.ends.push(self.bytes.len());
+        match count == wanted {
+            true => Ok(()),
+            false => Err(format!("Invalid vector element at index {count}")),
+        }
+    }
+}
+
+impl<'e> Source<'e> {
+    /// The value of `entry`, which must not be cold. `None` if it has another type.
+    pub(crate) fn of(entry: Entry<'e>, key_type: KeyType) -> Option<Self> {
+        match key_type {
+            KeyType::Hash => HashRef::of(entry).map(Self::Hash),
+            KeyType::Json => document_of(entry).map(Self::Json),
+        }
+    }
+
+    /// A field of the hash, or what a JSONPath gives: its first match, or from dialect 3 on the text of all.
+    pub(crate) fn load(&self, path: &[u8], dialect: u8) -> Option<Value> {
+        let root = match *self {
+            Self::Hash(hash) => {
+                return Some(with_text(hash.get(path)?, |text| Value::Text(text.into())));
+            }
+            Self::Json(root) => root,
+        };
+        let matches = select(root, path).ok()?;
+        Some(match matches.first()?.view() {
+            View::Null if dialect < DIALECT_OF_ARRAYS => Value::Null,
+            View::Bool(value) if dialect < DIALECT_OF_ARRAYS => Value::Number(value.into()),
+            View::Number(number) if dialect < DIALECT_OF_ARRAYS => Value::Number(float(number)),
+            View::String(text) if dialect < DIALECT_OF_ARRAYS => Value::Text(text.into()),
+            _ => Value::Text(json_text(&matches, dialect).into()),
+        })
+    }
+
+    /// Visits all fields of the hash with their values, or `$` with the text of the whole document.
+    pub(crate) fn each(&self, dialect: u8, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        match *self {
+            Self::Hash(hash) => hash.for_each(|field, value| {
+                with_text(field, |field| with_text(value, |value| visit(field, value)));
+            }),
+            Self::Json(root) => visit(b"$", &json_text(&[root], dialect)),
+        }
+    }
+
+    /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it cannot be indexed.
+    pub(super) fn read(&self, field: &Field, values: &mut Values) -> Result<bool, String> {
+        values.clear();
+        match *self {
+            Self::Hash(hash) => hash.get(&field.path).map_or(Ok(false), |item| {
+                with_text(item, |text| {
+                    match field.kind {
+                        FieldKind::Numeric => values.numbers.push(number(text)?),
+                        _ => values.push(text),
+                    }
+                    Ok(true)
+                })
+            }),
+            Self::Json(root) => match select(root, &field.path)?.as_slice() {
+                [] => Ok(false),
+                [single] => values.add_match(*single, &field.kind).map(|()| true),
+                several => (several.iter())
+                    .try_for_each(|node| values.add_element(*node, &field.kind))
+                    .map(|()| true),
+            },
+        }
+    }
+}
+
+/// A number in a hash.
+pub(super) fn number(text: &[u8]) -> Result<f64, String> {
+    /// The error shows at most so many bytes of the text.
+    const SHOWN: usize = 128;
+    parse_score(text).ok_or_else(|| {
+        let shown = String::from_utf8_lossy(&text[..text.len().min(SHOWN)]);
+        format!("Invalid numeric value: '{shown}'")
+    })
+}
+
+const fn float(number: Number) -> f64 {
+    match number {
+        Number::Signed(value) => value as f64,
+        Number::Unsigned(value) => value as f64,
+        Number::Float(value) => value,
+    }
+}
+
+/// The matches of a path.
+fn select<'e>(root: ValueRef<'e>, path: &[u8]) -> Result<Vec<ValueRef<'e>>, String> {
+    let mut matches = Vec::new();
+    let path = json_path(path).ok_or("Invalid JSONPath")?;
+    let selected = path.select(root, &mut |node, _| {
+        matches.push(node);
+        ControlFlow::Continue(())
+    });
+    selected.map_err(|error| error.to_string())?;
+    Ok(matches)
+}
+
+/// The text of the first of `matches`, or of an array of all. There is at least one.
+fn json_text(matches: &[ValueRef<'_>], dialect: u8) -> Vec<u8> {
+    let mut text = Vec::new();
+    if dialect < DIALECT_OF_ARRAYS {
+        print(matches[0], &mut text);
+        return text;
+    }
+    for node in matches {
+        text.push(if text.is_empty() { b'[' } else { b',' });
+        print(*node, &mut text);
+    }
+    text.push(b']');
+    text
+}

@@ -1,0 +1,68 @@
+//! The texts of one document. Most writes leave them as they are, and a fingerprint then saves the work of splitting them.
+
+use super::source::Values;
+use crate::schema::{Field, FieldKind};
+use crate::text::{Analysis, TextField, Words};
+use std::hash::{Hash, Hasher};
+
+/// The positions that are left out between two values of a text field, so that no phrase spans both.
+const GAP_BETWEEN_VALUES: u32 = 99;
+
+/// The values of all text fields that are indexed.
+#[derive(Debug, Default)]
+pub(super) struct Texts {
+    values: Values,
+    /// Each field with the number of its values.
+    fields: Vec<(TextField, usize)>,
+    words: Words,
+}
+
+impl Texts {
+    pub(super) fn clear(&mut self) {
+        self.values.clear();
+        self.fields.clear();
+    }
+
+    /// Adds the `values` of a field, if it is text and indexed.
+    pub(super) fn add(&mut self, field: &Field, values: &Values) {
+        if let FieldKind::Text {
+            number: Some(number),
+            weight,
+            has_stems,
+            ..
+        } = field.kind
+        {
+            let indexes_empty = field.indexes_empty;
+            let field = TextField {
+                number,
+                weight,
+                has_stems,
+                indexes_empty,
+            };
+            values.strings().for_each(|it| self.values.push(it));
+            self.fields.push((field, values.strings().count()));
+        }
+    }
+
+    /// Splits the texts into words.
+    pub(super) fn words(&mut self, analysis: &Analysis<'_>) -> &Words {
+        self.words.clear();
+        let mut values = self.values.strings();
+        for &(field, count) in &self.fields {
+            for (position, value) in values.by_ref().take(count).enumerate() {
+                if position > 0 {
+                    self.words.skip_positions(GAP_BETWEEN_VALUES);
+                }
+                self.words.add(analysis, field, value);
+            }
+        }
+        &self.words
+    }
+}
+
+impl Hash for Texts {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.fields.iter().for_each(|it| it.1.hash(state));
+        self.values.strings().for_each(|it| it.hash(state));
+    }
+}

@@ -1,0 +1,68 @@
+//! What the handlers share: finding an index, and the checks before it is used.
+
+use crate::catalog::{Catalog, Limits, SharedIndex};
+use crate::schema::Schema;
+use dovetail_base::DbIndex;
+use dovetail_context::command::module::{state, state_changed};
+use dovetail_context::command::{CmdError, Ctx, Outcome};
+
+/// The version of Redis that made search a part of the server.
+pub(super) const SINCE: &str = "8.0.0";
+
+/// The index with this name or alias, for a client that may use it. Counts the use.
+pub(super) fn open(
+    ctx: &Ctx<'_>,
+    name: &[u8],
+    missing: impl FnOnce() -> CmdError,
+) -> Result<SharedIndex, CmdError> {
+    refuse_in_cluster(ctx)?;
+    let index = state::<Catalog>(ctx).borrow().find(name);
+    let index = index.ok_or_else(missing)?;
+    if ctx.db != DbIndex(0) && !ctx.replays_records() {
+        return Err(CmdError::fixed("Cannot use an index on db != 0"));
+    }
+    check_rights(ctx, index.borrow().schema(), false)?;
+    index.borrow_mut().count_use(ctx.now.monotonic);
+    Ok(index)
+}
+
+/// Refuses a user who may not read all keys that can be documents, or may not change them if the command `deletes` them.
+pub(super) fn check_rights(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
+    let keys = (DbIndex(0), &schema.prefixes[..]);
+    let is_allowed = (ctx.user()).is_none_or(|it| it.may_use_prefixes(ctx.command, keys, deletes));
+    is_allowed.then_some(()).ok_or(CmdError::fixed(
+        "NOPERM User does not have the required permissions to query the index",
+    ))
+}
+
+/// The error of queries for an index that does not exist.
+pub(super) fn no_such_index(name: &[u8]) -> CmdError {
+    CmdError::Bytes([name, b": no such index"].concat().into())
+}
+
+/// The error of most other commands for an index that does not exist.
+pub(super) const fn unknown_index() -> CmdError {
+    CmdError::fixed("Unknown index name")
+}
+
+/// The settings of FT.CONFIG.
+pub(super) fn limits(ctx: &Ctx<'_>) -> Limits {
+    state::<Catalog>(ctx).borrow().settings.clone()
+}
+
+/// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. Nothing may be
+/// borrowed.
+pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
+    state::<Catalog>(ctx).borrow().save(ctx.keyspace);
+    state_changed(ctx);
+}
+
+/// A node has only a part of the documents, and results from that part would mislead.
+pub(super) fn refuse_in_cluster(ctx: &Ctx<'_>) -> Outcome {
+    match ctx.cluster.is_some() {
+        true => Err(CmdError::fixed(
+            "ERR search is not supported in cluster mode",
+        )),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,311 @@
+//! The commands that define indexes, their aliases and their synonyms.
+//!
+//! The log and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made before.
+
+use super::common::{self, SINCE, unknown_index};
+use crate::catalog::Catalog;
+use crate::schema::{Field, FieldKind, Schema};
+use dovetail_base::DbIndex;
+use dovetail_context::command::module::{may_suspend, state, suspend};
+use dovetail_context::command::options::is;
+use dovetail_context::command::rows::GROW;
+use dovetail_context::command::spec::Handler;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_resp::Args;
+
+const CREATE: &str = "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [FILTER expression] [LANGUAGE language] \
+    [LANGUAGE_FIELD field] [SCORE score] [SCORE_FIELD field] [PAYLOAD_FIELD field] [MAXTEXTFIELDS] [TEMPORARY seconds] \
+    [NOOFFSETS] [NOHL] [NOFIELDS] [NOFREQS] [STOPWORDS count [word [word ...]]] [SKIPINITIALSCAN] \
+    SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | VECTOR> [option [option ...]]";
+const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [AS name] type [option [option ...]]";
+const SCANS: &str = "O(K) for K fields; the keys are indexed in the background";
+const DELETES: &str = "O(1), or O(N) if N documents are deleted";
+
+/// The row of a command that changes a definition.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    run: Handler,
+    cost: &'static str,
+    flags: Flags,
+) -> Spec {
+    Spec::new(name, arity, run)
+        .of(Group::Search, SINCE, cost)
+        .flags(flags)
+}
+
+/// The rows of the commands.
+pub(super) const SPECS: &[Spec] = &[
+    row("ft.create", -5, create, SCANS, GROW).doc(
+        CREATE,
+        "Creates an index of the hashes or JSON documents with some prefixes.",
+    ),
+    row("ft._createifnx", -5, create, SCANS, GROW)
+        .doc(CREATE, "Creates an index unless it exists."),
+    row("ft.alter", -5, alter, SCANS, GROW).doc(ALTER, "Adds fields to an index."),
+    row("ft._alterifnx", -5, alter, SCANS, GROW).doc(
+        ALTER,
+        "Adds fields to an index unless it has the first of them.",
+    ),
+    row("ft.dropindex", -2, drop_index, DELETES, Flags::WRITE)
+        .doc("index [DD]", "Deletes an index, and with DD its documents."),
+    row("ft._dropindexifx", -2, drop_index, DELETES, Flags::WRITE)
+        .doc("index [DD]", "Deletes an index if it exists."),
+    row("ft.drop", -2, drop_index, DELETES, Flags::WRITE).doc(
+        "index [KEEPDOCS]",
+        "Deletes an index, and without KEEPDOCS its documents.",
+    ),
+    row("ft._dropifx", -2, drop_index, DELETES, Flags::WRITE).doc(
+        "index [KEEPDOCS]",
+        "Deletes an index and its documents if it exists.",
+    ),
+    row("ft.aliasadd", 3, add_alias, "O(1)", GROW)
+        .doc("alias index", "Gives an index another name."),
+    row("ft._aliasaddifnx", 3, add_alias, "O(1)", GROW)
+        .doc("alias index", "Adds an alias unless it exists."),
+    row("ft.aliasupdate", 3, update_alias, "O(1)", GROW).doc(
+        "alias index",
+        "Adds an alias, or moves it to another index.",
+    ),
+    row("ft.aliasdel", 2, delete_alias, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
+    row("ft._aliasdelifx", 2, delete_alias, "O(1)", Flags::WRITE)
+        .doc("alias", "Deletes an alias if it exists."),
+    row(
+        "ft.synupdate",
+        -4,
+        update_synonyms,
+        "O(N) for N synonyms",
+        GROW,
+    )
+    .doc(
+        "index group [SKIPINITIALSCAN] word [word ...]",
+        "Adds words to a group of synonyms.",
+    ),
+    row(
+        "ft.syndump",
+        2,
+        dump_synonyms,
+        "O(N) for N synonyms",
+        Flags::READONLY,
+    )
+    .doc(
+        "index",
+        "Returns the synonyms of an index, each with its groups.",
+    ),
+];
+
+/// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
+fn unchanged(ctx: &mut Ctx<'_>, error: CmdError) -> Outcome {
+    if !ctx.command_name().starts_with("ft._") {
+        return Err(error);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Ends a command that has changed a definition. It is propagated under the name `command`.
+fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
+    let words = [command.as_bytes()].into_iter().chain(args.iter_from(1));
+    ctx.propagate_as(&words.collect::<Vec<_>>());
+    common::definitions_changed(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Words that sound alike are not found. A primary or a file may still define such a field, or the whole index would be lost.
+fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
+    let is_phonetic = |it: &Field| {
+        matches!(
+            it.kind,
+            FieldKind::Text {
+                is_phonetic: true,
+                ..
+            }
+        )
+    };
+    if fields.iter().any(is_phonetic) && !ctx.replays_records() {
+        return Err(CmdError::fixed("PHONETIC is not supported"));
+    }
+    Ok(())
+}
+
+fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    if ctx.db != DbIndex(0) {
+        return Err(CmdError::fixed("Cannot create index on db != 0"));
+    }
+    let (catalog, name) = (state::<Catalog>(ctx), args.get(1));
+    if catalog.borrow().has_index(name) {
+        return unchanged(ctx, CmdError::fixed("Index already exists"));
+    }
+    let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
+    let schema = schema.map_err(CmdError::text)?;
+    refuse_phonetic(ctx, &schema.fields)?;
+    common::check_rights(ctx, &schema, schema.temporary_ms.is_some())?;
+    if catalog.borrow().aliases.contains_key(name) {
+        // The new index hides the alias, and gets the queries of its users.
+        open_aliased(ctx, name)?;
+    }
+    let scans = !schema.options.skip_initial_scan;
+    catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+    changed(ctx, args, "FT._CREATEIFNX")
+}
+
+fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let mut words = Options::from(args, 2);
+    let scans = !words.take("SKIPINITIALSCAN");
+    if !words.take("SCHEMA") {
+        return Err(CmdError::fixed("ALTER must be followed by SCHEMA"));
+    }
+    if !words.take("ADD") {
+        return Err(CmdError::fixed("Unknown action passed to ALTER SCHEMA"));
+    }
+    let mut first = words;
+    let path = first.next().ok_or(CmdError::fixed("No fields provided"))?;
+    let name = first.take("AS").then(|| first.next()).flatten();
+    let is_known = index
+        .borrow()
+        .schema()
+        .field(name.unwrap_or(path))
+        .is_some();
+    let catalog = state::<Catalog>(ctx);
+    let schema = (index.borrow().schema()).with_fields(&mut words, &catalog.borrow().members);
+    match schema.map_err(CmdError::text) {
+        Ok(schema) => {
+            refuse_phonetic(ctx, &schema.fields[index.borrow().schema().fields.len()..])?;
+            catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+        }
+        Err(error) if is_known => return unchanged(ctx, error),
+        Err(error) => return Err(error),
+    }
+    changed(ctx, args, "FT._ALTERIFNX")
+}
+
+fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    if args.len() > 3 {
+        return Err(CmdError::Arity(ctx.command_name().into()));
+    }
+    let catalog = state::<Catalog>(ctx);
+    if catalog.borrow().find(args.get(1)).is_none() {
+        return unchanged(ctx, CmdError::fixed("Unknown Index name"));
+    }
+    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let (name, is_temporary) = {
+        let index = index.borrow();
+        let schema = index.schema();
+        (schema.name.clone(), schema.temporary_ms.is_some())
+    };
+    let has = |option| args.try_get(2).is_some_and(|word| is(word, option));
+    let deletes = match ctx.command_name().contains("dropindex") {
+        true => has("DD"),
+        false => !has("KEEPDOCS"),
+    };
+    let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
+    common::check_rights(ctx, index.borrow().schema(), deletes)?;
+    if deletes && index.borrow().scanned().is_some() && may_suspend(ctx) {
+        // The index does not know all its documents yet, as after a restart.
+        suspend(ctx, ());
+        return Ok(());
+    }
+    (catalog.borrow_mut()).drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
+    common::definitions_changed(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn add_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    check_alias(ctx, args)?;
+    if state::<Catalog>(ctx)
+        .borrow()
+        .aliases
+        .contains_key(args.get(1))
+    {
+        return unchanged(ctx, CmdError::fixed("Alias already exists"));
+    }
+    set_alias(ctx, args, "FT._ALIASADDIFNX")
+}
+
+fn update_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    check_alias(ctx, args)?;
+    if state::<Catalog>(ctx)
+        .borrow()
+        .aliases
+        .contains_key(args.get(1))
+    {
+        open_aliased(ctx, args.get(1))?;
+    }
+    set_alias(ctx, args, "FT.ALIASUPDATE")
+}
+
+/// Checks that word 1 may be an alias of the index that word 2 names.
+fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let unknown = || CmdError::fixed("Unknown index name (or name is an alias itself)");
+    common::open(ctx, args.get(2), unknown)?;
+    let catalog = state::<Catalog>(ctx);
+    if !catalog.borrow().has_index(args.get(2)) {
+        return Err(unknown());
+    }
+    // An index may be given the name of an alias, so a rewritten log can have them in this order.
+    if catalog.borrow().has_index(args.get(1)) && !ctx.replays_records() {
+        return Err(CmdError::fixed(
+            "Alias conflicts with an existing index name",
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that the client may use the index to which an existing `alias` leads.
+fn open_aliased(ctx: &Ctx<'_>, alias: &[u8]) -> Outcome {
+    let name = state::<Catalog>(ctx).borrow().aliases[alias].clone();
+    common::open(ctx, &name, unknown_index).map(drop)
+}
+
+fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
+    let (alias, name) = (args.get(1).to_vec(), args.get(2).to_vec());
+    state::<Catalog>(ctx)
+        .borrow_mut()
+        .aliases
+        .insert(alias, name);
+    changed(ctx, args, command)
+}
+
+fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    let (catalog, alias) = (state::<Catalog>(ctx), args.get(1));
+    if !catalog.borrow().aliases.contains_key(alias) {
+        let error = match catalog.borrow().has_index(alias) {
+            true => "Alias does not belong to provided spec",
+            false => "Alias does not exist",
+        };
+        return unchanged(ctx, CmdError::fixed(error));
+    }
+    open_aliased(ctx, alias)?;
+    catalog.borrow_mut().aliases.remove(alias);
+    changed(ctx, args, "FT._ALIASDELIFX")
+}
+
+fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let mut schema = index.borrow().schema().clone();
+    let mut words = Options::from(args, 3);
+    let scans = !words.take("SKIPINITIALSCAN");
+    while let Some(word) = words.next() {
+        schema.synonyms.add(args.get(2), word);
+    }
+    (state::<Catalog>(ctx).borrow_mut()).define(ctx.keyspace, schema, scans);
+    changed(ctx, args, "FT.SYNUPDATE")
+}
+
+fn dump_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let index = index.borrow();
+    let synonyms = index.schema().synonyms.iter();
+    ctx.reply.map(synonyms.len());
+    for (word, groups) in synonyms {
+        ctx.reply.bulk(word);
+        ctx.reply.bulks(groups);
+    }
+    Ok(())
+}

@@ -1,0 +1,400 @@
+//! The commands that show indexes and settings: FT.INFO, FT._LIST, FT.TAGVALS and FT.CONFIG.
+
+use super::common::{self, SINCE, unknown_index};
+use crate::catalog::{CURSORS_MAX, Catalog, Failures, Index, Limits};
+use crate::matching::Scorer;
+use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
+use crate::schema::{Field, FieldKind, Schema, whole_number};
+use crate::text::Language;
+use dovetail_base::number::parse_i64;
+use dovetail_context::command::module::state;
+use dovetail_context::command::options::is;
+use dovetail_context::command::rows::{UNORDERED, VARIES};
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::index::{Pattern, Progress, Resume, Sizes, Steps};
+use std::ops::ControlFlow;
+
+/// The rows of the commands.
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.info", -2, info)
+        .of(Group::Search, SINCE, "O(K) for K fields")
+        .flags(Flags::READONLY)
+        .tips(VARIES)
+        .doc(
+            "index",
+            "Returns the definition and the statistics of an index.",
+        ),
+    Spec::new("ft._list", 1, list)
+        .of(Group::Search, SINCE, "O(N) for N indexes")
+        .flags(Flags::READONLY)
+        .tips(UNORDERED)
+        .doc("", "Returns the names of all indexes."),
+    Spec::new("ft.tagvals", 3, tag_values)
+        .of(Group::Search, SINCE, "O(N) for N different tags")
+        .flags(Flags::READONLY)
+        .doc("index field", "Returns the different tags in a field."),
+    Spec::new("ft.config", -3, config)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::ADMIN)
+        .doc(
+            "<GET option | SET option value>",
+            "Returns or changes a setting of search.",
+        ),
+];
+
+/// Writes a name as Redis does here: as a simple string, unless that cannot hold it.
+fn name(reply: &mut Reply<'_>, text: impl AsRef<[u8]>) {
+    match std::str::from_utf8(text.as_ref()) {
+        Ok(text) if !text.contains(['\r', '\n']) => reply.simple(text),
+        _ => reply.bulk(text.as_ref()),
+    }
+}
+
+/// Writes an array of names.
+fn names(reply: &mut Reply<'_>, all: &[impl AsRef<[u8]>]) {
+    reply.array(all.len());
+    all.iter().for_each(|it| name(reply, it));
+}
+
+/// A map whose keys are simple strings, and whose length is known at its end.
+struct Map<'m, 'r> {
+    reply: &'m mut Reply<'r>,
+    start: usize,
+    pairs: usize,
+}
+
+impl<'m, 'r> Map<'m, 'r> {
+    fn begin(reply: &'m mut Reply<'r>) -> Self {
+        Self {
+            start: reply.position(),
+            reply,
+            pairs: 0,
+        }
+    }
+
+    /// Writes a key. The caller writes its value.
+    fn key(&mut self, key: &str) -> &mut Reply<'r> {
+        self.pairs += 1;
+        self.reply.simple(key);
+        self.reply
+    }
+
+    fn name(&mut self, key: &str, value: impl AsRef<[u8]>) {
+        name(self.key(key), value);
+    }
+
+    fn end(self) {
+        self.reply.map_since(self.start, self.pairs);
+    }
+}
+
+fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let (index, keys) = (index.borrow(), ctx.keyspace.peek_db(ctx.db).len());
+    let (schema, catalog) = (index.schema(), state::<Catalog>(ctx));
+    let mut map = Map::begin(&mut ctx.reply);
+    map.name("index_name", &schema.name);
+    names(map.key("index_options"), &schema.options.names());
+    definition(map.key("index_definition"), schema);
+    map.key("attributes").array(schema.fields.len());
+    schema.fields.iter().for_each(|it| attribute(map.reply, it));
+    sizes(&mut map, &index);
+    (map.key("hash_indexing_failures")).unsigned(index.failures(None).count);
+    map.key("total_indexing_time").double(0.0);
+    map.key("indexing")
+        .integer(index.scanned().is_some().into());
+    // Keys come and go during a scan. Clients take 1 for its end.
+    let share = |seen| (seen as f64 / keys.max(1) as f64).min(0.99);
+    (map.key("percent_indexed")).double(index.scanned().map_or(1.0, share));
+    map.key("number_of_uses").unsigned(index.uses());
+    map.key("cleaning").integer(0);
+    garbage(map.key("gc_stats"));
+    let mut cursors = Map::begin(map.key("cursor_stats"));
+    let open = &catalog.borrow().cursors;
+    cursors.key("global_idle").count(open.len());
+    cursors.key("global_total").count(open.len());
+    cursors.key("index_capacity").count(CURSORS_MAX);
+    cursors
+        .key("index_total")
+        .count(open.count_of(&schema.name));
+    cursors.end();
+    if let Some(words) = schema.stop_words.own_words() {
+        map.key("stopwords_list").bulks(words);
+    }
+    let mut dialects = Map::begin(map.key("dialect_stats"));
+    for dialect in 1..=4 {
+        (dialects.key(&format!("dialect_{dialect}"))).integer(index.has_seen(dialect).into());
+    }
+    dialects.end();
+    failures(map.key("Index Errors"), index.failures(None));
+    map.key("field statistics").array(schema.fields.len());
+    for (position, field) in schema.fields.iter().enumerate() {
+        let mut statistics = begin_field(map.reply, field);
+        failures(
+            statistics.key("Index Errors"),
+            index.failures(Some(position)),
+        );
+        statistics.end();
+    }
+    map.end();
+    Ok(())
+}
+
+fn definition(reply: &mut Reply<'_>, schema: &Schema) {
+    let [filter, language_field, score_field, payload_field] = schema.optional_texts();
+    let language =
+        (schema.language != Language::default()).then(|| schema.language.name().as_bytes());
+    let optional = |map: &mut Map<'_, '_>, key, value: Option<&[u8]>| {
+        value.inspect(|value| map.name(key, value));
+    };
+    let mut map = Map::begin(reply);
+    map.name("key_type", schema.key_type.name());
+    names(map.key("prefixes"), &schema.prefixes);
+    optional(&mut map, "filter", filter);
+    optional(&mut map, "default_language", language);
+    optional(&mut map, "language_field", language_field);
+    map.key("default_score").double(schema.score);
+    optional(&mut map, "score_field", score_field);
+    optional(&mut map, "payload_field", payload_field);
+    map.name("indexes_all", "false");
+    map.end();
+}
+
+fn begin_field<'m, 'r>(reply: &'m mut Reply<'r>, field: &Field) -> Map<'m, 'r> {
+    let mut map = Map::begin(reply);
+    map.name("identifier", &field.path);
+    map.name("attribute", &field.name);
+    map
+}
+
+fn attribute(reply: &mut Reply<'_>, field: &Field) {
+    let mut map = begin_field(reply, field);
+    map.name("type", field.kind.name());
+    match field.kind {
+        FieldKind::Text { weight, .. } => map.key("WEIGHT").double(weight),
+        FieldKind::Tag { separator, .. } => map.name("SEPARATOR", separator.as_slice()),
+        FieldKind::Numeric | FieldKind::Geo => {}
+        FieldKind::Shape { is_spherical } => {
+            map.name(
+                "coord_system",
+                if is_spherical { "SPHERICAL" } else { "FLAT" },
+            );
+        }
+        FieldKind::Vector {
+            algorithm,
+            settings,
+        } => {
+            map.name("algorithm", algorithm.to_ascii_uppercase());
+            map.name("data_type", name_of(COMPONENTS, &settings.component));
+            map.key("dim").count(settings.dimension);
+            map.name("distance_metric", name_of(METRICS, &settings.metric));
+            if algorithm != FLAT {
+                map.key("M").count(settings.links);
+                map.key("ef_construction").count(settings.ef_construction);
+            }
+        }
+    }
+    let flags = field.flags();
+    if map.reply.is_resp3() {
+        names(map.key("flags"), &flags);
+        map.end();
+    } else {
+        flags.iter().for_each(|flag| map.reply.simple(flag));
+        (map.reply).array_since(map.start, 2 * map.pairs + flags.len());
+    }
+}
+
+/// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
+fn sizes(map: &mut Map<'_, '_>, index: &Index) {
+    let (mut inverted, mut vectors, mut shapes) = (index.text().sizes(), 0, 0);
+    for (position, field) in index.schema().fields.iter().enumerate() {
+        let sizes = index.field_index(position).map(|it| it.sizes());
+        let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
+        inverted.records += records;
+        match field.kind {
+            FieldKind::Vector { .. } => vectors += bytes,
+            FieldKind::Shape { .. } => shapes += bytes,
+            _ => inverted.bytes += bytes,
+        }
+    }
+    let [documents, sorted, keys] = index.table_bytes().map(|bytes| bytes as u64);
+    let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
+    let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    let mean = |sum: u64, count: u64| {
+        if count == 0 {
+            f64::NAN
+        } else {
+            sum as f64 / count as f64
+        }
+    };
+    map.key("num_docs").unsigned(index.all_docs().len());
+    map.key("max_doc_id").unsigned(index.last_sequence());
+    map.key("num_terms").unsigned(inverted.words);
+    map.key("num_records").unsigned(inverted.records);
+    map.key("inverted_sz_mb").double(megabytes(inverted.bytes));
+    map.key("vector_index_sz_mb").double(megabytes(vectors));
+    map.key("total_inverted_index_blocks").integer(0);
+    for (key, value) in [
+        ("offset_vectors_sz_mb", 0.0),
+        ("doc_table_size_mb", megabytes(documents)),
+        ("sortable_values_size_mb", megabytes(sorted)),
+        ("key_table_size_mb", megabytes(keys)),
+        ("tag_overhead_sz_mb", 0.0),
+        ("text_overhead_sz_mb", 0.0),
+        ("total_index_memory_sz_mb", megabytes(total)),
+        ("geoshapes_sz_mb", megabytes(shapes)),
+        (
+            "records_per_doc_avg",
+            mean(inverted.records, index.all_docs().len()),
+        ),
+        (
+            "bytes_per_record_avg",
+            mean(inverted.bytes, inverted.records),
+        ),
+        ("offsets_per_term_avg", 0.0),
+        ("offset_bits_per_record_avg", 0.0),
+    ] {
+        map.key(key).double(value);
+    }
+}
+
+/// Writes the statistics of a garbage collector that never has to run.
+fn garbage(reply: &mut Reply<'_>) {
+    let mut map = Map::begin(reply);
+    for key in [
+        "bytes_collected",
+        "total_ms_run",
+        "total_cycles",
+        "average_cycle_time_ms",
+        "last_run_time_ms",
+        "gc_numeric_trees_missed",
+        "gc_blocks_denied",
+    ] {
+        map.key(key).double(0.0);
+    }
+    map.end();
+}
+
+fn failures(reply: &mut Reply<'_>, failures: &Failures) {
+    let last = failures.last.as_ref();
+    let mut map = Map::begin(reply);
+    map.key("indexing failures").unsigned(failures.count);
+    map.name("last indexing error", last.map_or("N/A", |it| &it.0));
+    (map.key("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
+    map.end();
+}
+
+fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    ctx.reply.set(catalog.names().len());
+    catalog.names().for_each(|it| name(&mut ctx.reply, it));
+    Ok(())
+}
+
+fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), || CmdError::fixed("Unknown Index name"))?;
+    let index = index.borrow();
+    let field = index.schema().field(args.get(2));
+    let (position, field) = field.ok_or(CmdError::fixed("No such field"))?;
+    if !matches!(field.kind, FieldKind::Tag { .. }) {
+        return Err(CmdError::fixed("Not a tag field"));
+    }
+    let (start, mut count) = (ctx.reply.position(), 0);
+    if let Some(tags) = index.field_index(position) {
+        let (all, mut steps) = (Pattern::Prefix(Vec::new()), Steps::ALL);
+        let progress = tags.words(&all, &mut Resume::None, &mut steps, &mut |tag| {
+            ctx.reply.bulk(tag.text);
+            count += 1;
+            ControlFlow::Continue(())
+        });
+        debug_assert_eq!(progress, Progress::Done, "there is no limit");
+    }
+    ctx.reply.set_since(start, count);
+    Ok(())
+}
+
+/// The names of the settings with their values.
+fn settings(limits: &Limits) -> [(&'static str, String); 9] {
+    let most = |limit| match limit {
+        usize::MAX => "unlimited".to_owned(),
+        _ => limit.to_string(),
+    };
+    let scorer = String::from_utf8_lossy(&limits.default_scorer);
+    [
+        ("MINPREFIX", limits.min_prefix.to_string()),
+        ("MAXSEARCHRESULTS", most(limits.max_search_results)),
+        ("MAXAGGREGATERESULTS", most(limits.max_aggregate_results)),
+        ("MAXEXPANSIONS", limits.max_expansions.to_string()),
+        ("MAXPREFIXEXPANSIONS", limits.max_expansions.to_string()),
+        ("TIMEOUT", limits.timeout_ms.to_string()),
+        ("ON_TIMEOUT", limits.on_timeout.to_owned()),
+        ("DEFAULT_DIALECT", limits.default_dialect.to_string()),
+        ("DEFAULT_SCORER", scorer.into_owned()),
+    ]
+}
+
+fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    let (mut limits, option) = (common::limits(ctx), args.get(2));
+    if is(args.get(1), "SET") {
+        if args.len() > 4 {
+            return Err(CmdError::Arity(ctx.command_name().into()));
+        }
+        set(&mut limits, option, &mut Options::from(args, 3)).map_err(CmdError::fixed)?;
+        state::<Catalog>(ctx).borrow_mut().settings = limits;
+        ctx.reply.ok();
+        return Ok(());
+    }
+    if !is(args.get(1), "GET") {
+        return Err(CmdError::fixed("No such configuration action"));
+    }
+    let mut chosen = settings(&limits).to_vec();
+    chosen.retain(|it| option == b"*" || is(option, it.0));
+    let (is_resp3, reply) = (ctx.reply.is_resp3(), &mut ctx.reply);
+    match is_resp3 {
+        true => reply.map(chosen.len()),
+        false => reply.array(chosen.len()),
+    }
+    for (option, value) in chosen {
+        if !is_resp3 {
+            reply.array(2);
+        }
+        reply.simple(option);
+        reply.bulk(value.as_bytes());
+    }
+    Ok(())
+}
+
+fn set(limits: &mut Limits, option: &[u8], words: &mut Options<'_>) -> Result<(), &'static str> {
+    let value = words.peek().unwrap_or_default();
+    let mut from = |least| whole_number(words, least..=usize::MAX);
+    let mut most = || match parse_i64(value) {
+        Some(..0) => Ok(usize::MAX),
+        _ => from(0),
+    };
+    match option.to_ascii_uppercase().as_slice() {
+        b"MAXSEARCHRESULTS" => limits.max_search_results = most()?,
+        b"MAXAGGREGATERESULTS" => limits.max_aggregate_results = most()?,
+        b"MINPREFIX" => limits.min_prefix = from(1)?,
+        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => limits.max_expansions = from(1)?,
+        b"TIMEOUT" => limits.timeout_ms = from(0)?,
+        b"ON_TIMEOUT" => {
+            let policy = ["return", "fail"].into_iter().find(|it| is(value, it));
+            limits.on_timeout = policy.ok_or("Invalid ON_TIMEOUT value")?;
+        }
+        b"DEFAULT_DIALECT" => {
+            let dialect = u8::try_from(from(1)?).ok().filter(|it| *it <= 4);
+            limits.default_dialect =
+                dialect.ok_or("Default dialect version cannot be higher than 4")?;
+        }
+        b"DEFAULT_SCORER" if Scorer::named(value).is_some() => {
+            limits.default_scorer = value.to_vec()
+        }
+        b"DEFAULT_SCORER" => return Err("Invalid default scorer value"),
+        _ => return Err("Invalid option"),
+    }
+    Ok(())
+}

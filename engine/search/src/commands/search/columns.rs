@@ -1,0 +1,249 @@
+//! The values of a document that the reply of FT.SEARCH shows, or by which it is sorted.
+
+use super::options::Options;
+use crate::catalog::{Index, Source};
+use crate::expression::Value;
+use crate::query::{Marking, Query};
+use crate::schema::{FieldKind, KeyType, Schema};
+use crate::text::Language;
+use dovetail_base::DbIndex;
+use dovetail_context::command::CmdError;
+use dovetail_context::command::cold::with_value;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_resp::Reply;
+use dovetail_seam::index::DocId;
+use std::collections::BTreeSet;
+
+/// The steps for finding a key and reading a value of it.
+pub(super) const LOAD: u64 = 60;
+/// The same for a cold value.
+const LOAD_COLD: u64 = 10_000;
+
+/// Where a value comes from.
+#[derive(Clone)]
+enum Origin {
+    /// A position in the distances of a hit.
+    Distance(usize),
+    /// A position in the schema.
+    Field(usize),
+    /// A field of the hash, or a JSONPath.
+    Path(Vec<u8>),
+    Key,
+}
+
+/// A hit, as far as its values depend on it: its document and its distances.
+type Found<'f> = (DocId, &'f [Option<f64>]);
+
+/// What a reply shows of each document.
+pub(super) struct Columns {
+    /// Values with their names.
+    named: Vec<(Vec<u8>, Origin)>,
+    content: Content,
+    sort: Option<Origin>,
+    marking: Marking,
+    language: Language,
+    dialect: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    None,
+    /// RETURN.
+    Named,
+    /// The whole document follows the named values.
+    Whole,
+}
+
+impl Columns {
+    /// Finds what the names in `options` mean. Distances come first, then the value by which the hits are sorted.
+    pub(super) fn new(
+        options: Options<'_>,
+        schema: &Schema,
+        distances: &[Vec<u8>],
+        dialect: u8,
+    ) -> Result<Self, String> {
+        options.marking.check(schema)?;
+        let distance = |name: &[u8]| distances.iter().position(|it| it == name);
+        let known = |name: &[u8]| {
+            let field = || schema.field(name).map(|it| Origin::Field(it.0));
+            distance(name).map(Origin::Distance).or_else(field)
+        };
+        let unknown = |name| {
+            format!(
+                "Property `{}` not loaded nor in schema",
+                String::from_utf8_lossy(name)
+            )
+        };
+        let sort = options
+            .sort
+            .map(|name| known(name).ok_or_else(|| unknown(name)))
+            .transpose()?;
+        let (content, mut wanted) = match options.returned {
+            _ if options.has_no_content => (Content::None, Vec::new()),
+            Some(returned) => (Content::Named, returned),
+            None => {
+                let names = distances.iter().map(Vec::as_slice).chain(options.sort);
+                (Content::Whole, names.map(|it| (it, it)).collect())
+            }
+        };
+        let mut names = BTreeSet::new();
+        wanted.retain(|(_, name)| names.insert(*name));
+        wanted.sort_by_key(|(_, name)| {
+            (
+                distance(name).unwrap_or(usize::MAX),
+                Some(*name) != options.sort,
+            )
+        });
+        let origin = |path: &[u8]| match known(path) {
+            Some(origin) => origin,
+            None if path == b"__key" => Origin::Key,
+            None => Origin::Path(path.to_vec()),
+        };
+        Ok(Self {
+            named: wanted
+                .iter()
+                .map(|(path, name)| (name.to_vec(), origin(path)))
+                .collect(),
+            content,
+            sort,
+            marking: options.marking,
+            language: options.request.language(schema),
+            dialect,
+        })
+    }
+
+    /// Whether there is a SORTBY.
+    pub(super) const fn is_sorted(&self) -> bool {
+        self.sort.is_some()
+    }
+
+    /// Whether the reply has the content of documents, if only an empty one.
+    pub(super) fn has_content(&self) -> bool {
+        self.content != Content::None
+    }
+
+    /// Whether the content needs the values of the keys.
+    pub(super) fn reads_values(&self) -> bool {
+        let reads = |it: &(_, Origin)| matches!(it.1, Origin::Field(_) | Origin::Path(_));
+        self.content == Content::Whole || self.named.iter().any(reads)
+    }
+
+    /// The steps for writing so many `bytes` of rows.
+    pub(super) const fn writing(&self, bytes: usize) -> u64 {
+        bytes as u64 * if self.marking.is_used() { 16 } else { 1 } / 8
+    }
+
+    /// The value by which a hit is sorted. Adds what it has cost to `steps`.
+    #[inline]
+    pub(super) fn sort_value(
+        &self,
+        index: &Index,
+        keyspace: &Keyspace,
+        (doc, distances): Found<'_>,
+        steps: &mut u64,
+    ) -> Result<Option<Value>, CmdError> {
+        let at = match self.sort {
+            Some(Origin::Distance(at)) => return Ok(distances[at].map(Value::Number)),
+            Some(Origin::Field(at)) => at,
+            _ => return Ok(None),
+        };
+        let field = &index.schema().fields[at];
+        if matches!(field.kind, FieldKind::Numeric) {
+            return Ok(index.sort_number(at, doc).map(Value::Number));
+        }
+        if field.is_sortable {
+            *steps += 4;
+            return Ok(index.sort_value(at, doc));
+        }
+        let db = keyspace.peek_db(DbIndex(0));
+        let Some(entry) = index
+            .document(doc)
+            .and_then(|it| db.peek(&keyspace.key(it.key)))
+        else {
+            return Ok(None);
+        };
+        *steps += cost(entry);
+        // In this dialect a JSONPath gives its first value as it is.
+        with_value(keyspace, entry, |it| {
+            Source::of(it, index.schema().key_type)?.load(&field.path, 2)
+        })
+    }
+
+    /// Writes the content of a hit, whose key is `entry`.
+    pub(super) fn reply(
+        &self,
+        (index, query): (&Index, &Query),
+        entry: Entry<'_>,
+        found: Found<'_>,
+        reply: &mut Reply<'_>,
+    ) {
+        let schema = index.schema();
+        let source = self
+            .reads_values()
+            .then(|| Source::of(entry, schema.key_type))
+            .flatten();
+        let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
+            let marked = self
+                .marking
+                .is_used()
+                .then(|| self.marking.apply(query, schema, self.language, name, text));
+            reply.bulk(marked.flatten().as_deref().unwrap_or(text));
+        };
+        let (start, mut pairs) = (reply.position(), 0);
+        for (name, origin) in &self.named {
+            let value = match origin {
+                Origin::Distance(at) => found.1[*at].map(Value::Number),
+                Origin::Key => Some(Value::Text(entry.key().into())),
+                Origin::Path(path) if is_hidden(schema, path) => None,
+                Origin::Path(path) => source.as_ref().and_then(|it| it.load(path, self.dialect)),
+                Origin::Field(at) => source
+                    .as_ref()
+                    .and_then(|it| self.field(index, it, *at, found.0)),
+            };
+            let Some(value) = value else { continue };
+            reply.bulk(name);
+            match &value {
+                Value::Text(value) => text(name, value, reply),
+                other => other.reply(reply),
+            }
+            pairs += 1;
+        }
+        if let Some(source) = source.filter(|_| self.content == Content::Whole) {
+            source.each(self.dialect, &mut |name, value| {
+                if !is_hidden(schema, name) && self.named.iter().all(|it| it.0 != name) {
+                    reply.bulk(name);
+                    text(name, value, reply);
+                    pairs += 1;
+                }
+            });
+        }
+        reply.map_since(start, pairs);
+    }
+
+    /// The value of a field of the schema. A number in a hash is shown in its shortest form, except as a part of the whole.
+    fn field(&self, index: &Index, source: &Source<'_>, at: usize, doc: DocId) -> Option<Value> {
+        let (key_type, field) = (index.schema().key_type, &index.schema().fields[at]);
+        let is_as_stored = self.content == Content::Whole && field.name == field.path;
+        let is_number =
+            key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;
+        let number = is_number.then(|| index.sort_number(at, doc)).flatten();
+        number
+            .map(Value::Number)
+            .or_else(|| source.load(&field.path, self.dialect))
+    }
+}
+
+/// The steps for reading a value of `entry`.
+pub(super) fn cost(entry: Entry<'_>) -> u64 {
+    if entry.is_cold() { LOAD_COLD } else { LOAD }
+}
+
+/// Whether a field of a hash says something about the document, instead of being its content.
+fn is_hidden(schema: &Schema, name: &[u8]) -> bool {
+    let special = [
+        &schema.payload_field,
+        &schema.score_field,
+        &schema.language_field,
+    ];
+    schema.key_type == KeyType::Hash && special.iter().any(|it| it.as_deref() == Some(name))
+}

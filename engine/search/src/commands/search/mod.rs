@@ -1,0 +1,203 @@
+//! FT.SEARCH, FT.EXPLAIN and FT.EXPLAINCLI.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `options` | reads the request |
+//! | `columns` | the values of a document that the reply shows, or by which it is sorted |
+//! | `ranking` | keeps the best hits, and sorts them |
+//! | `page` | writes the reply |
+
+mod columns;
+mod options;
+mod page;
+mod ranking;
+
+use super::common::{self, SINCE};
+use crate::catalog::SharedIndex;
+use crate::matching::{SLICE, Search};
+use crate::query;
+use columns::Columns;
+use dovetail_context::command::cold::await_values;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_resp::Args;
+use dovetail_seam::index::{Progress, Steps};
+use options::Options;
+use page::Page;
+use ranking::Ranking;
+
+/// The rows of the commands.
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.search", -3, search)
+        .of(Group::Search, SINCE, "O(N) for N documents that match")
+        .flags(Flags::READONLY)
+        .doc(
+            "index query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [EXPLAINSCORE] [WITHPAYLOADS] [WITHSORTKEYS] \
+             [FILTER field min max] ... [GEOFILTER field longitude latitude radius unit] ... [INKEYS count key [key ...]] \
+             [INFIELDS count field [field ...]] [RETURN count field [AS name] [field [AS name] ...]] \
+             [SUMMARIZE [FIELDS count field [field ...]] [FRAGS fragments] [LEN words] [SEPARATOR separator]] \
+             [HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] [SLOP words] [INORDER] [LANGUAGE language] \
+             [SCORER scorer] [PAYLOAD payload] [SORTBY field [ASC | DESC]] [LIMIT offset count] [TIMEOUT milliseconds] \
+             [PARAMS count name value [name value ...]] [DIALECT dialect]",
+            "Returns the documents of an index that match a query.",
+        ),
+    Spec::new("ft.explain", -3, explain)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::READONLY)
+        .doc("index query [DIALECT dialect]", "Returns the tree of a query."),
+    Spec::new("ft.explaincli", -3, explain_in_lines)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::READONLY)
+        .doc("index query [DIALECT dialect]", "Returns the tree of a query, line by line."),
+];
+
+fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    run(ctx, args, 2, false).map(drop)
+}
+
+/// Runs or continues the search whose query is the word at `query_at`, and returns it when it has replied. If it
+/// `is_profiled`, the caller then adds the profile.
+pub(super) fn run(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    query_at: usize,
+    is_profiled: bool,
+) -> Result<Option<Search>, CmdError> {
+    let mut job = match module::resume::<Job>(ctx) {
+        Some(job) => job,
+        None => Job::begin(ctx, args, query_at)?,
+    };
+    let mut steps = if module::may_suspend(ctx) {
+        SLICE
+    } else {
+        Steps::ALL
+    };
+    let pause = match job.advance(ctx, &mut steps)? {
+        Turn::Done => {
+            job.page
+                .finish(job.search.hits(), is_profiled, &mut ctx.reply);
+            return Ok(Some(job.search));
+        }
+        Turn::UsedUp => module::suspend::<Job>,
+        Turn::AwaitsValues => module::keep::<Job>,
+    };
+    job.search.before_pause();
+    pause(ctx, job);
+    Ok(None)
+}
+
+/// A running FT.SEARCH.
+struct Job {
+    index: SharedIndex,
+    search: Search,
+    ranking: Ranking,
+    page: Page,
+}
+
+/// How a turn of a job has ended.
+enum Turn {
+    Done,
+    UsedUp,
+    AwaitsValues,
+}
+
+impl Job {
+    fn begin(ctx: &mut Ctx<'_>, args: &Args<'_>, query_at: usize) -> Result<Self, CmdError> {
+        let limits = common::limits(ctx);
+        let options = Options::read(args, query_at, &limits).map_err(CmdError::text)?;
+        let index = open(ctx, args)?;
+        let needs_scores =
+            options.count > 0 && (options.extras.has_scores || options.sort.is_none());
+        let search = options
+            .request
+            .start(&index, args.get(query_at), &limits, needs_scores);
+        let mut search = search.map_err(CmdError::text)?;
+        if options.count == 0 {
+            search.only_count();
+        }
+        let dialect = options.request.dialect(&limits);
+        let ranking = Ranking::new(&options);
+        let extras = options.extras;
+        let columns = Columns::new(
+            options,
+            index.borrow().schema(),
+            search.distance_names(),
+            dialect,
+        );
+        let page = Page::new(columns.map_err(CmdError::text)?, extras, &ctx.reply);
+        Ok(Self {
+            index,
+            search,
+            ranking,
+            page,
+        })
+    }
+
+    fn advance(&mut self, ctx: &mut Ctx<'_>, steps: &mut Steps) -> Result<Turn, CmdError> {
+        let Self {
+            search,
+            ranking,
+            page,
+            ..
+        } = self;
+        let mut failure = None;
+        let progress = search.advance(steps, &mut |index, hit| {
+            ranking
+                .offer(index, ctx.keyspace, page.columns(), hit)
+                .unwrap_or_else(|error| {
+                    failure = Some(error);
+                    u64::MAX / 2
+                })
+        });
+        failure.map_or(Ok(()), Err)?;
+        if progress.map_err(CmdError::text)? == Progress::More
+            || ranking.sort(steps) == Progress::More
+        {
+            return Ok(Turn::UsedUp);
+        }
+        let index = self.index.borrow();
+        loop {
+            if ctx.keyspace.tier().is_some()
+                && page.columns().reads_values()
+                && await_values(ctx, ranking.keys_to_fetch(&index))
+            {
+                return Ok(Turn::AwaitsValues);
+            }
+            let Some(row) = ranking.take_best() else {
+                return Ok(Turn::Done);
+            };
+            if !steps.spend(page.add(&row, &index, ctx.keyspace, search)?) && !ranking.is_empty() {
+                return Ok(Turn::UsedUp);
+            }
+        }
+    }
+}
+
+fn open(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<SharedIndex, CmdError> {
+    common::open(ctx, args.get(1), || common::no_such_index(args.get(1)))
+}
+
+/// The text of the tree of the query.
+fn tree(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
+    let limits = common::limits(ctx);
+    let options = Options::read(args, 2, &limits).map_err(CmdError::text)?;
+    let index = open(ctx, args)?;
+    let index = index.borrow();
+    let query = options.request.query(index.schema(), args.get(2), &limits);
+    Ok(query::explain(
+        &query.map_err(CmdError::text)?,
+        index.schema(),
+    ))
+}
+
+fn explain(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let tree = tree(ctx, args)?;
+    ctx.reply.bulk(tree.as_bytes());
+    Ok(())
+}
+
+fn explain_in_lines(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let tree = tree(ctx, args)?.replace('\r', " ");
+    ctx.reply.array(tree.split('\n').count());
+    tree.split('\n').for_each(|line| ctx.reply.simple(line));
+    Ok(())
+}

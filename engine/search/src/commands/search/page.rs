@@ -1,0 +1,163 @@
+//! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one turn.
+
+use super::columns::{self, Columns};
+use super::options::Extras;
+use super::ranking::Row;
+use crate::catalog::Index;
+use crate::expression::Value;
+use crate::matching::{Results, Search, end_row, named};
+use dovetail_base::DbIndex;
+use dovetail_base::double::DoubleText;
+use dovetail_context::command::CmdError;
+use dovetail_context::command::cold::with_value;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_resp::{Protocol, Reply, ReplyBuf};
+
+/// A reply that is being written.
+pub(super) struct Page {
+    columns: Columns,
+    extras: Extras,
+    protocol: Protocol,
+    rows: ReplyBuf,
+    shown: usize,
+    /// Hits that have expired, or were removed or changed after they were found.
+    left_out: u64,
+}
+
+impl Page {
+    /// A page without rows that will become a part of `reply`.
+    pub(super) fn new(columns: Columns, extras: Extras, reply: &Reply<'_>) -> Self {
+        let mut rows = ReplyBuf::new();
+        rows.limit(reply.buf.most().max(1));
+        Self {
+            columns,
+            extras,
+            protocol: reply.protocol,
+            rows,
+            shown: 0,
+            left_out: 0,
+        }
+    }
+
+    /// What the page shows of each document.
+    pub(super) const fn columns(&self) -> &Columns {
+        &self.columns
+    }
+
+    /// Adds a row if it is still a hit. Returns the steps that this has cost.
+    pub(super) fn add(
+        &mut self,
+        row: &Row,
+        index: &Index,
+        keyspace: &Keyspace,
+        search: &mut Search,
+    ) -> Result<u64, CmdError> {
+        let reads_values = self.columns.reads_values();
+        let document = row.document(index);
+        let document = document
+            .filter(|it| it.sequence == row.sequence || search.still_matches(index, row.doc));
+        let entry = document
+            .as_ref()
+            .and_then(|it| entry_of(keyspace, it.key, reads_values));
+        let (Some(document), Some(entry)) = (document, entry) else {
+            self.left_out += 1;
+            return Ok(columns::LOAD);
+        };
+        let (before, parts) = (self.rows.len(), self.parts());
+        let mut steps = if reads_values {
+            columns::cost(entry)
+        } else {
+            columns::LOAD
+        };
+        let reply = &mut Reply {
+            buf: &mut self.rows,
+            protocol: self.protocol,
+        };
+        if reply.is_resp3() {
+            reply.map(parts + 1);
+        }
+        named("id", reply).bulk(document.key);
+        if self.extras.explains_scores {
+            named("score", reply).array(2);
+            reply.double(row.score);
+            search.explain_score(index, row.doc, reply);
+        } else if self.extras.has_scores {
+            named("score", reply).double(row.score);
+        }
+        if self.extras.has_payloads {
+            named("payload", reply).bulk_or_null(document.payload);
+        }
+        let found = (row.doc, &row.distances[..]);
+        if self.extras.has_sort_keys {
+            let value = self
+                .columns
+                .sort_value(index, keyspace, found, &mut steps)?;
+            named("sortkey", reply).bulk_or_null(value.and_then(sort_key));
+        }
+        if self.columns.has_content() {
+            let mut write = |entry: Entry<'_>| {
+                let reply = named("extra_attributes", reply);
+                self.columns
+                    .reply((index, search.query()), entry, found, reply);
+            };
+            match reads_values {
+                true => with_value(keyspace, entry, write)?,
+                false => write(entry),
+            }
+        }
+        if reply.is_resp3() {
+            named("values", reply).array(0);
+        }
+        self.shown += 1;
+        end_row(&mut self.rows)?;
+        Ok(steps + self.columns.writing(self.rows.len().saturating_sub(before)))
+    }
+
+    /// The number of elements that a row has in RESP2.
+    fn parts(&self) -> usize {
+        let Extras {
+            has_scores,
+            has_payloads,
+            has_sort_keys,
+            ..
+        } = self.extras;
+        let parts = [
+            true,
+            has_scores,
+            has_payloads,
+            has_sort_keys,
+            self.columns.has_content(),
+        ];
+        parts.into_iter().map(usize::from).sum()
+    }
+
+    /// Writes the whole reply of a search with so many `hits`. See [`Results::reply`].
+    pub(super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
+        let (total, rows, width) = (hits - self.left_out, self.shown, self.parts());
+        Results {
+            total,
+            buf: &mut self.rows,
+            rows,
+            width,
+        }
+        .reply(is_profiled, reply);
+    }
+}
+
+/// The key of a document, unless it has expired. It counts as used if its value `is_read`.
+fn entry_of<'k>(keyspace: &'k Keyspace, key: &[u8], is_read: bool) -> Option<Entry<'k>> {
+    let (db, key) = (keyspace.peek_db(DbIndex(0)), keyspace.key(key));
+    match is_read {
+        true => db.read(&key),
+        false => db.peek(&key),
+    }
+}
+
+/// A value as WITHSORTKEYS shows it: behind a mark of its type.
+fn sort_key(value: Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Number(number) => Some([b"#", DoubleText::long(number).as_bytes()].concat()),
+        Value::Text(text) => Some([b"$", &text[..]].concat()),
+        _ => None,
+    }
+}

@@ -1,0 +1,225 @@
+//! Keeps the best hits of a search, and sorts them.
+
+use super::columns::Columns;
+use super::options::Options;
+use crate::catalog::{Document, Index};
+use crate::expression::Value;
+use crate::matching::Hit;
+use dovetail_base::crc64;
+use dovetail_context::command::CmdError;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_seam::index::{DocId, Progress, Steps};
+use std::cmp::{Ordering, Reverse};
+use std::collections::BinaryHeap;
+use std::rc::Rc;
+
+/// The cold values of so many documents are fetched together.
+const FETCHED_MAX: usize = 1024;
+/// A heap of so many rows gets all the room that it can need, because growing copies it in one piece.
+const GROWN_MAX: usize = 8192;
+
+/// By what hits are sorted: the least comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The bits of a number, changed so that they have its order.
+    Number(i64),
+    Ascending(Rc<[u8]>),
+    Descending(Reverse<Rc<[u8]>>),
+    Missing,
+}
+
+impl Rank {
+    #[inline]
+    fn number(number: f64, is_descending: bool) -> Self {
+        // Adding 0 makes 0 of -0.
+        let bits = (if is_descending { -number } else { number } + 0.0)
+            .to_bits()
+            .cast_signed();
+        match number.is_nan() {
+            true => Self::Missing,
+            false => Self::Number(if bits < 0 { bits ^ i64::MAX } else { bits }),
+        }
+    }
+
+    #[inline]
+    fn of(value: Option<Value>, is_descending: bool) -> Self {
+        match value {
+            Some(Value::Number(number)) => Self::number(number, is_descending),
+            Some(Value::Text(text)) if is_descending => Self::Descending(Reverse(text)),
+            Some(Value::Text(text)) => Self::Ascending(text),
+            _ => Self::Missing,
+        }
+    }
+}
+
+/// A hit that may be in the reply.
+pub(super) struct Row {
+    /// The second number decides ties.
+    order: (Rank, u64),
+    pub(super) doc: DocId,
+    /// The sequence of the document when it was found.
+    pub(super) sequence: u64,
+    /// Tells whether the number of the document still belongs to the same key.
+    key_checksum: u64,
+    pub(super) score: f64,
+    pub(super) distances: Box<[Option<f64>]>,
+}
+
+impl Row {
+    /// The document, unless it was removed since it was found.
+    pub(super) fn document<'i>(&self, index: &'i Index) -> Option<Document<'i>> {
+        let document = index.document(self.doc);
+        document.filter(|it| {
+            it.sequence == self.sequence || crc64::checksum(it.key) == self.key_checksum
+        })
+    }
+}
+
+impl Ord for Row {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.order.cmp(&other.order)
+    }
+}
+
+impl PartialOrd for Row {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.order == other.order
+    }
+}
+
+impl Eq for Row {}
+
+/// The best `offset + count` hits.
+pub(super) struct Ranking {
+    offset: usize,
+    count: usize,
+    is_descending: bool,
+    /// The worst is on top.
+    best: BinaryHeap<Row>,
+    /// The rows after the offset, the best last.
+    sorted: Vec<Row>,
+    /// How many of the next rows were given by [`Self::keys_to_fetch`].
+    fetched: usize,
+}
+
+impl Ranking {
+    /// A ranking without hits.
+    pub(super) const fn new(options: &Options<'_>) -> Self {
+        Self {
+            offset: options.offset,
+            count: options.count,
+            is_descending: options.is_descending,
+            best: BinaryHeap::new(),
+            sorted: Vec::new(),
+            fetched: 0,
+        }
+    }
+
+    /// Keeps a hit if it is among the best so far. Returns the steps that this has cost.
+    #[inline]
+    pub(super) fn offer(
+        &mut self,
+        index: &Index,
+        keyspace: &Keyspace,
+        columns: &Columns,
+        hit: Hit<'_>,
+    ) -> Result<u64, CmdError> {
+        if self.count == 0 {
+            return Ok(0);
+        }
+        let mut steps = 1;
+        let rank = if columns.is_sorted() {
+            let value =
+                columns.sort_value(index, keyspace, (hit.doc, hit.distances), &mut steps)?;
+            Rank::of(value, self.is_descending)
+        } else if hit.neighbours > self.count || hit.neighbours > 0 && self.offset > 0 {
+            // A page that cannot show all hits of KNN would lose the nearest ones in the order of the scores.
+            Rank::of(
+                hit.distances.first().copied().flatten().map(Value::Number),
+                false,
+            )
+        } else {
+            Rank::number(hit.score, true)
+        };
+        let sequence = index.sequence_of(hit.doc);
+        let order = (
+            rank,
+            if self.is_descending {
+                !sequence
+            } else {
+                sequence
+            },
+        );
+        let wanted = self.offset.saturating_add(self.count);
+        if self.best.len() >= wanted {
+            if self.best.peek().is_some_and(|worst| worst.order <= order) {
+                return Ok(steps);
+            }
+            self.best.pop();
+        } else if self.best.len() == GROWN_MAX {
+            let documents = usize::try_from(index.all_docs().len()).unwrap_or(usize::MAX);
+            self.best
+                .reserve_exact(wanted.min(documents).saturating_sub(GROWN_MAX));
+        }
+        self.best.push(Row {
+            order,
+            doc: hit.doc,
+            sequence,
+            key_checksum: index
+                .document(hit.doc)
+                .map_or(0, |it| crc64::checksum(it.key)),
+            score: hit.score,
+            distances: hit.distances.into(),
+        });
+        Ok(steps + self.heap_steps())
+    }
+
+    /// The steps for changing the heap. The lower levels of a large one are not in the processor's cache.
+    fn heap_steps(&self) -> u64 {
+        let levels = u64::from((self.best.len() + 1).ilog2());
+        6 + levels * levels / 4
+    }
+
+    /// Continues to sort the hits, when there will be no more.
+    pub(super) fn sort(&mut self, steps: &mut Steps) -> Progress {
+        self.sorted
+            .reserve(self.best.len().saturating_sub(self.offset));
+        while let Some(row) = self.best.pop() {
+            if self.best.len() >= self.offset {
+                self.sorted.push(row);
+            }
+            if !steps.spend(self.heap_steps()) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// The keys of the next rows. There are none while rows of the last call are left.
+    pub(super) fn keys_to_fetch<'r>(
+        &'r mut self,
+        index: &'r Index,
+    ) -> impl Iterator<Item = Vec<u8>> + 'r {
+        let count = if self.fetched == 0 { FETCHED_MAX } else { 0 };
+        self.fetched += count;
+        let rows = self.sorted.iter().rev().take(count);
+        rows.filter_map(|row| Some(row.document(index)?.key.to_vec()))
+    }
+
+    /// Removes the next row of the reply.
+    pub(super) fn take_best(&mut self) -> Option<Row> {
+        self.fetched = self.fetched.saturating_sub(1);
+        self.sorted.pop()
+    }
+
+    /// Whether all rows are taken.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.sorted.is_empty()
+    }
+}

@@ -1,0 +1,340 @@
+//! The commands for spelling: FT.SPELLCHECK, and those for its dictionaries.
+
+use super::common::{self, SINCE};
+use crate::catalog::{Catalog, Index, SharedIndex};
+use crate::matching::SLICE;
+use crate::query::{self, Node, Proximity, Reading, Test};
+use crate::text::{is_plain_word, lower};
+use dovetail_context::command::options::integer_within;
+use dovetail_context::command::rows::GROW;
+use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_indexes::selector;
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::index::{Condition, DocSet, Pattern, Progress, Resume, Steps, TextFields, Word};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::rc::Rc;
+
+const PER_WORD: &str = "O(N) for N words";
+
+/// The rows of the commands.
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.spellcheck", -3, check)
+        .of(Group::Search, SINCE, "O(N) for N words in the index and in the included dictionaries")
+        .flags(Flags::READONLY)
+        .doc(
+            "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] ... [FULLSCOREINFO] [DIALECT dialect]",
+            "Suggests corrections for the words of a query that the index does not have.",
+        ),
+    Spec::new("ft.dictadd", -3, add)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(GROW)
+        .doc("dictionary word [word ...]", "Adds words to a dictionary."),
+    Spec::new("ft.dictdel", -3, remove)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(Flags::WRITE)
+        .doc("dictionary word [word ...]", "Removes words from a dictionary."),
+    Spec::new("ft.dictdump", 2, dump)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(Flags::READONLY)
+        .doc("dictionary", "Returns the words of a dictionary."),
+];
+
+/// The words of a dictionary.
+type Dictionary = BTreeSet<Vec<u8>>;
+
+/// Calls `change` with each word of the request, and replies how often it has changed the dictionary.
+fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
+    let mut words = state
+        .borrow_mut()
+        .dictionaries
+        .remove(name)
+        .unwrap_or_default();
+    let count = args
+        .iter_from(2)
+        .filter(|word| change(&mut words, word))
+        .count();
+    if !words.is_empty() {
+        state.borrow_mut().dictionaries.insert(name.to_vec(), words);
+    }
+    if count > 0 {
+        common::definitions_changed(ctx);
+    }
+    ctx.reply.count(count);
+    Ok(())
+}
+
+fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    edit(ctx, args, |words, word| {
+        !word.is_empty() && words.insert(word.to_vec())
+    })
+}
+
+fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    edit(ctx, args, |words, word| words.remove(word))
+}
+
+fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    common::refuse_in_cluster(ctx)?;
+    let state = module::state::<Catalog>(ctx);
+    let catalog = state.borrow();
+    let words = catalog.dictionaries.get(args.get(1));
+    ctx.reply.set(words.map_or(0, Dictionary::len));
+    words
+        .into_iter()
+        .flatten()
+        .for_each(|word| ctx.reply.bulk(word));
+    Ok(())
+}
+
+/// The options of FT.SPELLCHECK.
+#[derive(Default)]
+struct Options<'a> {
+    distance: u8,
+    dialect: Option<u8>,
+    included: Vec<&'a [u8]>,
+    excluded: Vec<&'a [u8]>,
+    /// FULLSCOREINFO: scores are numbers of documents, not shares.
+    shows_counts: bool,
+}
+
+impl<'a> Options<'a> {
+    fn read(args: &Args<'a>) -> Result<Self, String> {
+        let mut options = Self {
+            distance: 1,
+            ..Self::default()
+        };
+        let up_to_four = |word| u8::try_from(integer_within(word, 1, 4).ok()?).ok();
+        let mut words = args.iter_from(3);
+        while let Some(word) = words.next() {
+            match word.to_ascii_uppercase().as_slice() {
+                b"DISTANCE" => {
+                    let word = words
+                        .next()
+                        .ok_or("DISTANCE arg is given but no DISTANCE comes after")?;
+                    options.distance = up_to_four(word).ok_or(
+                        "bad distance given, distance must be a natural number between 1 to 4",
+                    )?;
+                }
+                b"DIALECT" => {
+                    let dialect = words.next().and_then(up_to_four);
+                    options.dialect = Some(
+                        dialect.ok_or("DIALECT requires a non negative integer >=1 and <= 4")?,
+                    );
+                }
+                b"TERMS" => {
+                    let pair = words.next().zip(words.next());
+                    let (how, name) =
+                        pair.ok_or("TERM arg is given but no TERM params comes after")?;
+                    match how.to_ascii_uppercase().as_slice() {
+                        b"INCLUDE" => options.included.push(name),
+                        b"EXCLUDE" => options.excluded.push(name),
+                        _ => {
+                            return Err("bad format, exlude/include operation was not given".into());
+                        }
+                    }
+                }
+                b"FULLSCOREINFO" => options.shows_counts = true,
+                _ => return Err(format!("Unknown argument `{}`", word.escape_ascii())),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// A word of the query that the index does not have.
+struct Unknown {
+    word: Vec<u8>,
+    fields: TextFields,
+    /// Similar words, each with the number of its documents.
+    similar: BTreeMap<Vec<u8>, u64>,
+}
+
+/// A check that has begun.
+#[derive(Default)]
+struct Check {
+    words: Vec<Unknown>,
+    /// The number of words that are done, and how far the next one is.
+    done: usize,
+    from: Resume,
+}
+
+impl Check {
+    /// Adds the words in `node` that are not `known`.
+    fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
+        match &node.test {
+            Test::Word {
+                pattern: Pattern::Exact(word),
+                fields,
+            } if !is_known(word) => {
+                let (word, fields, similar) = (word.clone(), *fields, BTreeMap::new());
+                self.words.push(Unknown {
+                    word,
+                    fields,
+                    similar,
+                });
+            }
+            Test::And { all, .. } | Test::Or(all) => {
+                all.iter().for_each(|it| self.add(it, is_known))
+            }
+            Test::Not(node) | Test::Optional(node) => self.add(node, is_known),
+            _ => {}
+        }
+    }
+
+    /// Looks for similar words in the index.
+    fn advance(&mut self, index: &Index, distance: u8, mut steps: Steps) -> Progress {
+        while let Some(Unknown {
+            word,
+            fields,
+            similar,
+        }) = self.words.get_mut(self.done)
+        {
+            let pattern = Pattern::Fuzzy(word.clone(), distance);
+            let progress = index
+                .text()
+                .words(&pattern, &mut self.from, &mut steps, &mut |found| {
+                    match documents_with(index, found, *fields) {
+                        0 => None,
+                        count => similar.insert(found.text.to_vec(), count),
+                    };
+                    ControlFlow::Continue(())
+                });
+            if progress == Progress::More {
+                return progress;
+            }
+            (self.done, self.from) = (self.done + 1, None);
+        }
+        Progress::Done
+    }
+
+    /// Replies with the similar words, the most frequent first. `total` is the number of documents.
+    fn reply(self, reply: &mut Reply<'_>, total: u64, shows_counts: bool) {
+        let is_resp3 = reply.is_resp3();
+        if is_resp3 {
+            reply.map(1 + usize::from(shows_counts));
+            if shows_counts {
+                reply.simple("total_docs");
+                reply.unsigned(total);
+            }
+            reply.simple("results");
+            reply.map(self.words.len());
+        } else {
+            reply.array(self.words.len() + usize::from(shows_counts));
+            if shows_counts {
+                reply.unsigned(total);
+            }
+        }
+        let whole = if shows_counts { 1 } else { total.max(1) };
+        for unknown in self.words {
+            if !is_resp3 {
+                reply.array(3);
+                reply.simple("TERM");
+            }
+            reply.bulk(&unknown.word);
+            let mut similar = Vec::from_iter(unknown.similar);
+            similar.sort_by_key(|it| std::cmp::Reverse(it.1));
+            reply.array(similar.len());
+            for (word, count) in similar {
+                reply.map(1);
+                if is_resp3 {
+                    reply.bulk(&word);
+                }
+                reply.double(count as f64 / whole as f64);
+                if !is_resp3 {
+                    reply.bulk(&word);
+                }
+            }
+        }
+    }
+}
+
+/// The number of documents that have `word` in one of `fields`; 0 for a stem.
+fn documents_with(index: &Index, word: Word<'_>, fields: TextFields) -> u64 {
+    if !is_plain_word(word.text) {
+        return 0;
+    } else if fields == TextFields::MAX {
+        return word.documents;
+    }
+    let (text, mut all, mut steps) = (index.text(), DocSet::new(), Steps::ALL);
+    let _done = text.find(
+        &Condition::Word(word.text.to_vec()),
+        &mut None,
+        &mut steps,
+        &mut all,
+    );
+    let occurrences = all
+        .iter()
+        .filter_map(|doc| text.occurrences(doc, word.id, None));
+    occurrences.filter(|it| it.fields & fields != 0).count() as u64
+}
+
+/// Parses the query, and finds its words that are neither in the index nor excluded.
+fn begin(
+    catalog: &Catalog,
+    index: &Index,
+    query: &[u8],
+    options: &Options<'_>,
+) -> Result<Check, String> {
+    let reading = Reading {
+        schema: index.schema(),
+        dialect: options.dialect.unwrap_or(catalog.settings.default_dialect),
+        parameters: &[],
+        language: index.schema().language,
+        is_verbatim: true,
+        keeps_stop_words: true,
+        fields: TextFields::MAX,
+        proximity: Proximity::default(),
+    };
+    let find = |name: &&[u8]| {
+        let missing = || format!("Dict does not exist: {}", name.escape_ascii());
+        catalog.dictionaries.get(*name).ok_or_else(missing)
+    };
+    let all = |names: &[&[u8]]| names.iter().map(find).collect::<Result<Vec<_>, _>>();
+    let (included, excluded) = (all(&options.included)?, all(&options.excluded)?);
+    let mut check = Check::default();
+    check.add(&query::parse(query, &reading)?.root, &|word| {
+        index.text().estimate(&Condition::Word(word.to_vec())) > 0
+            || excluded
+                .iter()
+                .copied()
+                .flatten()
+                .any(|it| *lower(it) == *word)
+    });
+    for Unknown { word, similar, .. } in &mut check.words {
+        let pattern = Pattern::Fuzzy(word.clone(), options.distance);
+        let is_near = selector(&pattern);
+        let near = included
+            .iter()
+            .copied()
+            .flatten()
+            .filter(|it| is_near(&lower(it)));
+        similar.extend(near.map(|it| (it.to_vec(), 0)));
+    }
+    Ok(check)
+}
+
+fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let shared = common::open(ctx, args.get(1), || CmdError::text("Unknown Index name"))?;
+    let index = shared.borrow();
+    let options = Options::read(args).map_err(CmdError::text)?;
+    let mut check = match module::resume::<(SharedIndex, Check)>(ctx) {
+        Some((earlier, check)) if Rc::ptr_eq(&earlier, &shared) => check,
+        _ => {
+            let state = module::state::<Catalog>(ctx);
+            begin(&state.borrow(), &index, args.get(2), &options).map_err(CmdError::text)?
+        }
+    };
+    let steps = if module::may_suspend(ctx) {
+        SLICE
+    } else {
+        Steps::ALL
+    };
+    match check.advance(&index, options.distance, steps) {
+        Progress::More => module::suspend(ctx, (Rc::clone(&shared), check)),
+        Progress::Done => check.reply(&mut ctx.reply, index.all_docs().len(), options.shows_counts),
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! Values and formulas, for `APPLY` and `FILTER` in an aggregation, and for the `FILTER` of an index.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `value` | the values |
+//! | `time` | dates, and their texts |
+//! | `functions` | the table of functions |
+//! | `tree` | the parts of an expression, and what they compute |
+//! | `parser` | from text to a tree |
+
+mod functions;
+mod parser;
+#[cfg(test)]
+mod tests;
+mod time;
+mod tree;
+mod value;
+
+pub(crate) use parser::MATCHED_TERMS;
+pub(crate) use tree::Failure;
+pub(crate) use value::{Value, number_text};
+
+/// A parsed formula.
+#[derive(Clone, Debug)]
+pub(crate) struct Expression {
+    text: Vec<u8>,
+    properties: Vec<Vec<u8>>,
+    root: tree::Node,
+}
+
+impl Expression {
+    /// Parses `text`, or returns the error reply.
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, String> {
+        let (root, properties) = parser::parse(text)?;
+        Ok(Self {
+            text: text.to_vec(),
+            properties,
+            root,
+        })
+    }
+
+    /// The text from which it was parsed.
+    pub(crate) fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// The names that it reads, without `@`, each once.
+    pub(crate) fn properties(&self) -> &[Vec<u8>] {
+        &self.properties
+    }
+
+    /// Computes its value. `property` gets a position in [`Self::properties`]. `bytes` counts the text that functions read
+    /// and make, which has a limit.
+    pub(crate) fn compute(
+        &self,
+        bytes: &mut usize,
+        property: &mut dyn FnMut(usize) -> Option<Value>,
+    ) -> Result<Value, Failure> {
+        self.root.compute(&mut tree::Scope { property, bytes })
+    }
+
+    /// As [`Self::compute`], with the text of the error.
+    pub(crate) fn evaluate(
+        &self,
+        property: &mut dyn FnMut(usize) -> Option<Value>,
+    ) -> Result<Value, String> {
+        self.compute(&mut 0, property)
+            .map_err(|failure| match failure {
+                Failure::Missing(at) => format!(
+                    "{}: has no value, consider using EXISTS if applicable",
+                    String::from_utf8_lossy(&self.properties[at])
+                ),
+                Failure::Error(text) => text,
+            })
+    }
+}

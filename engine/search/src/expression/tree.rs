@@ -1,0 +1,132 @@
+//! The parts of an expression, and what they compute.
+
+use super::functions::Function;
+use super::value::Value;
+use std::cmp::Ordering;
+
+/// The most bytes that the functions of all expressions may read and make for one row.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Why an expression has no value.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// It needs the property at this position, which has none.
+    Missing(usize),
+    /// The text of an error reply.
+    Error(String),
+}
+
+/// What stands between two operands.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operator {
+    And,
+    Or,
+    /// `==` with true, `!=` with false.
+    Equal(bool),
+    /// `<` and its like, with the test of the order.
+    Order(fn(Ordering) -> bool),
+    Arithmetic(fn(f64, f64) -> f64),
+}
+
+/// A part of an expression.
+#[derive(Clone, Debug)]
+pub(super) enum Node {
+    Constant(Value),
+    /// A position among the properties.
+    Property(usize),
+    /// A property that is null if it is missing.
+    Optional(usize),
+    Exists(Box<Self>),
+    Not(Box<Self>),
+    /// `case`: the condition, and the results for true and for false. Only one of them is computed.
+    Case(Box<[Self; 3]>),
+    Call(&'static Function, Vec<Self>),
+    /// Operators that are applied from left to right. However many there are, they need no recursion.
+    Chain(Box<Self>, Vec<(Operator, Self)>),
+}
+
+/// What one computation of an expression uses.
+pub(super) struct Scope<'s> {
+    /// Gives the value of the property at a position.
+    pub(super) property: &'s mut dyn FnMut(usize) -> Option<Value>,
+    /// The bytes that functions have read and made for this row.
+    pub(super) bytes: &'s mut usize,
+}
+
+impl Node {
+    /// Its value.
+    pub(super) fn compute(&self, scope: &mut Scope<'_>) -> Result<Value, Failure> {
+        match self {
+            Self::Constant(value) => Ok(value.clone()),
+            Self::Property(at) => (scope.property)(*at).ok_or(Failure::Missing(*at)),
+            Self::Optional(at) => Ok((scope.property)(*at).unwrap_or(Value::Null)),
+            Self::Exists(inner) => match **inner {
+                Self::Property(at) => Ok(Value::truth((scope.property)(at).is_some())),
+                _ => inner.compute(scope).map(|_| Value::truth(true)),
+            },
+            Self::Not(inner) => Ok(Value::truth(!inner.compute(scope)?.is_true())),
+            Self::Case(parts) => {
+                let is_true = parts[0].compute(scope)?.is_true();
+                parts[if is_true { 1 } else { 2 }].compute(scope)
+            }
+            Self::Call(function, arguments) => {
+                let values = arguments.iter().map(|it| it.compute(scope));
+                let values = values.collect::<Result<Vec<_>, _>>()?;
+                let result = function.call(&values).map_err(Failure::Error)?;
+                *scope.bytes += result.bytes() + values.iter().map(Value::bytes).sum::<usize>();
+                match *scope.bytes > BYTES_MAX {
+                    true => Err(Failure::Error(
+                        "The expression handles too much text".into(),
+                    )),
+                    false => Ok(result),
+                }
+            }
+            Self::Chain(first, rest) => {
+                let mut left = first.compute(scope)?;
+                for (operator, right) in rest {
+                    left = match operator {
+                        Operator::And if !left.is_true() => Value::truth(false),
+                        Operator::Or if left.is_true() => Value::truth(true),
+                        _ => operator
+                            .apply(&left, &right.compute(scope)?)
+                            .map_err(Failure::Error)?,
+                    };
+                }
+                Ok(left)
+            }
+        }
+    }
+}
+
+impl Operator {
+    /// The result, if `left` alone has not decided it.
+    fn apply(self, left: &Value, right: &Value) -> Result<Value, String> {
+        Ok(match self {
+            Self::And | Self::Or => Value::truth(right.is_true()),
+            Self::Equal(wanted) => {
+                Value::truth(order(left, right).is_ok_and(Ordering::is_eq) == wanted)
+            }
+            Self::Order(test) => Value::truth(test(order(left, right).map_err(|value| {
+                format!("Error converting string '{}' to number", value.quoted())
+            })?)),
+            Self::Arithmetic(compute) => match left.number().zip(right.number()) {
+                Some((left, right)) => Value::Number(compute(left, right)),
+                None => return Err("Could not convert value to a number".into()),
+            },
+        })
+    }
+}
+
+/// Compares two operands: as numbers if one is a number. The error is the one that cannot be converted.
+fn order<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
+    match (left.plain(), right.plain()) {
+        (Value::Null, _) | (_, Value::Null) | (Value::List(_), Value::List(_)) => {
+            Ok(left.compare(right))
+        }
+        (Value::Number(_), _) | (_, Value::Number(_)) => {
+            let (left, right) = (left.number().ok_or(left)?, right.number().ok_or(right)?);
+            Ok(left.partial_cmp(&right).unwrap_or(Ordering::Equal))
+        }
+        _ => Ok(left.to_text().cmp(&right.to_text())),
+    }
+}

@@ -1,0 +1,56 @@
+//! Search over hashes and JSON documents, with the commands `FT.*`.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `text` | splits text into words, and finds their stems |
+//! | `expression` | values and formulas, for aggregation and for the `FILTER` of an index |
+//! | `schema` | the definition of an index: its words in `FT.CREATE`, and its form in snapshots |
+//! | `query` | the query language |
+//! | `catalog` | all indexes, and how they follow the keys |
+//! | `matching` | finds and scores the documents of a query |
+//! | `aggregate` | the steps of `FT.AGGREGATE` |
+//! | `suggestions` | the value type of `FT.SUGADD` |
+//! | `commands` | the commands |
+//!
+//! Each module imports only those above it. The index of a single field is a member of [`dovetail_seam::index`].
+
+#![forbid(unsafe_code)]
+
+mod aggregate;
+mod catalog;
+mod commands;
+mod expression;
+mod matching;
+mod query;
+mod schema;
+mod suggestions;
+mod text;
+
+use dovetail_context::command::Module;
+use dovetail_context::command::module::SharedState;
+use dovetail_seam::index::IndexType;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The module, under the name that clients look for.
+pub static MODULE: Module = module(|seed| state(seed, &[]));
+
+/// The module with the state that `open` makes: see [`state`].
+#[must_use]
+pub const fn module(open: fn(u64) -> SharedState) -> Module {
+    static TYPES: [&dovetail_seam::value_type::ModuleType; 1] = [&suggestions::TYPE];
+    Module {
+        name: "search",
+        version: 80200,
+        types: &TYPES,
+        families: commands::FAMILIES,
+        state: Some(open),
+    }
+}
+
+/// The state of the module. Fields are indexed by the members in `own`, or else by those that come with Dovetail.
+#[must_use]
+pub fn state(seed: u64, own: &[&'static IndexType]) -> SharedState {
+    let members = own.iter().chain(dovetail_indexes::INDEXES).copied();
+    Rc::new(RefCell::new(catalog::Catalog::new(seed, members.collect())))
+}

@@ -1,0 +1,284 @@
+//! Checks whether one document matches a plan, and computes its score on the way.
+
+use super::nearness;
+use super::plan::{Intersection, Kind, LOOKUP, Part, Precision, Term, Union, words_of};
+use super::scores::{Scorer, Scoring};
+use crate::catalog::Index;
+use dovetail_seam::index::{Condition, DocId, Occurrences, Pattern, Steps};
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::ops::{ControlFlow, Range};
+
+/// The most positions that the check of one document reads. A query can repeat a word that the document repeats.
+const POSITIONS_MAX: usize = 1 << 22;
+
+/// Where the parts that are being checked occur in the document. All checks of a search use the same memory.
+#[derive(Default)]
+pub(super) struct Places {
+    positions: Vec<u32>,
+    /// The ranges of `positions` that belong to the parts of the open groups.
+    lists: Vec<Range<usize>>,
+    /// A check has needed more than [`POSITIONS_MAX`]. From then on no word is found, and the search must fail.
+    pub(super) is_exhausted: bool,
+}
+
+/// What the caller of a check wants besides yes or no.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Needs {
+    pub(super) score: bool,
+    /// The part appends its positions, sorted.
+    positions: bool,
+}
+
+impl Needs {
+    /// The score, or nothing.
+    pub(super) const fn score(score: bool) -> Self {
+        Self {
+            score,
+            positions: false,
+        }
+    }
+}
+
+/// The check of one document.
+pub(super) struct Check<'c> {
+    pub(super) index: &'c Index,
+    pub(super) scoring: &'c Scoring,
+    pub(super) places: &'c mut Places,
+    pub(super) doc: DocId,
+    /// The document may have changed since the expansion, so the ids of words say nothing about it.
+    pub(super) is_changed: bool,
+    /// See [`Scoring::damping`].
+    pub(super) damping: f64,
+    /// The slop of the group that was checked last, which in the end is the outermost one.
+    pub(super) slop: u32,
+    /// The work so far.
+    pub(super) steps: u64,
+    /// The positions that were read so far.
+    pub(super) positions_read: usize,
+}
+
+impl Check<'_> {
+    /// The score of the document in `part`, or `None` if it does not match.
+    ///
+    /// `is_candidate` says that the part has found the document, and that it has not changed since. The candidates of a part
+    /// must be checked in the order of their numbers.
+    #[inline]
+    pub(super) fn part(
+        &mut self,
+        part: &mut Part,
+        is_candidate: bool,
+        needs: Needs,
+    ) -> Option<f64> {
+        let is_candidate = is_candidate && part.precision != Precision::Unknown;
+        if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
+            return Some(0.0);
+        }
+        let (positions, lists) = (self.places.positions.len(), self.places.lists.len());
+        let score = self.unweighted(part, is_candidate, needs);
+        self.places.lists.truncate(lists);
+        if score.is_none() || !needs.positions {
+            self.places.positions.truncate(positions);
+        }
+        part.counter += u64::from(score.is_some() && part.precision == Precision::Unknown);
+        Some(score? * part.weight)
+    }
+
+    fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
+        self.steps += 1;
+        match &mut part.kind {
+            Kind::All => Some(self.scoring.word(1.0, 1, self.damping)),
+            Kind::Missing(field) => self.index.missing(*field).contains(self.doc).then_some(0.0),
+            Kind::Word { term, idf, .. } if is_candidate && term.field.is_some() => {
+                Some(self.scoring.word(*idf, 1, self.damping))
+            }
+            Kind::Word {
+                term, fields, idf, ..
+            } => {
+                let found = self.occurrences(term, needs.positions)?;
+                let is_in_fields = fields.is_none_or(|it| it & found.fields != 0);
+                is_in_fields.then(|| self.scoring.word(*idf, found.frequency, self.damping))
+            }
+            Kind::Field {
+                field, condition, ..
+            } => {
+                if !is_candidate {
+                    self.steps += part.costs.checking;
+                    self.index
+                        .field_index(*field)
+                        .filter(|it| it.matches(self.doc, condition))?;
+                }
+                let counts = matches!(condition, Condition::Range(..) | Condition::Circle(..))
+                    && !self.scoring.scorer.is_standard();
+                Some(if counts {
+                    self.scoring.word(1.0, 1, self.damping)
+                } else {
+                    0.0
+                })
+            }
+            Kind::And(all) => self.intersection(all, is_candidate, needs),
+            Kind::Or(any) => self.union(any, is_candidate, needs),
+            Kind::Not(inner) => self
+                .inner(inner, is_candidate, Needs::default())
+                .is_none()
+                .then_some(0.0),
+            Kind::Optional(inner) => Some(self.inner(inner, is_candidate, needs).unwrap_or(0.0)),
+        }
+    }
+
+    /// Checks the part below `-` or `~`, which has kept its candidates.
+    fn inner(&mut self, inner: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
+        if is_candidate && !inner.found.contains(self.doc) {
+            return None;
+        }
+        self.part(inner, is_candidate, needs)
+    }
+
+    /// How `term` occurs in the document.
+    pub(super) fn occurrences(
+        &mut self,
+        term: &Term,
+        needs_positions: bool,
+    ) -> Option<Occurrences> {
+        let words = words_of(self.index, term.field).filter(|_| !self.places.is_exhausted)?;
+        let mut id = Some(term.id);
+        if self.is_changed {
+            (id, self.steps) = (None, self.steps + 5 * LOOKUP);
+            let (pattern, mut steps) = (Pattern::Exact(term.text.clone()), Steps::ALL);
+            let _done = words.words(&pattern, &mut None, &mut steps, &mut |word| {
+                id = Some(word.id);
+                ControlFlow::Break(())
+            });
+        }
+        self.steps += LOOKUP;
+        let wants_positions = needs_positions && term.field.is_none();
+        let before = self.places.positions.len();
+        let positions = wants_positions.then_some(&mut self.places.positions);
+        let found = words.occurrences(self.doc, id?, positions);
+        self.positions_read += self.places.positions.len() - before;
+        self.places.is_exhausted = self.positions_read > POSITIONS_MAX;
+        found
+    }
+
+    fn intersection(
+        &mut self,
+        all: &mut Intersection,
+        is_candidate: bool,
+        needs: Needs,
+    ) -> Option<f64> {
+        let mut group = self.open(needs, all.asks_for_positions());
+        let mut sum = 0.0;
+        for part in &mut all.parts {
+            sum += self.member(&mut group, part, is_candidate)?;
+        }
+        self.measure(&group);
+        let Places {
+            positions, lists, ..
+        } = &mut *self.places;
+        let lists = &mut lists[group.first_list..];
+        if all.asks_for_positions() && !nearness::are_near(positions, lists, all.proximity) {
+            return None;
+        }
+        self.close(&group, needs);
+        Some(sum)
+    }
+
+    fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
+        let mut group = self.open(needs, false);
+        let (mut total, mut all) = (0.0_f64, 0..any.parts.len());
+        while let Some(at) = if is_candidate {
+            self.next_with_doc(any)
+        } else {
+            all.next()
+        } {
+            match self.member(&mut group, &mut any.parts[at], is_candidate) {
+                None => {}
+                Some(score) if !needs.positions && (!needs.score || any.is_one_pattern) => {
+                    return Some(score);
+                }
+                Some(_) if any.is_one_pattern && group.members > 1 => {}
+                Some(score) if self.scoring.scorer == Scorer::DisMax => total = total.max(score),
+                Some(score) => total += score,
+            }
+        }
+        if group.members == 0 {
+            return None;
+        }
+        self.measure(&group);
+        self.close(&group, needs);
+        Some(total)
+    }
+
+    /// The position of the next part of a union that has found the document.
+    fn next_with_doc(&mut self, any: &mut Union) -> Option<usize> {
+        loop {
+            let mut head = any.heads.peek_mut().filter(|it| it.0.0 <= self.doc)?;
+            let Reverse((doc, at)) = *head;
+            let rest = &mut any.rests[at];
+            if doc < self.doc {
+                rest.advance_to(self.doc);
+            }
+            match rest.next() {
+                Some(next) => *head = Reverse((next, at)),
+                None => _ = PeekMut::pop(head),
+            }
+            self.steps += 3;
+            if doc == self.doc {
+                return Some(at);
+            }
+        }
+    }
+
+    fn open(&self, needs: Needs, asks_for_positions: bool) -> Group {
+        let has_slop = needs.score && self.scoring.scorer.uses_slop();
+        Group {
+            needs: Needs {
+                positions: needs.positions || asks_for_positions || has_slop,
+                ..needs
+            },
+            has_slop,
+            first_position: self.places.positions.len(),
+            first_list: self.places.lists.len(),
+            members: 0,
+        }
+    }
+
+    /// Checks a part of a group, and notes where it occurs.
+    fn member(&mut self, group: &mut Group, part: &mut Part, is_candidate: bool) -> Option<f64> {
+        let start = self.places.positions.len();
+        let score = self.part(part, is_candidate, group.needs)?;
+        let end = self.places.positions.len();
+        if start < end {
+            self.places.lists.push(start..end);
+            self.steps += 2 + (end - start) as u64;
+        }
+        group.members += 1;
+        Some(score)
+    }
+
+    fn measure(&mut self, group: &Group) {
+        if group.has_slop {
+            let lists = &self.places.lists[group.first_list..];
+            self.slop = nearness::slop(&self.places.positions, lists, group.members);
+        }
+    }
+
+    /// Merges the positions of the parts of a group.
+    fn close(&mut self, group: &Group, needs: Needs) {
+        if needs.positions {
+            self.places.positions[group.first_position..].sort_unstable();
+        }
+    }
+}
+
+/// An intersection or union whose parts are being checked.
+struct Group {
+    /// What it needs of its parts.
+    needs: Needs,
+    /// Whether the scorer wants its slop.
+    has_slop: bool,
+    first_position: usize,
+    first_list: usize,
+    /// How many parts have matched.
+    members: usize,
+}

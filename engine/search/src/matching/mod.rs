@@ -1,0 +1,38 @@
+//! Finds and scores the documents of a query.
+//!
+//! A search expands the patterns of the query into words, finds a set of candidates, and checks each candidate for what
+//! sets cannot tell, such as phrases. The check also gives the score. Each of these can pause and continue.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `scores` | the formulas of the scorers |
+//! | `nearness` | how near words are to each other |
+//! | `plan` | expands patterns, and makes a tree of parts with their costs |
+//! | `sets` | finds the candidates of a plan |
+//! | `check` | checks and scores one document |
+//! | `judge` | adds `INKEYS`, the document's own score, and distances to the check |
+//! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
+//! | `search` | runs the stages, and deals with documents that change in a pause |
+//! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
+//! | `results` | the form of their replies |
+
+mod check;
+mod judge;
+mod nearness;
+mod plan;
+mod report;
+mod request;
+mod results;
+mod scores;
+mod search;
+mod sets;
+
+pub(crate) use request::{Request, counted, word};
+pub(crate) use results::{Results, end_row, named};
+pub(crate) use scores::Scorer;
+pub(crate) use search::{Hit, Search};
+
+use dovetail_seam::index::Steps;
+
+/// The work of a search in one turn.
+pub(crate) const SLICE: Steps = Steps(20_000);

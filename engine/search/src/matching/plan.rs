@@ -1,0 +1,410 @@
+//! Expands the patterns of a query into words, and makes a tree of parts that know their costs.
+
+use super::scores::Scoring;
+use crate::catalog::Index;
+use crate::query::{Node, Proximity, Test};
+use crate::schema::{FieldKind, Schema};
+use crate::text::is_plain_word;
+use dovetail_seam::index::{
+    Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields,
+};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
+
+/// The most words and tags into which a query is expanded.
+const WORDS_MAX: usize = 100_000;
+/// The steps for looking a word up in a document, which is seldom in the processor's cache.
+pub(super) const LOOKUP: u64 = 12;
+/// A set of documents is copied or combined at about so many documents a step.
+const DENSE: u64 = 16;
+
+/// The documents of a set that are still to come, in the order of their numbers.
+pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
+
+/// A word or tag that some documents have.
+pub(super) struct Term {
+    /// The tag field; `None` for text.
+    pub(super) field: Option<usize>,
+    pub(super) text: Vec<u8>,
+    /// Valid for each document that has not changed since the expansion.
+    pub(super) id: u32,
+    pub(super) documents: u64,
+}
+
+/// The index of a tag field, or else that of all text.
+pub(super) fn words_of(index: &Index, field: Option<usize>) -> Option<&dyn FieldIndex> {
+    field.map_or(Some(index.text()), |it| index.field_index(it))
+}
+
+/// MINPREFIX and MAXPREFIXEXPANSIONS.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) min_prefix: usize,
+    pub(super) max_expansions: usize,
+}
+
+/// The search for the words of all patterns of a query.
+#[derive(Default)]
+pub(super) struct Expansion {
+    /// In the order of the query, each with its tag field.
+    patterns: Vec<(Option<usize>, Pattern)>,
+    /// The words of all patterns, each with the position of its pattern.
+    terms: Vec<(usize, Term)>,
+    /// The pattern that is being expanded, and how many words it has so far.
+    next: usize,
+    count: usize,
+    from: Resume,
+}
+
+impl Expansion {
+    /// Begins the search for the patterns below `root`.
+    pub(super) fn of(root: &Node) -> Self {
+        let mut patterns = Vec::new();
+        each_test(root, &mut |test| match test {
+            Test::Word { pattern, .. } => patterns.push((None, pattern.clone())),
+            Test::Tags {
+                field,
+                patterns: own,
+            } => {
+                patterns.extend(own.iter().map(|it| (Some(*field), it.clone())));
+            }
+            _ => {}
+        });
+        Self {
+            patterns,
+            ..Self::default()
+        }
+    }
+
+    /// Continues the search.
+    pub(super) fn advance(
+        &mut self,
+        index: &Index,
+        bounds: Bounds,
+        steps: &mut Steps,
+    ) -> Result<Progress, String> {
+        while let Some((field, pattern)) = self.patterns.get(self.next) {
+            let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
+                if it.len() < bounds.min_prefix);
+            let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
+            let before = self.terms.len();
+            let words = words_of(index, *field).filter(|_| !is_short);
+            let progress = words.map_or(Progress::Done, |words| {
+                words.words(pattern, &mut self.from, steps, &mut |word| {
+                    if takes_all || is_plain_word(word.text) {
+                        let (text, id, documents) = (word.text.to_vec(), word.id, word.documents);
+                        self.terms.push((
+                            self.next,
+                            Term {
+                                field: *field,
+                                text,
+                                id,
+                                documents,
+                            },
+                        ));
+                        self.count += 1;
+                    }
+                    match self.count < bounds.max_expansions && self.terms.len() <= WORDS_MAX {
+                        true => ControlFlow::Continue(()),
+                        false => ControlFlow::Break(()),
+                    }
+                })
+            });
+            if self.terms.len() > WORDS_MAX {
+                return Err(format!("The query stands for more than {WORDS_MAX} words"));
+            }
+            let may_go_on = steps.spend(LOOKUP * (1 + self.terms.len() - before) as u64);
+            if progress == Progress::More {
+                return Ok(progress);
+            }
+            (self.next, self.count, self.from) = (self.next + 1, 0, None);
+            if !may_go_on {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// The plan for `root`, when the search is done.
+    pub(super) fn plan(&mut self, root: &Node, index: &Index, scoring: &Scoring) -> Part {
+        let mut builder = Builder {
+            index,
+            scoring,
+            text_fields: text_fields(index.schema(), |_| true),
+            terms: std::mem::take(&mut self.terms).into_iter().peekable(),
+            patterns: 0,
+        };
+        builder.part(root)
+    }
+}
+
+/// Calls `visit` with the test of `node` and of all nodes below it, in the order of the query.
+pub(super) fn each_test(node: &Node, visit: &mut dyn FnMut(&Test)) {
+    visit(&node.test);
+    match &node.test {
+        Test::And { all: nodes, .. } | Test::Or(nodes) => {
+            nodes.iter().for_each(|it| each_test(it, visit))
+        }
+        Test::Not(inner) | Test::Optional(inner) => each_test(inner, visit),
+        _ => {}
+    }
+}
+
+/// The bits of the text fields whose names are `wanted`.
+pub(super) fn text_fields(schema: &Schema, wanted: impl Fn(&[u8]) -> bool) -> TextFields {
+    schema
+        .fields
+        .iter()
+        .fold(0, |bits, field| match field.kind {
+            FieldKind::Text {
+                number: Some(number),
+                ..
+            } if wanted(&field.name) => bits | (1 << number),
+            _ => bits,
+        })
+}
+
+/// A part of a query that is ready to run, with the state of the search for its documents.
+pub(super) struct Part {
+    pub(super) kind: Kind,
+    pub(super) weight: f64,
+    pub(super) costs: Costs,
+    /// The candidates, until the part above takes them.
+    pub(super) found: DocSet,
+    pub(super) precision: Precision,
+    /// How many candidates it has found, or else how many documents have passed its check.
+    pub(super) counter: u64,
+}
+
+/// What the candidates of a part say.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    /// Nothing: they were not searched for.
+    Unknown,
+    /// No other document matches.
+    Superset,
+    /// All of them match, and no other document.
+    Exact,
+}
+
+/// The guesses by which a search chooses its way.
+#[derive(Clone, Copy)]
+pub(super) struct Costs {
+    /// The number of documents that match.
+    pub(super) documents: u64,
+    /// The steps for finding the candidates; at least 1.
+    pub(super) finding: u64,
+    /// The steps for checking one document; at least 1.
+    pub(super) checking: u64,
+}
+
+/// The forms of [`Test`] after the expansion.
+pub(super) enum Kind {
+    All,
+    Missing(usize),
+    Word {
+        term: Term,
+        /// `None` if all fields count.
+        fields: Option<TextFields>,
+        idf: f64,
+        from: Resume,
+    },
+    Field {
+        field: usize,
+        condition: Condition,
+        from: Resume,
+    },
+    And(Intersection),
+    Or(Union),
+    Not(Box<Part>),
+    Optional(Box<Part>),
+}
+
+/// Parts that must all match.
+pub(super) struct Intersection {
+    /// The rarest first, unless their order in the document counts.
+    pub(super) parts: Vec<Part>,
+    pub(super) proximity: Proximity,
+    /// The positions of the parts whose candidates are still to be found, the rarest last.
+    pub(super) waiting: Vec<usize>,
+}
+
+impl Intersection {
+    /// Whether it matters where the words are in a document.
+    pub(super) const fn asks_for_positions(&self) -> bool {
+        self.proximity.slop.is_some() || self.proximity.is_in_order
+    }
+}
+
+/// Parts of which one must match.
+#[derive(Default)]
+pub(super) struct Union {
+    pub(super) parts: Vec<Part>,
+    /// Of the words of one pattern, only the first that a document has counts for its score.
+    pub(super) is_one_pattern: bool,
+    /// The candidates of each part that has found them. With these a document is checked only by the parts that have it.
+    pub(super) rests: Vec<Rest>,
+    /// The first candidate that is not in `rests` any more, for each position of a part.
+    pub(super) heads: BinaryHeap<Reverse<(DocId, usize)>>,
+}
+
+impl Part {
+    /// A part that has not begun to search.
+    fn new(kind: Kind, documents: u64, finding: u64, checking: u64) -> Self {
+        let (finding, checking) = (finding.saturating_add(1), checking.saturating_add(1));
+        Self {
+            kind,
+            weight: 1.0,
+            costs: Costs {
+                documents,
+                finding,
+                checking,
+            },
+            found: DocSet::new(),
+            precision: Precision::Unknown,
+            counter: 0,
+        }
+    }
+
+    /// The part that matches nothing.
+    pub(super) fn nothing() -> Self {
+        Self::union(Vec::new(), false)
+    }
+
+    fn union(mut parts: Vec<Self>, is_one_pattern: bool) -> Self {
+        parts.retain(|it| !matches!(&it.kind, Kind::Or(union) if union.parts.is_empty()));
+        if parts.len() == 1 {
+            return parts.remove(0);
+        }
+        let documents = sum(&parts, |it| it.documents);
+        let (finding, checking) = (sum(&parts, |it| it.finding), sum(&parts, |it| it.checking));
+        Self::new(
+            Kind::Or(Union {
+                parts,
+                is_one_pattern,
+                ..Union::default()
+            }),
+            documents,
+            finding,
+            checking,
+        )
+    }
+
+    fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
+        if !proximity.is_in_order {
+            parts.sort_by_key(|it| it.costs.documents);
+        }
+        let mut waiting: Vec<usize> = (0..parts.len()).collect();
+        waiting.sort_by_key(|at| Reverse((parts[*at].costs.documents, *at)));
+        let Some(rarest) = waiting.last().map(|at| parts[*at].costs) else {
+            return Self::nothing();
+        };
+        let checking = sum(&parts, |it| it.checking);
+        let kind = Kind::And(Intersection {
+            parts,
+            proximity,
+            waiting,
+        });
+        Self::new(kind, rarest.documents, rarest.finding, checking)
+    }
+}
+
+fn sum(parts: &[Part], cost: impl Fn(&Costs) -> u64) -> u64 {
+    parts
+        .iter()
+        .map(|it| cost(&it.costs))
+        .fold(0, u64::saturating_add)
+}
+
+/// The steps for comparing the value of a document in `field` with that of a query.
+pub(super) fn comparison(schema: &Schema, field: usize) -> u64 {
+    match schema.fields.get(field).map(|it| &it.kind) {
+        Some(FieldKind::Vector { settings, .. }) => 4 + settings.bytes() as u64 / 32,
+        Some(FieldKind::Shape { .. }) => 100,
+        Some(FieldKind::Geo) => 8,
+        _ => 1,
+    }
+}
+
+/// Makes parts of nodes.
+struct Builder<'b> {
+    index: &'b Index,
+    scoring: &'b Scoring,
+    /// The bits of all text fields.
+    text_fields: TextFields,
+    terms: std::iter::Peekable<std::vec::IntoIter<(usize, Term)>>,
+    /// How many patterns the nodes so far had.
+    patterns: usize,
+}
+
+impl Builder<'_> {
+    fn part(&mut self, node: &Node) -> Part {
+        let all = self.scoring.documents;
+        let mut part = match &node.test {
+            Test::All => Part::new(Kind::All, all, all / DENSE, 0),
+            Test::Nothing => Part::nothing(),
+            Test::Word { fields, .. } => self.words(Some(*fields)),
+            Test::Tags { patterns, .. } => {
+                Part::union(patterns.iter().map(|_| self.words(None)).collect(), false)
+            }
+            Test::Field {
+                field, condition, ..
+            } => {
+                let index = self.index.field_index(*field);
+                let documents = index.map_or(0, |it| it.estimate(condition));
+                let cost = comparison(self.index.schema(), *field);
+                let kind = Kind::Field {
+                    field: *field,
+                    condition: condition.clone(),
+                    from: None,
+                };
+                Part::new(kind, documents, documents.saturating_mul(cost), cost)
+            }
+            Test::Missing { field } => {
+                let documents = self.index.missing(*field).len();
+                Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
+            }
+            Test::And { all, proximity } => {
+                Part::intersection(all.iter().map(|it| self.part(it)).collect(), *proximity)
+            }
+            Test::Or(any) => Part::union(any.iter().map(|it| self.part(it)).collect(), false),
+            Test::Not(inner) => self.around(inner, Kind::Not),
+            Test::Optional(inner) => self.around(inner, Kind::Optional),
+        };
+        part.weight *= node.weight;
+        part
+    }
+
+    /// A part that may match any document, whatever `inner` matches.
+    fn around(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
+        let (inner, all) = (self.part(inner), self.scoring.documents);
+        let Costs {
+            finding, checking, ..
+        } = inner.costs;
+        Part::new(
+            kind(Box::new(inner)),
+            all,
+            finding.saturating_add(all / DENSE),
+            checking,
+        )
+    }
+
+    /// The union of the words of the next pattern.
+    fn words(&mut self, fields: Option<TextFields>) -> Part {
+        self.patterns += 1;
+        let fields = fields.filter(|it| it & self.text_fields != self.text_fields);
+        let mut parts = Vec::new();
+        while let Some((_, term)) = self.terms.next_if(|it| it.0 < self.patterns) {
+            let (documents, idf) = (term.documents, self.scoring.idf(term.documents));
+            let kind = Kind::Word {
+                term,
+                fields,
+                idf,
+                from: None,
+            };
+            parts.push(Part::new(kind, documents, 20 + documents / DENSE, LOOKUP));
+        }
+        Part::union(parts, true)
+    }
+}

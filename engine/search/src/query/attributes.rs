@@ -1,0 +1,92 @@
+//! The attributes after a part of a query: `=>{$name: value; ...}`.
+
+use super::lexer::{Kind, shown};
+use super::parser::Parser;
+use super::words::{TERMS, is_expansion};
+use super::{Node, Proximity, Test};
+use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_seam::index::Condition;
+
+/// A name and its value.
+pub(super) type Attribute<'q> = (&'q [u8], &'q [u8]);
+
+impl<'q> Parser<'q> {
+    /// Reads a list of attributes that begins at the current `=>`.
+    pub(super) fn attributes(&mut self) -> Result<Vec<Attribute<'q>>, String> {
+        self.lexer.advance();
+        self.expect(b'{')?;
+        let mut all = Vec::new();
+        loop {
+            if self.kind() == Kind::Parameter {
+                let name = self.lexer.advance().text;
+                self.expect(b':')?;
+                let value = self.take(TERMS)?;
+                all.push((name, self.value(value)?));
+            }
+            if !self.eat(b';') {
+                return self.expect(b'}').map(|()| all);
+            }
+        }
+    }
+
+    /// Reads a list of attributes, and gives them to the part before it.
+    pub(super) fn attributes_of(&mut self, node: Option<&mut Node>) -> Result<(), String> {
+        let mut all = self.attributes()?;
+        let Some(node) = node else {
+            return Ok(());
+        };
+        if let Test::Field {
+            field,
+            condition: Condition::Near { epsilon, .. },
+            distance_as,
+        } = &mut node.test
+        {
+            *epsilon = self
+                .range_options(*field, &mut all, distance_as)?
+                .or(*epsilon);
+        }
+        all.into_iter().try_for_each(|it| self.set(node, it))
+    }
+
+    /// Sets one of the attributes that every part can have.
+    pub(super) fn set(&self, node: &mut Node, (name, value): Attribute<'_>) -> Result<(), String> {
+        let invalid = || format!("Invalid value ({}) for `{}`", shown(value), shown(name));
+        let truth = || match &value.to_ascii_lowercase()[..] {
+            b"true" | b"1" => Ok(true),
+            b"false" | b"0" => Ok(false),
+            _ => Err(invalid()),
+        };
+        let mut without_effect = Proximity::default();
+        let proximity = match &mut node.test {
+            Test::And { proximity, .. } if !proximity.is_phrase => proximity,
+            _ => &mut without_effect,
+        };
+        match &name.to_ascii_lowercase()[..] {
+            b"weight" => {
+                let weight = parse_double(value)
+                    .filter(|it| *it >= 0.0)
+                    .ok_or_else(invalid)?;
+                match &mut node.test {
+                    // Stems and synonyms do not get the weight of their word.
+                    Test::Or(parts) if is_expansion(parts) => parts[0].weight = weight,
+                    _ => node.weight = weight,
+                }
+            }
+            b"slop" => {
+                proximity.slop = match parse_i64(value) {
+                    Some(-1) => self.reading.proximity.slop,
+                    Some(slop @ 0..) => Some(u32::try_from(slop).unwrap_or(u32::MAX)),
+                    _ => return Err(invalid()),
+                };
+            }
+            b"inorder" => proximity.is_in_order = truth()? || self.reading.proximity.is_in_order,
+            b"phonetic" => {
+                if truth()? {
+                    return Err("field does not support phonetics".to_owned());
+                }
+            }
+            _ => return Err(format!("Invalid attribute {}", shown(name))),
+        }
+        Ok(())
+    }
+}

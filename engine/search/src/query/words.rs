@@ -1,0 +1,273 @@
+//! The parts of a query that ask for words and tags.
+
+use super::lexer::{Kind, Token, unescape};
+use super::parser::{Parser, Part};
+use super::{Node, Proximity, Test};
+use crate::schema::{Field, FieldKind};
+use crate::text::{self, STEM_MARK, SYNONYM_MARK};
+use dovetail_seam::index::{Pattern, TextFields};
+
+/// The tokens that stand for one word.
+pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
+/// The tokens that select many words.
+pub(super) const PATTERNS: &[Kind] = &[Kind::Prefix, Kind::Suffix, Kind::Infix, Kind::Wildcard];
+
+const NEEDS_INDEXEMPTY: &str =
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+/// Whether these alternatives are a word followed by its stems and synonyms.
+pub(super) fn is_expansion(parts: &[Node]) -> bool {
+    matches!(parts.get(1).map(|it| &it.test),
+        Some(Test::Word { pattern: Pattern::Exact(word), .. }) if !text::is_plain_word(word))
+}
+
+/// The bit of a text field; none for other fields.
+pub(super) fn text_bit(field: &Field) -> TextFields {
+    match field.kind {
+        FieldKind::Text { number, .. } => number.map_or(0, |it| 1 << it),
+        _ => 0,
+    }
+}
+
+/// A word of the query as the index has it.
+fn plain(raw: &[u8]) -> Vec<u8> {
+    text::lower(&unescape(raw)).into_owned()
+}
+
+impl<'q> Parser<'q> {
+    /// A word, a pattern or a phrase. In dialect 1 also a row of words.
+    pub(super) fn words(&mut self) -> Part {
+        match self.kind() {
+            Kind::Mark(b'%') => self.fuzzy().map(Some),
+            Kind::Mark(b'"') => self.words_in_quotes().map(Some),
+            Kind::Quoted => self.phrase().map(Some),
+            kind if PATTERNS.contains(&kind) => {
+                let pattern = self.pattern(false)?;
+                Ok(Some(self.leaf(pattern)))
+            }
+            _ if self.is_at_stop_word() => {
+                self.lexer.advance();
+                Ok(None)
+            }
+            _ if self.is_dialect_1() => {
+                let row = self.row(false)?;
+                Ok(self.all_of(row))
+            }
+            _ => {
+                let token = self.take(TERMS)?;
+                self.expanded(token).map(Some)
+            }
+        }
+    }
+
+    /// What follows `@name:{`.
+    pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
+        let found = self.field(name, Some("TAG"))?;
+        let kind = found.map(|it| &it.1.kind);
+        let keeps_case = matches!(
+            kind,
+            Some(FieldKind::Tag {
+                is_case_sensitive: true,
+                ..
+            })
+        );
+        let mut patterns = Vec::new();
+        loop {
+            patterns.push(self.tag(keeps_case)?);
+            // Dialect 1 takes any number of closing braces, and goes on with the list after them.
+            while self.is_dialect_1() && self.eat(b'}') {}
+            if !self.eat(b'|') {
+                break;
+            }
+        }
+        if !self.is_dialect_1() {
+            self.expect(b'}')?;
+        }
+        match found {
+            Some((_, it))
+                if !it.indexes_empty && patterns.contains(&Pattern::Exact(Vec::new())) =>
+            {
+                Err(NEEDS_INDEXEMPTY.to_owned())
+            }
+            Some((field, _)) => Ok(Test::Tags { field, patterns }),
+            None => Ok(Test::Nothing),
+        }
+    }
+
+    /// One tag of a list. Its words get single spaces between them.
+    fn tag(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+        if PATTERNS.contains(&self.kind()) {
+            return self.pattern(keeps_case);
+        }
+        let mut tag = Vec::new();
+        loop {
+            let token = self.take(TERMS)?;
+            tag.extend(unescape(self.value(token)?));
+            if !TERMS.contains(&self.kind()) {
+                break;
+            }
+            tag.push(b' ');
+        }
+        Ok(Pattern::Exact(if keeps_case {
+            tag
+        } else {
+            text::lower(&tag).into_owned()
+        }))
+    }
+
+    /// One of [`PATTERNS`].
+    fn pattern(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+        let token = self.take(PATTERNS)?;
+        let mut value = self.value(token)?.to_vec();
+        if !keeps_case {
+            value = text::lower(&value).into_owned();
+        }
+        Ok(match token.kind {
+            Kind::Prefix => Pattern::Prefix(unescape(&value)),
+            Kind::Suffix => Pattern::Suffix(unescape(&value)),
+            Kind::Infix => Pattern::Infix(unescape(&value)),
+            _ => Pattern::Wildcard(value),
+        })
+    }
+
+    /// A word between one, two or three pairs of `%`.
+    fn fuzzy(&mut self) -> Result<Node, String> {
+        let mut distance = 0;
+        while distance < 3 && self.eat(b'%') {
+            distance += 1;
+        }
+        let token = self.take(TERMS)?;
+        (0..distance).try_for_each(|_| self.expect(b'%'))?;
+        let word = plain(self.value(token)?);
+        Ok(self.leaf(Pattern::Fuzzy(word, distance)))
+    }
+
+    /// A text in quotes, from dialect 2. It is split like a document, but keeps its stop words.
+    fn phrase(&mut self) -> Result<Node, String> {
+        let token = self.lexer.advance();
+        if token.text.is_empty() {
+            return self.verbatim(token);
+        }
+        let mut all = Vec::new();
+        for span in text::spans(token.text) {
+            let mut word = Vec::new();
+            text::normalize(&token.text[span], &mut word);
+            self.spend(word.len())?;
+            if !word.is_empty() {
+                all.push(self.leaf(Pattern::Exact(word)));
+            }
+        }
+        Ok(phrase_of(all))
+    }
+
+    /// A phrase in dialect 1, where each quote is a token. In the others such a token is a quote that is never closed.
+    fn words_in_quotes(&mut self) -> Result<Node, String> {
+        self.lexer.advance();
+        if !self.is_dialect_1() || self.is_at_stop_word() {
+            return Err(self.unexpected());
+        }
+        let mut row = self.row(true)?;
+        self.expect(b'"')?;
+        Ok(if row.len() == 1 {
+            row.remove(0)
+        } else {
+            phrase_of(row)
+        })
+    }
+
+    /// Words side by side in dialect 1. Only in quotes may stop words and numbers follow the second word.
+    fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
+        let word = if is_quoted {
+            Self::verbatim
+        } else {
+            Self::expanded
+        };
+        let first = self.take(TERMS)?;
+        let mut row = vec![word(self, first)?];
+        loop {
+            let is_stop_word = self.is_at_stop_word();
+            let belongs = match self.kind() {
+                Kind::Word => !is_stop_word || (is_quoted && row.len() > 1),
+                Kind::Number => is_quoted || row.len() == 1,
+                _ => false,
+            };
+            if !belongs {
+                return Ok(row);
+            }
+            let token = self.lexer.advance();
+            if !is_stop_word {
+                row.push(word(self, token)?);
+            }
+        }
+    }
+
+    fn is_at_stop_word(&self) -> bool {
+        let stop_words = &self.reading.schema.stop_words;
+        self.kind() == Kind::Word
+            && !self.reading.keeps_stop_words
+            && stop_words.contains(&text::lower(self.lexer.token.text))
+    }
+
+    /// Only the word of a token.
+    fn verbatim(&mut self, token: Token<'q>) -> Result<Node, String> {
+        let word = self.word(token)?;
+        Ok(self.leaf(Pattern::Exact(word)))
+    }
+
+    /// The word of a token, or one of its synonyms, or a word with the same stem, or that stem itself.
+    fn expanded(&mut self, token: Token<'q>) -> Result<Node, String> {
+        if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
+            return self.verbatim(token);
+        }
+        let word = self.word(token)?;
+        let groups = self.reading.schema.synonyms.groups_of(&word).iter();
+        let mut others: Vec<_> = groups
+            .map(|it| [&[SYNONYM_MARK][..], it].concat())
+            .collect();
+        if let Some(stem) = self.reading.language.stem(&word) {
+            others.push([&[STEM_MARK], stem.as_bytes()].concat());
+            others.extend((stem.as_bytes() != word).then(|| stem.as_bytes().to_vec()));
+        }
+        let word = self.leaf(Pattern::Exact(word));
+        if others.is_empty() {
+            return Ok(word);
+        }
+        let mut parts = vec![word];
+        for other in others {
+            self.spend(other.len())?;
+            parts.push(self.leaf(Pattern::Exact(other)));
+        }
+        Ok(Test::Or(parts).into())
+    }
+
+    /// The word of a token. The empty one needs a field that can have it.
+    fn word(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
+        let word = plain(self.value(token)?);
+        if let (true, Some(scope @ 1..)) = (word.is_empty(), self.scope) {
+            let mut fields = self.reading.schema.fields.iter();
+            if !fields.any(|it| it.indexes_empty && text_bit(it) & scope != 0) {
+                return Err(NEEDS_INDEXEMPTY.to_owned());
+            }
+        }
+        Ok(word)
+    }
+
+    /// Asks for `pattern` in the fields that are selected here.
+    fn leaf(&self, pattern: Pattern) -> Node {
+        let fields = self.fields();
+        Test::Word { pattern, fields }.into()
+    }
+}
+
+/// These words next to each other.
+fn phrase_of(all: Vec<Node>) -> Node {
+    if all.is_empty() {
+        return Test::Nothing.into();
+    }
+    let proximity = Proximity {
+        slop: Some(0),
+        is_in_order: true,
+        is_phrase: true,
+    };
+    Test::And { all, proximity }.into()
+}

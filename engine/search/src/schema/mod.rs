@@ -1,0 +1,266 @@
+//! The definition of an index: which keys are its documents, and which of their fields are indexed.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `vector` | the attributes of a vector field |
+//! | `parse` | reads the words of FT.CREATE and FT.ALTER |
+//! | `words` | writes such words |
+//! | `saved` | the form in snapshots |
+
+mod parse;
+pub(crate) mod saved;
+pub(crate) mod vector;
+mod words;
+
+pub(crate) use parse::whole_number;
+
+use crate::expression::Expression;
+use crate::text::{Language, StopWords, Synonyms};
+use dovetail_json::path::Path;
+use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
+
+/// The most fields of a schema.
+const FIELDS_MAX: usize = 1024;
+/// The most text fields of a schema without MAXTEXTFIELDS.
+const NARROW_TEXT_FIELDS: usize = 32;
+
+/// The type of the keys that are documents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyType {
+    Hash,
+    Json,
+}
+
+impl KeyType {
+    /// The word after ON.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Hash => "HASH",
+            Self::Json => "JSON",
+        }
+    }
+
+    fn from_name(name: &[u8]) -> Option<Self> {
+        let mut all = [Self::Hash, Self::Json].into_iter();
+        all.find(|it| name.eq_ignore_ascii_case(it.name().as_bytes()))
+    }
+}
+
+/// Everything that FT.CREATE, FT.ALTER and FT.SYNUPDATE have said about an index.
+#[derive(Clone, Debug)]
+pub(crate) struct Schema {
+    pub(crate) name: Vec<u8>,
+    pub(crate) key_type: KeyType,
+    /// At least one; an empty one stands for all keys.
+    pub(crate) prefixes: Vec<Vec<u8>>,
+    pub(crate) filter: Option<Expression>,
+    pub(crate) language: Language,
+    pub(crate) language_field: Option<Vec<u8>>,
+    /// The score of a document that has no `score_field`.
+    pub(crate) score: f64,
+    pub(crate) score_field: Option<Vec<u8>>,
+    pub(crate) payload_field: Option<Vec<u8>>,
+    pub(crate) stop_words: StopWords,
+    pub(crate) synonyms: Synonyms,
+    /// The index and its documents are deleted when it was not used for so many milliseconds.
+    pub(crate) temporary_ms: Option<u64>,
+    pub(crate) options: Options,
+    /// FT.ALTER appends fields, so the position of a field never changes.
+    pub(crate) fields: Vec<Field>,
+}
+
+/// The options of FT.CREATE that have no value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) no_offsets: bool,
+    pub(crate) no_highlight: bool,
+    pub(crate) no_fields: bool,
+    pub(crate) no_frequencies: bool,
+    pub(crate) max_text_fields: bool,
+    pub(crate) skip_initial_scan: bool,
+}
+
+/// A field of a schema.
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    /// The name in queries and replies.
+    pub(crate) name: Vec<u8>,
+    /// The field of the hash, or the JSONPath.
+    pub(crate) path: Vec<u8>,
+    pub(crate) kind: FieldKind,
+    pub(crate) is_sortable: bool,
+    /// UNF: text is sorted as it is, not in lower case.
+    pub(crate) is_unnormalized: bool,
+    /// False after NOINDEX.
+    pub(crate) is_indexed: bool,
+    pub(crate) indexes_empty: bool,
+    pub(crate) indexes_missing: bool,
+    /// WITHSUFFIXTRIE, which is only shown and saved.
+    pub(crate) has_suffixes: bool,
+}
+
+/// The type of a field, with its options.
+#[derive(Clone, Debug)]
+pub(crate) enum FieldKind {
+    Text {
+        /// Its bit in `TextFields`; `None` after NOINDEX.
+        number: Option<u8>,
+        weight: f64,
+        has_stems: bool,
+        is_phonetic: bool,
+    },
+    Tag {
+        /// `None` if a value is one tag.
+        separator: Option<u8>,
+        is_case_sensitive: bool,
+    },
+    Numeric,
+    Geo,
+    Shape {
+        is_spherical: bool,
+    },
+    Vector {
+        /// The name of an `IndexType`.
+        algorithm: &'static str,
+        settings: VectorSettings,
+    },
+}
+
+impl Schema {
+    /// A schema of all hashes, without options and fields.
+    fn new(name: &[u8]) -> Self {
+        Self {
+            name: name.to_vec(),
+            key_type: KeyType::Hash,
+            prefixes: vec![Vec::new()],
+            filter: None,
+            language: Language::default(),
+            language_field: None,
+            score: 1.0,
+            score_field: None,
+            payload_field: None,
+            stop_words: StopWords::default(),
+            synonyms: Synonyms::default(),
+            temporary_ms: None,
+            options: Options::default(),
+            fields: Vec::new(),
+        }
+    }
+
+    /// Whether `key` has one of the prefixes.
+    #[inline]
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// The number of text fields that are indexed.
+    fn text_fields(&self) -> usize {
+        let is_text = |it: &&Field| it.is_indexed && matches!(it.kind, FieldKind::Text { .. });
+        self.fields.iter().filter(is_text).count()
+    }
+
+    /// Appends a field if it fits, and gives a text field its number.
+    fn add(&mut self, mut field: Field) -> Result<(), String> {
+        let name = shown(&field.name);
+        if self.field(&field.name).is_some() {
+            return Err(format!("Duplicate field in schema - {name}"));
+        }
+        if self.fields.len() == FIELDS_MAX {
+            return Err(format!("Schema is limited to {FIELDS_MAX} fields"));
+        }
+        if self.key_type == KeyType::Json && json_path(&field.path).is_none() {
+            let (path, index) = (shown(&field.path), shown(&self.name));
+            return Err(format!(
+                "Invalid JSONPath '{path}' in attribute '{name}' in index '{index}'"
+            ));
+        }
+        if field.indexes_missing && !field.is_indexed {
+            return Err(format!(
+                "'Field `{name}` cannot be defined with both `NOINDEX` and `INDEXMISSING`'"
+            ));
+        }
+        if let FieldKind::Text { number, .. } = &mut field.kind
+            && field.is_indexed
+        {
+            let next = u8::try_from(self.text_fields()).ok();
+            let next = next.filter(|next| u32::from(*next) < TextFields::BITS);
+            *number = Some(next.ok_or("Schema is limited to 128 TEXT fields")?);
+        }
+        self.fields.push(field);
+        Ok(())
+    }
+
+    /// The field that queries call `name`, with its position.
+    pub(crate) fn field(&self, name: &[u8]) -> Option<(usize, &Field)> {
+        self.fields.iter().enumerate().find(|it| it.1.name == name)
+    }
+}
+
+/// The members of the seam that can index fields.
+#[derive(Debug)]
+pub(crate) struct Members {
+    pub(crate) seed: u64,
+    /// At least one of each kind. The first that fits is used.
+    pub(crate) types: Vec<&'static IndexType>,
+}
+
+impl Members {
+    /// The name of the member for vectors that is called `name`, in any case.
+    fn algorithm(&self, name: &[u8]) -> Option<&'static str> {
+        let for_vectors = self.types.iter().filter(|it| it.kind == Kind::Vector);
+        (for_vectors.map(|it| it.name)).find(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    }
+
+    /// An empty index for all text fields.
+    pub(crate) fn open_text(&self) -> Box<dyn FieldIndex> {
+        self.open_first(Kind::Text, None, Settings::default())
+    }
+
+    /// An empty index for `field`. `None` for text, and after NOINDEX.
+    pub(crate) fn open(&self, field: &Field) -> Option<Box<dyn FieldIndex>> {
+        let (mut name, mut wanted) = (None, Settings::default());
+        let kind = match field.kind {
+            FieldKind::Text { .. } => return None,
+            FieldKind::Tag { .. } => Kind::Tag,
+            FieldKind::Numeric => Kind::Number,
+            FieldKind::Geo => Kind::Place,
+            FieldKind::Shape { is_spherical } => {
+                wanted.is_spherical = is_spherical;
+                Kind::Shape
+            }
+            FieldKind::Vector {
+                algorithm,
+                settings,
+            } => {
+                (name, wanted.vector) = (Some(algorithm), Some(settings));
+                Kind::Vector
+            }
+        };
+        field
+            .is_indexed
+            .then(|| self.open_first(kind, name, wanted))
+    }
+
+    fn open_first(
+        &self,
+        kind: Kind,
+        name: Option<&str>,
+        settings: Settings,
+    ) -> Box<dyn FieldIndex> {
+        let mut types = self.types.iter();
+        let member = types.find(|it| it.kind == kind && name.is_none_or(|name| name == it.name));
+        let seed = self.seed;
+        (member.expect("each kind has a member").open)(&Settings { seed, ..settings })
+    }
+}
+
+/// A path that selects parts of a JSON document. A plain name stands for a member of the root.
+pub(crate) fn json_path(text: &[u8]) -> Option<Path<'_>> {
+    let path = Path::parse(std::str::from_utf8(text).ok()?).ok();
+    path.filter(|path| !path.is_computed())
+}
+
+/// A word of a client, for an error.
+fn shown(word: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(word)
+}

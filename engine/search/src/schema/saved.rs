@@ -1,0 +1,396 @@
+//! A schema in a snapshot, in the format of Redis.
+//!
+//! Format: name, flags, the fields, the type of keys, the prefixes, FILTER and the three special fields, score, language,
+//! stop words, synonyms, TEMPORARY. Lists begin with their length, and all strings but stop words end with a NUL.
+
+use super::parse::IDLE_SECONDS_MAX;
+use super::vector::{COMPONENTS, DEFAULTS, DIMENSIONS, EFFORTS, FLAT, LINKS, METRICS, number_of};
+use super::{Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Options, Schema, json_path};
+use crate::expression::Expression;
+use crate::text::{Language, StopWords};
+use dovetail_seam::index::VectorSettings;
+use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
+use std::ops::RangeInclusive;
+
+/// The versions that are read; the first is written. Later ones have one more number, and new types of vector fields.
+pub(crate) const VERSIONS: RangeInclusive<u16> = 23..=29;
+
+/// The flags of a schema.
+const OFFSETS: u64 = 1;
+const FIELD_MARKS: u64 = 2;
+const OWN_STOP_WORDS: u64 = 8;
+const FREQUENCIES: u64 = 0x10;
+const HIGHLIGHTING: u64 = 0x40;
+const WIDE: u64 = 0x80;
+const SYNONYMS: u64 = 0x100;
+const TEMPORARY: u64 = 0x200;
+const HAS_PHONETIC: u64 = 0x400;
+const SKIPS_SCAN: u64 = 0x1000;
+const HAS_PATH: u64 = 0x4000;
+const HAS_VECTOR: u64 = 0x8000;
+const HAS_SUFFIXES: u64 = 0x1_0000;
+const HAS_SHAPE: u64 = 0x4_0000;
+const HAS_NON_EMPTY: u64 = 0x8_0000;
+
+/// The types of fields.
+const TEXT: u64 = 1;
+const NUMERIC: u64 = 2;
+const GEO: u64 = 4;
+const TAG: u64 = 8;
+const VECTOR: u64 = 16;
+const SHAPE: u64 = 32;
+
+/// The options of a field.
+const SORTABLE: u64 = 1;
+const NO_STEMS: u64 = 2;
+const NOT_INDEXED: u64 = 4;
+const PHONETIC: u64 = 8;
+const UNNORMALIZED: u64 = 0x20;
+const SUFFIXES: u64 = 0x40;
+const INDEXES_EMPTY: u64 = 0x100;
+const INDEXES_MISSING: u64 = 0x200;
+
+/// The flags of a tag field, to which 1 is added for CASESENSITIVE.
+const TAG_FLAGS: u64 = 6;
+/// The algorithms for vectors. A graph has three numbers. Redis does not know the last one: the name of a member follows.
+const FLAT_ALGORITHM: u64 = 0;
+const GRAPH_ALGORITHM: [u64; 3] = [2, 1, 0];
+const NAMED_ALGORITHM: u64 = 1000;
+/// The default of INITIAL_CAP and BLOCK_SIZE.
+const CAPACITY: u64 = 1024;
+
+const INVALID: Damaged = Damaged("the definition of an index is not valid");
+
+/// Collects the items of a block.
+#[derive(Debug, Default)]
+pub(crate) struct Items(pub(crate) Vec<ModuleItem>);
+
+impl Items {
+    fn number(&mut self, number: impl Into<u64>) -> &mut Self {
+        self.0.push(ModuleItem::Unsigned(number.into()));
+        self
+    }
+
+    pub(crate) fn count(&mut self, count: usize) -> &mut Self {
+        self.number(count as u64)
+    }
+
+    pub(crate) fn double(&mut self, number: f64) -> &mut Self {
+        self.0.push(ModuleItem::Double(number));
+        self
+    }
+
+    pub(crate) fn string(&mut self, string: &[u8]) -> &mut Self {
+        self.0.push(ModuleItem::Text([string, b"\0"].concat()));
+        self
+    }
+
+    pub(crate) fn strings(&mut self, strings: &[Vec<u8>]) {
+        self.count(strings.len());
+        for string in strings {
+            self.string(string);
+        }
+    }
+
+    fn optional(&mut self, string: Option<&[u8]>) {
+        self.number(string.is_some());
+        if let Some(string) = string {
+            self.string(string);
+        }
+    }
+}
+
+/// Reads a string, and removes its NUL.
+pub(crate) fn string(items: &mut ItemReader) -> Result<Vec<u8>, Damaged> {
+    let mut string = items.text()?;
+    string.pop_if(|last| *last == 0).ok_or(INVALID)?;
+    Ok(string)
+}
+
+/// Reads a length, and so many elements.
+pub(crate) fn list<T>(
+    items: &mut ItemReader,
+    mut element: impl FnMut(&mut ItemReader) -> Result<T, Damaged>,
+) -> Result<Vec<T>, Damaged> {
+    (0..items.unsigned()?).map(|_| element(items)).collect()
+}
+
+fn optional(items: &mut ItemReader) -> Result<Option<Vec<u8>>, Damaged> {
+    (items.unsigned()? != 0).then(|| string(items)).transpose()
+}
+
+fn within(items: &mut ItemReader, bounds: RangeInclusive<usize>) -> Result<usize, Damaged> {
+    Some(items.number()?)
+        .filter(|it| bounds.contains(it))
+        .ok_or(INVALID)
+}
+
+/// The sum of those bits that are set.
+fn bits(flags: &[(bool, u64)]) -> u64 {
+    flags.iter().filter(|it| it.0).map(|it| it.1).sum()
+}
+
+impl Schema {
+    /// Appends the items of the schema.
+    pub(crate) fn save(&self, items: &mut Items) {
+        (items.string(&self.name).number(self.flags())).count(self.fields.len());
+        let mut sortable = 0..;
+        for field in &self.fields {
+            items.string(&field.name);
+            items.optional((field.path != field.name).then_some(&field.path));
+            let position = field.is_sortable.then(|| sortable.next()).flatten();
+            let (kind, options) = field.codes();
+            (items.number(kind).number(options)).number(position.unwrap_or(u64::MAX));
+            field.save_kind(items, self.key_type);
+        }
+        (items.string(self.key_type.name().as_bytes())).strings(&self.prefixes);
+        for text in self.optional_texts() {
+            items.optional(text);
+        }
+        items.double(self.score).number(self.language.number());
+        if let Some(words) = self.stop_words.own_words() {
+            (items.count(words.len()).0).extend(words.iter().cloned().map(ModuleItem::Text));
+        }
+        if !self.synonyms.is_empty() {
+            items.count(self.synonyms.iter().len());
+            for (word, groups) in self.synonyms.iter() {
+                items.string(word).strings(groups);
+            }
+        }
+        items.number(self.temporary_ms.unwrap_or((-1000_i64).cast_unsigned()));
+    }
+
+    fn flags(&self) -> u64 {
+        let of_field = |field: &Field| {
+            let (kind, options) = field.codes();
+            bits(&[
+                (options & PHONETIC != 0, HAS_PHONETIC),
+                (field.path != field.name, HAS_PATH),
+                (kind == VECTOR, HAS_VECTOR),
+                (kind == TEXT && field.has_suffixes, HAS_SUFFIXES),
+                (kind == SHAPE, HAS_SHAPE),
+                (
+                    matches!(kind, TEXT | TAG) && !field.indexes_empty,
+                    HAS_NON_EMPTY,
+                ),
+            ])
+        };
+        let own = bits(&[
+            (!self.options.no_offsets, OFFSETS),
+            (!self.options.no_fields, FIELD_MARKS),
+            (self.stop_words.own_words().is_some(), OWN_STOP_WORDS),
+            (!self.options.no_frequencies, FREQUENCIES),
+            (!self.options.no_highlight, HIGHLIGHTING),
+            (self.options.max_text_fields, WIDE),
+            (!self.synonyms.is_empty(), SYNONYMS),
+            (self.temporary_ms.is_some(), TEMPORARY),
+            (self.options.skip_initial_scan, SKIPS_SCAN),
+        ]);
+        self.fields
+            .iter()
+            .map(of_field)
+            .fold(own, |all, it| all | it)
+    }
+
+    /// Reads a schema in the format `version`, and checks it as FT.CREATE would.
+    pub(crate) fn load(
+        items: &mut ItemReader,
+        version: u16,
+        members: &Members,
+    ) -> Result<Self, Damaged> {
+        let mut schema = Self::new(&string(items)?);
+        let flags = items.unsigned()?;
+        let fields = list(items, |items| Field::load(items, members))?;
+        schema.key_type = KeyType::from_name(&string(items)?).ok_or(INVALID)?;
+        for field in fields {
+            schema.add(field).map_err(|_| INVALID)?;
+        }
+        schema.prefixes = list(items, string)?;
+        let filter = optional(items)?.map(|text| Expression::parse(&text));
+        schema.filter = filter.transpose().map_err(|_| INVALID)?;
+        schema.language_field = optional(items)?;
+        schema.score_field = optional(items)?;
+        schema.payload_field = optional(items)?;
+        schema.score = items.double()?;
+        schema.language = Language::from_number(items.unsigned()?).ok_or(INVALID)?;
+        if version > *VERSIONS.start() {
+            // INDEXALL: whether to keep the set of all documents, which is always kept here.
+            items.unsigned()?;
+        }
+        if flags & OWN_STOP_WORDS != 0 {
+            schema.stop_words = StopWords::own(list(items, ItemReader::text)?);
+        }
+        if flags & SYNONYMS != 0 {
+            for (word, groups) in list(items, |items| Ok((string(items)?, list(items, string)?)))? {
+                groups
+                    .iter()
+                    .for_each(|group| schema.synonyms.add(group, &word));
+            }
+        }
+        let idle_ms = items.unsigned()?.min(IDLE_SECONDS_MAX as u64 * 1000);
+        schema.temporary_ms = (flags & TEMPORARY != 0).then_some(idle_ms);
+        schema.options = Options {
+            no_offsets: flags & OFFSETS == 0,
+            no_highlight: flags & HIGHLIGHTING == 0,
+            no_fields: flags & FIELD_MARKS == 0,
+            no_frequencies: flags & FREQUENCIES == 0,
+            max_text_fields: flags & WIDE != 0 || schema.text_fields() > NARROW_TEXT_FIELDS,
+            skip_initial_scan: flags & SKIPS_SCAN != 0,
+        };
+        let is_valid = !schema.fields.is_empty()
+            && !schema.prefixes.is_empty()
+            && (0.0..=1.0).contains(&schema.score);
+        is_valid.then_some(schema).ok_or(INVALID)
+    }
+}
+
+impl Field {
+    /// The numbers for the type and for the options.
+    fn codes(&self) -> (u64, u64) {
+        let (kind, of_kind) = match self.kind {
+            FieldKind::Text {
+                has_stems,
+                is_phonetic,
+                ..
+            } => (
+                TEXT,
+                bits(&[(!has_stems, NO_STEMS), (is_phonetic, PHONETIC)]),
+            ),
+            FieldKind::Tag { .. } => (TAG, 0),
+            FieldKind::Numeric => (NUMERIC, 0),
+            FieldKind::Geo => (GEO, 0),
+            FieldKind::Shape { .. } => (SHAPE, 0),
+            FieldKind::Vector { .. } => (VECTOR, 0),
+        };
+        let options = bits(&[
+            (self.is_sortable, SORTABLE),
+            (!self.is_indexed, NOT_INDEXED),
+            (self.is_unnormalized, UNNORMALIZED),
+            (self.has_suffixes, SUFFIXES),
+            (self.indexes_empty, INDEXES_EMPTY),
+            (self.indexes_missing, INDEXES_MISSING),
+        ]);
+        (kind, options | of_kind)
+    }
+
+    fn save_kind(&self, items: &mut Items, key_type: KeyType) {
+        match self.kind {
+            FieldKind::Text { number, weight, .. } => {
+                items
+                    .number(number.map_or(u16::MAX, u16::from))
+                    .double(weight);
+            }
+            FieldKind::Tag {
+                separator,
+                is_case_sensitive,
+            } => {
+                let separator = ModuleItem::Text(vec![separator.unwrap_or(0)]);
+                (items.number(TAG_FLAGS + u64::from(is_case_sensitive)).0).push(separator);
+            }
+            FieldKind::Numeric | FieldKind::Geo => {}
+            FieldKind::Shape { is_spherical } => {
+                items.number(is_spherical);
+            }
+            FieldKind::Vector {
+                algorithm,
+                settings,
+            } => {
+                let path = json_path(&self.path).filter(|_| key_type == KeyType::Json);
+                let has_several = path.is_some_and(|path| path.steps().is_none());
+                save_vector(items, algorithm, &settings, has_several);
+            }
+        }
+    }
+
+    fn load(items: &mut ItemReader, members: &Members) -> Result<Self, Damaged> {
+        let name = string(items)?;
+        let path = optional(items)?.unwrap_or_else(|| name.clone());
+        let (kind, options, _position) = (items.unsigned()?, items.unsigned()?, items.unsigned()?);
+        let has = |option: u64| options & option != 0;
+        let (has_words, is_vector) = (matches!(kind, TEXT | TAG), kind == VECTOR);
+        let kind = match kind {
+            TEXT => {
+                let (_number, weight) = (items.unsigned()?, items.double()?);
+                FieldKind::Text {
+                    number: None,
+                    weight: Some(weight).filter(|it| !it.is_nan()).ok_or(INVALID)?,
+                    has_stems: !has(NO_STEMS),
+                    is_phonetic: has(PHONETIC),
+                }
+            }
+            TAG => FieldKind::Tag {
+                is_case_sensitive: items.unsigned()? & 1 != 0,
+                separator: items.text()?.first().copied().filter(|it| *it != 0),
+            },
+            NUMERIC => FieldKind::Numeric,
+            GEO => FieldKind::Geo,
+            SHAPE => FieldKind::Shape {
+                is_spherical: items.unsigned()? != 0,
+            },
+            VECTOR => load_vector(items, members)?,
+            _ => return Err(INVALID),
+        };
+        let is_sortable = has(SORTABLE) && !is_vector;
+        Ok(Self {
+            name,
+            path,
+            kind,
+            is_sortable,
+            is_unnormalized: is_sortable && has(UNNORMALIZED),
+            is_indexed: is_vector || !has(NOT_INDEXED),
+            indexes_empty: has_words && has(INDEXES_EMPTY),
+            indexes_missing: has(INDEXES_MISSING),
+            has_suffixes: has_words && has(SUFFIXES),
+        })
+    }
+}
+
+/// The format has no place for EPSILON.
+fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, has_several: bool) {
+    items.count(settings.bytes());
+    match algorithm {
+        FLAT => items.number(FLAT_ALGORITHM),
+        "hnsw" => GRAPH_ALGORITHM.into_iter().fold(&mut *items, Items::number),
+        _ => items.number(NAMED_ALGORITHM).string(algorithm.as_bytes()),
+    };
+    (items.count(number_of(COMPONENTS, &settings.component))).count(settings.dimension);
+    items.count(number_of(METRICS, &settings.metric));
+    items.number(has_several).number(CAPACITY);
+    match algorithm {
+        FLAT => items.number(CAPACITY),
+        _ => {
+            (items.count(settings.links).count(settings.ef_construction)).count(settings.ef_runtime)
+        }
+    };
+}
+
+fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, Damaged> {
+    let (_bytes, first) = (items.unsigned()?, items.unsigned()?);
+    let name = match first {
+        FLAT_ALGORITHM => FLAT.into(),
+        NAMED_ALGORITHM => string(items)?,
+        _ if [first, items.unsigned()?, items.unsigned()?][..2] == GRAPH_ALGORITHM[..2] => {
+            "hnsw".into()
+        }
+        _ => return Err(INVALID),
+    };
+    let algorithm = members.algorithm(&name).ok_or(INVALID)?;
+    let mut settings = VectorSettings {
+        component: COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0,
+        dimension: within(items, DIMENSIONS)?,
+        metric: METRICS[within(items, 0..=METRICS.len() - 1)?].0,
+        ..DEFAULTS
+    };
+    let (_has_several, _capacity) = (items.unsigned()?, items.unsigned()?);
+    if algorithm == FLAT {
+        items.unsigned()?;
+    } else {
+        settings.links = within(items, LINKS)?;
+        settings.ef_construction = within(items, EFFORTS)?;
+        settings.ef_runtime = within(items, EFFORTS)?;
+    }
+    Ok(FieldKind::Vector {
+        algorithm,
+        settings,
+    })
+}

@@ -1,0 +1,181 @@
+//! The words that describe a schema: in FT.INFO, and in the commands that build it again.
+
+use super::vector::{COMPONENTS, FLAT, METRICS, name_of};
+use super::{Field, FieldKind, Options, Schema};
+
+/// The words of a command.
+#[derive(Default)]
+struct Command(Vec<Vec<u8>>);
+
+impl Command {
+    fn word(&mut self, word: impl AsRef<[u8]>) -> &mut Self {
+        self.0.push(word.as_ref().to_vec());
+        self
+    }
+
+    fn number(&mut self, number: impl ToString) -> &mut Self {
+        self.word(number.to_string())
+    }
+
+    fn list(&mut self, words: &[Vec<u8>]) {
+        self.number(words.len()).0.extend_from_slice(words);
+    }
+
+    /// Gives the words to `out`, and begins the next command.
+    fn send(&mut self, out: &mut dyn FnMut(&[&[u8]])) {
+        out(&self.0.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        self.0.clear();
+    }
+}
+
+/// The names of those `flags` that are set.
+fn names(flags: &[(bool, &'static str)]) -> Vec<&'static str> {
+    flags.iter().filter(|it| it.0).map(|it| it.1).collect()
+}
+
+impl Options {
+    /// The options as FT.INFO shows them.
+    pub(crate) fn names(self) -> Vec<&'static str> {
+        names(&[
+            (self.no_frequencies, "NOFREQS"),
+            (self.no_fields, "NOFIELDS"),
+            (self.no_offsets, "NOOFFSETS"),
+            (self.no_highlight, "NOHL"),
+            (self.max_text_fields, "MAXTEXTFIELDS"),
+        ])
+    }
+}
+
+impl FieldKind {
+    /// The type, as FT.CREATE calls it.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Text { .. } => "TEXT",
+            Self::Tag { .. } => "TAG",
+            Self::Numeric => "NUMERIC",
+            Self::Geo => "GEO",
+            Self::Shape { .. } => "GEOSHAPE",
+            Self::Vector { .. } => "VECTOR",
+        }
+    }
+}
+
+impl Field {
+    /// The options that have no value, in the order of FT.INFO.
+    pub(crate) fn flags(&self) -> Vec<&'static str> {
+        let (is_case_sensitive, has_stems) = match self.kind {
+            FieldKind::Tag {
+                is_case_sensitive, ..
+            } => (is_case_sensitive, true),
+            FieldKind::Text { has_stems, .. } => (false, has_stems),
+            _ => (false, true),
+        };
+        names(&[
+            (is_case_sensitive, "CASESENSITIVE"),
+            (self.is_sortable, "SORTABLE"),
+            (self.is_unnormalized, "UNF"),
+            (!has_stems, "NOSTEM"),
+            (!self.is_indexed, "NOINDEX"),
+            (self.has_suffixes, "WITHSUFFIXTRIE"),
+            (self.indexes_empty, "INDEXEMPTY"),
+            (self.indexes_missing, "INDEXMISSING"),
+        ])
+    }
+
+    fn write(&self, command: &mut Command) {
+        (command.word(&self.path).word("AS").word(&self.name)).word(self.kind.name());
+        match self.kind {
+            FieldKind::Text {
+                weight,
+                is_phonetic,
+                ..
+            } => {
+                command.word("WEIGHT").number(weight);
+                if is_phonetic {
+                    command.word("PHONETIC").word("dm:en");
+                }
+            }
+            FieldKind::Tag { separator, .. } => {
+                command.word("SEPARATOR").word([separator.unwrap_or(0)]);
+            }
+            FieldKind::Numeric | FieldKind::Geo => {}
+            FieldKind::Shape { is_spherical } => {
+                command.word(if is_spherical { "SPHERICAL" } else { "FLAT" });
+            }
+            FieldKind::Vector {
+                algorithm,
+                settings,
+            } => {
+                (command.word(algorithm)).number(if algorithm == FLAT { 6 } else { 14 });
+                (command.word("TYPE")).word(name_of(COMPONENTS, &settings.component));
+                command.word("DIM").number(settings.dimension);
+                (command.word("DISTANCE_METRIC")).word(name_of(METRICS, &settings.metric));
+                if algorithm != FLAT {
+                    command.word("M").number(settings.links);
+                    (command.word("EF_CONSTRUCTION")).number(settings.ef_construction);
+                    command.word("EF_RUNTIME").number(settings.ef_runtime);
+                    command.word("EPSILON").number(settings.epsilon);
+                }
+            }
+        }
+        let mut flags = self.flags();
+        flags.sort_by_key(|flag| matches!(*flag, "SORTABLE" | "UNF" | "NOINDEX"));
+        command.0.extend(flags.into_iter().map(Vec::from));
+    }
+}
+
+impl Schema {
+    /// Gives `out` the commands that build this schema in an empty database. Each field has a command of its own:
+    /// otherwise one that is named like an option would be taken for an option of the field before it.
+    pub(crate) fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
+        let mut command = Command::default();
+        command.word("FT._CREATEIFNX").word(&self.name);
+        command.word("ON").word(self.key_type.name());
+        command.word("PREFIX").list(&self.prefixes);
+        command.word("LANGUAGE").word(self.language.name());
+        command.word("SCORE").number(self.score);
+        let options = ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"];
+        for (option, value) in options.into_iter().zip(self.optional_texts()) {
+            if let Some(value) = value {
+                command.word(option).word(value);
+            }
+        }
+        if let Some(words) = self.stop_words.own_words() {
+            command.word("STOPWORDS").list(words);
+        }
+        if let Some(ms) = self.temporary_ms {
+            command.word("TEMPORARY").number(ms / 1000);
+        }
+        (command.0).extend(self.options.names().into_iter().map(Vec::from));
+        if self.options.skip_initial_scan {
+            command.word("SKIPINITIALSCAN");
+        }
+        command.word("SCHEMA");
+        for (position, field) in self.fields.iter().enumerate() {
+            if position > 0 {
+                (command
+                    .word("FT._ALTERIFNX")
+                    .word(&self.name)
+                    .word("SCHEMA"))
+                .word("ADD");
+            }
+            field.write(&mut command);
+            command.send(out);
+        }
+        for (word, groups) in self.synonyms.iter() {
+            for group in groups {
+                out(&[b"FT.SYNUPDATE", &self.name, group, b"SKIPINITIALSCAN", word]);
+            }
+        }
+    }
+
+    /// The values of FILTER, LANGUAGE_FIELD, SCORE_FIELD and PAYLOAD_FIELD.
+    pub(crate) fn optional_texts(&self) -> [Option<&[u8]>; 4] {
+        [
+            self.filter.as_ref().map(|filter| filter.text()),
+            self.language_field.as_deref(),
+            self.score_field.as_deref(),
+            self.payload_field.as_deref(),
+        ]
+    }
+}

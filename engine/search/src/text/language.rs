@@ -1,0 +1,88 @@
+//! The languages of documents and queries, and their stemmers.
+
+use rust_stemmers::{Algorithm, Stemmer};
+use std::borrow::Cow;
+
+/// The names with their stemmers, in the order of their numbers in snapshots.
+const LANGUAGES: [(&str, Option<Algorithm>); 29] = [
+    ("english", Some(Algorithm::English)),
+    ("arabic", Some(Algorithm::Arabic)),
+    ("basque", None),
+    ("catalan", None),
+    ("chinese", None),
+    ("danish", Some(Algorithm::Danish)),
+    ("dutch", Some(Algorithm::Dutch)),
+    ("finnish", Some(Algorithm::Finnish)),
+    ("french", Some(Algorithm::French)),
+    ("german", Some(Algorithm::German)),
+    // The stemmer of the library panics on some words.
+    ("greek", None),
+    ("hindi", None),
+    ("hungarian", Some(Algorithm::Hungarian)),
+    ("italian", Some(Algorithm::Italian)),
+    ("indonesian", None),
+    ("irish", None),
+    ("lithuanian", None),
+    ("nepali", None),
+    ("norwegian", Some(Algorithm::Norwegian)),
+    ("portuguese", Some(Algorithm::Portuguese)),
+    ("romanian", Some(Algorithm::Romanian)),
+    ("russian", Some(Algorithm::Russian)),
+    ("spanish", Some(Algorithm::Spanish)),
+    ("swedish", Some(Algorithm::Swedish)),
+    ("tamil", Some(Algorithm::Tamil)),
+    ("turkish", Some(Algorithm::Turkish)),
+    ("armenian", None),
+    ("serbian", None),
+    ("yiddish", None),
+];
+
+/// Words with fewer bytes are indexed without their stems.
+const SHORTEST_INDEXED: usize = 4;
+/// Longer words have no stem: the time of a stemmer can grow with the square of the length.
+const LONGEST_WORD: usize = 128;
+
+/// A language. The default is English.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Language(u8);
+
+impl Language {
+    /// The language with this name, in any case.
+    pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
+        let mut all = (0..).zip(LANGUAGES);
+        let found = all.find(|(_, it)| it.0.as_bytes().eq_ignore_ascii_case(name));
+        found.map(|(number, _)| Self(number))
+    }
+
+    /// The language with this number in snapshots.
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
+        let number = u8::try_from(number).ok()?;
+        (usize::from(number) < LANGUAGES.len()).then_some(Self(number))
+    }
+
+    /// The name in lower case.
+    pub(crate) fn name(self) -> &'static str {
+        LANGUAGES[usize::from(self.0)].0
+    }
+
+    /// The number in snapshots.
+    pub(crate) fn number(self) -> u64 {
+        self.0.into()
+    }
+
+    /// The stem of a word in lower case, which may be the word itself. `None` if there is no stemmer for it.
+    pub(crate) fn stem(self, word: &[u8]) -> Option<Cow<'_, str>> {
+        let algorithm = LANGUAGES[usize::from(self.0)].1?;
+        if word.len() > LONGEST_WORD {
+            return None;
+        }
+        let stem = Stemmer::create(algorithm).stem(str::from_utf8(word).ok()?);
+        (!stem.is_empty()).then_some(stem)
+    }
+
+    /// The stem that is indexed beside a word of a document.
+    pub(crate) fn indexed_stem(self, word: &[u8]) -> Option<String> {
+        let stem = (word.len() >= SHORTEST_INDEXED).then(|| self.stem(word))??;
+        (stem.as_bytes() != word).then(|| stem.into_owned())
+    }
+}

@@ -1,0 +1,25 @@
+//! Splits text into words and tags, and finds the stems and synonyms of words.
+//!
+//! The text index has three kinds of words: plain ones, stems behind `+`, and groups of synonyms behind `~`.
+
+mod language;
+mod lists;
+mod split;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub(crate) use language::Language;
+pub(crate) use lists::{StopWords, Synonyms};
+pub(crate) use split::{lower, normalize, spans, tags};
+pub(crate) use words::{Analysis, TextField, Words};
+
+/// Stands before a stem.
+pub(crate) const STEM_MARK: u8 = b'+';
+/// Stands before the name of a group of synonyms.
+pub(crate) const SYNONYM_MARK: u8 = b'~';
+
+/// Whether a word of the text index is neither a stem nor a group of synonyms.
+pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
+    !matches!(word, [STEM_MARK | SYNONYM_MARK, ..])
+}

@@ -1,0 +1,106 @@
+//! Finds the words and the tags of a text.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// For each byte, whether it ends a word. Nothing outside ASCII does.
+const SEPARATES: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0u8;
+    while byte < 128 {
+        let is_mark = byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\');
+        table[byte as usize] = is_mark || is_space(byte);
+        byte += 1;
+    }
+    table
+};
+
+/// Whether a byte is white space in the sense of C.
+const fn is_space(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// The text up to its first NUL, which ends it.
+fn before_nul(text: &[u8]) -> &[u8] {
+    &text[..memchr::memchr(0, text).unwrap_or(text.len())]
+}
+
+/// Where the words of a text are. [`normalize`] makes words of them.
+pub(crate) fn spans(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let text = before_nul(text);
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let mut rest = text.get(end..)?.iter();
+        let start = end + rest.position(|&byte| !SEPARATES[usize::from(byte)])?;
+        end = start;
+        while let Some(&byte) = text.get(end)
+            && !SEPARATES[usize::from(byte)]
+        {
+            end += if byte == b'\\' { 2 } else { 1 };
+        }
+        Some(start..end.min(text.len()))
+    })
+}
+
+/// Appends a word in lower case, without its escapes and control characters. Nothing may be left of it.
+pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    if raw.iter().all(u8::is_ascii_alphanumeric) {
+        out.extend(raw.iter().map(u8::to_ascii_lowercase));
+        return;
+    }
+    let mut is_escaped = false;
+    for &byte in raw {
+        is_escaped = byte == b'\\' && !is_escaped;
+        if !is_escaped && !byte.is_ascii_control() {
+            out.push(byte);
+        }
+    }
+    if let Cow::Owned(word) = lower(&out[start..]) {
+        out.truncate(start);
+        out.extend(word);
+    }
+}
+
+/// The text in lower case. Bytes that are not UTF-8 stay.
+pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.is_ascii() {
+        return if text.iter().any(u8::is_ascii_uppercase) {
+            Cow::Owned(text.to_ascii_lowercase())
+        } else {
+            Cow::Borrowed(text)
+        };
+    }
+    let mut out = Vec::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        // Each character by itself: a prefix in lower case must stay a prefix of its word in lower case.
+        for character in chunk.valid().chars().flat_map(char::to_lowercase) {
+            out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        out.extend_from_slice(chunk.invalid());
+    }
+    Cow::Owned(out)
+}
+
+/// Calls `visit` with each tag of a value; tags may repeat. Without a separator the value is one tag, with its spaces.
+pub(crate) fn tags(
+    value: &[u8],
+    separator: Option<u8>,
+    is_case_sensitive: bool,
+    keeps_empty: bool,
+    visit: &mut dyn FnMut(&[u8]),
+) {
+    for mut tag in before_nul(value).split(|&byte| Some(byte) == separator) {
+        if separator.is_some() {
+            tag = tag.trim_ascii();
+        }
+        if tag.is_empty() && !keeps_empty {
+            continue;
+        }
+        if is_case_sensitive {
+            visit(tag);
+        } else {
+            visit(&lower(tag));
+        }
+    }
+}

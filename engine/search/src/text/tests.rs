@@ -1,0 +1,115 @@
+//! Tests of words, stems and tags.
+
+use super::*;
+use dovetail_seam::index::Value;
+
+const FIELD: TextField = TextField {
+    number: 0,
+    weight: 1.0,
+    has_stems: true,
+    indexes_empty: false,
+};
+
+fn add(words: &mut Words, language: &str, field: TextField, text: &str) {
+    let mut synonyms = Synonyms::default();
+    synonyms.add(b"young", b"Boy");
+    synonyms.add(b"young", b"kid");
+    let analysis = Analysis {
+        language: Language::from_name(language.as_bytes()).unwrap(),
+        stop_words: &StopWords::default(),
+        synonyms: &synonyms,
+    };
+    words.add(&analysis, field, text.as_bytes());
+}
+
+/// The words with their positions.
+fn listed(words: &Words) -> String {
+    let show = |value| match value {
+        Value::Word { word, position, .. } => {
+            format!("{}:{position}", String::from_utf8_lossy(word))
+        }
+        _ => unreachable!(),
+    };
+    words.values().map(show).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_text_becomes_words_in_lower_case_with_their_stems() {
+    let mut words = Words::default();
+    for (text, expected) in [
+        ("Running the RACE", "running:1 +run:1 race:2"),
+        ("don't 3.14 x_y", "don:1 t:2 3:3 14:4 x_y:5"),
+        ("ab\ncd\r\nef\tgh", "ab:1 cd:2 ef:3 gh:4"),
+        ("x\\-y x\\ y f\\g x\\\\ z\\", "x-y:1 x y:2 fg:3 x\\:4 z:5"),
+        ("ab\x01c \x02 th\\e d\0e f", "abc:1 d:2"),
+        ("CAF\u{c9}\u{2014}X", "caf\u{e9}\u{2014}x:1"),
+        ("its runs runs", "its:1 runs:2 +run:2 runs:3 +run:3"),
+        ("happy happy", "happy:1 +happi:1 happy:2 +happi:2"),
+        ("boy", "boy:1 ~young:1"),
+        ("", ""),
+    ] {
+        words.clear();
+        add(&mut words, "english", FIELD, text);
+        assert_eq!(listed(&words), expected);
+    }
+}
+
+#[test]
+fn a_remembered_stem_is_not_used_for_another_language() {
+    let mut words = Words::default();
+    for language in ["english", "German", "hindi"] {
+        add(&mut words, language, FIELD, "kinder");
+        words.skip_positions(10);
+    }
+    assert_eq!(listed(&words), "kinder:1 kinder:12 +kind:12 kinder:23");
+}
+
+#[test]
+fn the_length_counts_plain_words_and_the_highest_frequency_counts_all() {
+    for (weight, text, expected) in [
+        (1.0, "running runs run runner", (4, 2)),
+        (0.5, "running running running dog", (4, 3)),
+        (2.5, "running running running dog", (8, 6)),
+        (2.0, "boy boy kid girls", (8, 6)),
+        (1e30, "dog dog", (u32::MAX, u32::MAX)),
+        (1.0, "the", (0, 0)),
+    ] {
+        let mut words = Words::default();
+        add(&mut words, "english", TextField { weight, ..FIELD }, text);
+        assert_eq!((words.length(), words.max_frequency()), expected, "{text}");
+    }
+}
+
+#[test]
+fn only_a_text_without_any_byte_is_the_empty_word() {
+    let field = TextField {
+        indexes_empty: true,
+        ..FIELD
+    };
+    let mut words = Words::default();
+    for text in [" ", "the", ""] {
+        add(&mut words, "english", field, text);
+    }
+    assert_eq!(listed(&words), ":1");
+}
+
+#[test]
+fn own_stop_words_replace_the_default_ones() {
+    let own = StopWords::own(vec![b"Foo".to_vec(), b"bar".to_vec(), b"foo".to_vec()]);
+    assert_eq!(own.own_words().unwrap(), [b"bar", b"foo"]);
+    assert!(own.contains(b"foo") && !own.contains(b"the"));
+}
+
+#[test]
+fn tags_are_trimmed_only_where_they_are_split() {
+    let split = |separator, is_case_sensitive, keeps_empty| {
+        let mut all = String::new();
+        let mut visit = |tag: &[u8]| all += &format!("<{}>", tag.escape_ascii());
+        let value = b" A b ,,c\xff ";
+        tags(value, separator, is_case_sensitive, keeps_empty, &mut visit);
+        all
+    };
+    assert_eq!(split(Some(b','), false, false), r"<a b><c\xff>");
+    assert_eq!(split(Some(b','), true, true), r"<A b><><c\xff>");
+    assert_eq!(split(None, false, false), r"< a b ,,c\xff >");
+}

@@ -1,0 +1,314 @@
+//! The clauses of the contract in its order, and then the methods that only some kinds have.
+
+use super::model::{Owned, selects};
+use super::rig::{DOCS, Recall, Rig};
+use dovetail_seam::index::{
+    Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern, Progress, Relation,
+    Steps, TextFields,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, ControlFlow};
+
+type Member = &'static IndexType;
+
+pub(super) fn each_change_is_visible_to_the_next_call(member: Member) {
+    let mut rig = Rig::new(member, 0);
+    for _ in 0..2 * DOCS {
+        let doc = rig.change(30);
+        for condition in [rig.condition(), rig.condition()] {
+            assert_eq!(
+                rig.index.matches(doc, &condition),
+                rig.meets(doc, &condition),
+                "{condition:?}"
+            );
+        }
+    }
+    rig.index.check();
+    assert!(rig.index.sizes().records >= rig.docs.len() as u64);
+    rig.docs.keys().for_each(|&doc| rig.index.remove(doc));
+    rig.index.check();
+    let sizes = rig.index.sizes();
+    assert_eq!((sizes.words, sizes.records), (0, 0));
+}
+
+pub(super) fn searches_find_what_the_model_finds(member: Member) {
+    let (mut rig, mut recall) = (Rig::new(member, 0), Recall::default());
+    // The index grows, becomes almost empty, and grows again.
+    for (rounds, removals) in [(40, 0), (60, 100), (20, 20)] {
+        for _ in 0..rounds {
+            let condition = rig.condition();
+            let (found, expected) = (rig.find(false, &condition), rig.expected(&condition));
+            assert!(found.is_subset(&expected), "{condition:?}");
+            recall.count(member, found.len(), expected.len());
+            for _ in 0..200 {
+                rig.change(removals);
+            }
+        }
+        rig.index.check();
+    }
+    recall.assert_high();
+}
+
+pub(super) fn a_search_finds_all_that_has_not_changed_since_it_began(member: Member) {
+    let (mut rig, mut recall) = (Rig::after(member, 2 * DOCS), Recall::default());
+    for _ in 0..80 {
+        let condition = rig.condition();
+        let found = rig.find(true, &condition) - &rig.changed;
+        let expected = rig.expected(&condition) - &rig.changed;
+        assert!(found.is_subset(&expected), "{condition:?}");
+        recall.count(member, found.len(), expected.len());
+    }
+    rig.index.check();
+    recall.assert_high();
+}
+
+pub(super) fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
+    let mut rig = Rig::new(member, 0);
+    let common = Owned::Word(String::new(), 0, u32::MAX, 1);
+    for doc in 0..DOCS {
+        let mut values = rig.dice.values(member.kind);
+        values.extend([common.clone(), Owned::Tag(String::new())]);
+        rig.put(doc, values);
+    }
+    let nearly_all = match rig.condition() {
+        Condition::Word(_) => Condition::Word(Vec::new()),
+        Condition::Range(..) => Condition::Range(Bound::Unbounded, Bound::Unbounded),
+        Condition::Circle(centre, _) => Condition::Circle(centre, 3e7),
+        Condition::Shape(_, shape) => Condition::Shape(Relation::Disjoint, shape),
+        Condition::Near {
+            vector, epsilon, ..
+        } => Condition::Near {
+            vector,
+            radius: 1e9,
+            epsilon,
+        },
+    };
+    let (mut found, mut steps) = (DocSet::new(), Steps(50));
+    let progress = rig
+        .index
+        .find(&nearly_all, &mut None, &mut steps, &mut found);
+    assert_eq!((progress, steps), (Progress::More, Steps(0)));
+    assert!(found.len() < u64::from(DOCS) / 4);
+    assert!(rig.index.estimate(&nearly_all) > u64::from(DOCS) / 2);
+
+    let is_done = |_: &u32| rig.index.drain(&mut Steps(1)) == Progress::Done;
+    let calls = (1..1_000_000).find(is_done);
+    assert!(calls > Some(1), "{calls:?}");
+}
+
+pub(super) fn the_seed_changes_no_result(member: Member) {
+    let [one, other] = [1, 2].map(|seed| {
+        let (mut rig, mut results) = (Rig::new(member, seed), Vec::new());
+        for _ in 0..40 {
+            (0..50).for_each(|_| _ = rig.change(20));
+            let (condition, pattern) = (rig.condition(), rig.dice.pattern());
+            let found: Vec<DocId> = rig.find(true, &condition).iter().collect();
+            results.push((
+                found,
+                rig.index.estimate(&condition),
+                words(&mut rig, true, &pattern),
+            ));
+        }
+        results
+    });
+    assert!(one == other);
+}
+
+pub(super) fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
+    let mut rig = Rig::after(member, 500);
+    let (own, records) = (
+        std::mem::discriminant(&rig.condition()),
+        rig.index.sizes().records,
+    );
+    let kinds = [
+        Kind::Text,
+        Kind::Tag,
+        Kind::Number,
+        Kind::Place,
+        Kind::Shape,
+        Kind::Vector,
+    ];
+    for (kind, doc) in kinds
+        .into_iter()
+        .zip(DOCS + 1..)
+        .filter(|&(kind, _)| kind != member.kind)
+    {
+        let values = rig.dice.values(kind);
+        rig.put(doc, values);
+        assert_eq!(rig.index.sizes().records, records);
+        let condition = rig.dice.condition(kind);
+        if std::mem::discriminant(&condition) != own {
+            assert!(rig.find(false, &condition).is_empty());
+            assert!(
+                !rig.docs
+                    .keys()
+                    .any(|&doc| rig.index.matches(doc, &condition))
+            );
+        }
+        assert_eq!(rig.index.occurrences(doc, 0, None), None);
+        assert_eq!(rig.index.distance(doc, &rig.dice.vector()), None);
+        rig.index.check();
+        rig.index.remove(doc);
+    }
+    rig.index.check();
+}
+
+/// The words that `pattern` selects, each with its number and the number of its documents.
+fn words(rig: &mut Rig, has_changes: bool, pattern: &Pattern) -> Vec<(String, u32, u64)> {
+    let mut words = Vec::new();
+    rig.search(has_changes, |index, from, steps| {
+        index.words(pattern, from, steps, &mut |word| {
+            words.push((
+                String::from_utf8(word.text.into()).unwrap(),
+                word.id,
+                word.documents,
+            ));
+            ControlFlow::Continue(())
+        })
+    });
+    words
+}
+
+/// The words of the model that `pattern` selects, and their documents but those in `without`.
+fn expected_words<'r>(
+    rig: &'r Rig,
+    pattern: &Pattern,
+    without: &DocSet,
+) -> BTreeMap<&'r str, BTreeSet<DocId>> {
+    let mut words: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (&doc, values) in rig.docs.iter().filter(|(doc, _)| !without.contains(**doc)) {
+        for word in values.iter().filter_map(Owned::word) {
+            words.entry(word).or_default().insert(doc);
+        }
+    }
+    words.retain(|word, _| selects(pattern, word));
+    words
+}
+
+pub(super) fn patterns_select_their_words_in_order(member: Member) {
+    let mut rig = Rig::after(member, if member.kind == Kind::Text { 400 } else { 2000 });
+    let all = Pattern::Prefix(Vec::new());
+    assert_eq!(
+        rig.index.sizes().words,
+        words(&mut rig, false, &all).len() as u64
+    );
+    for has_changes in (0..150).map(|round| round % 8 == 0) {
+        let pattern = rig.dice.pattern();
+        let found = words(&mut rig, has_changes, &pattern);
+        assert!(found.is_sorted_by(|a, b| a.0 < b.0));
+        assert!(
+            found.iter().all(|(word, ..)| selects(&pattern, word)),
+            "{pattern:?}"
+        );
+        let found: BTreeMap<&str, u64> = found
+            .iter()
+            .map(|(word, _, docs)| (&word[..], *docs))
+            .collect();
+        let expected = expected_words(&rig, &pattern, &rig.changed);
+        assert!(has_changes || found.len() == expected.len(), "{pattern:?}");
+        for (word, docs) in expected {
+            let count = found.get(word).copied();
+            assert!(
+                count == Some(docs.len() as u64) || has_changes && count.is_some(),
+                "{pattern:?} {word:?}"
+            );
+        }
+    }
+    for (steps, answer, end) in [
+        (Steps::ALL, ControlFlow::Break(()), Progress::Done),
+        (Steps(1), ControlFlow::Continue(()), Progress::More),
+    ] {
+        let mut visits = 0;
+        let progress = rig.index.words(&all, &mut None, &mut { steps }, &mut |_| {
+            visits += 1;
+            answer
+        });
+        assert_eq!((progress, visits), (end, 1));
+    }
+}
+
+pub(super) fn occurrences_are_those_of_the_document(member: Member) {
+    let mut rig = Rig::after(member, 2 * DOCS);
+    let all = words(&mut rig, false, &Pattern::Prefix(Vec::new()));
+    let ids: BTreeMap<&str, u32> = all.iter().map(|(word, id, _)| (&word[..], *id)).collect();
+    for (&doc, values) in &rig.docs {
+        let other = &all[doc as usize % all.len()].0[..];
+        for word in values.iter().filter_map(Owned::word).chain([other]) {
+            let (mut expected, mut expected_positions) = (None, vec![0]);
+            for value in values.iter().filter(|value| value.word() == Some(word)) {
+                let sum = expected.get_or_insert(Occurrences {
+                    frequency: 0,
+                    fields: 0,
+                });
+                if let Owned::Word(_, field, position, weight) = *value {
+                    sum.frequency += weight;
+                    sum.fields |= 1 << field;
+                    expected_positions.push(position);
+                } else {
+                    (sum.frequency, sum.fields) = (1, TextFields::MAX);
+                }
+            }
+            let mut positions = vec![0];
+            let found = rig.index.occurrences(doc, ids[word], Some(&mut positions));
+            assert_eq!((found, positions), (expected, expected_positions));
+            assert_eq!(rig.index.occurrences(doc, ids[word], None), expected);
+        }
+    }
+}
+
+pub(super) fn the_nearest_documents_come_first(member: Member) {
+    let (mut rig, mut recall) = (Rig::after(member, DOCS), Recall::default());
+    for has_changes in (0..100).map(|round| round % 4 == 0) {
+        let (vector, count) = (&rig.dice.vector(), rig.dice.pick(&[0, 1, 10, 50]));
+        let allowed = rig.dice.pick(&[0, 0, 20, 3000]);
+        let among: DocSet = (0..allowed).map(|_| rig.any_doc()).collect();
+        let among = Some(&among).filter(|_| allowed > 0);
+        let (search, mut found) = (
+            Nearest {
+                vector,
+                count,
+                effort: None,
+                among,
+            },
+            Vec::new(),
+        );
+        rig.search(has_changes, |index, from, steps| {
+            index.nearest(search, from, steps, &mut found)
+        });
+
+        let is_allowed = |doc| among.is_none_or(|among| among.contains(doc));
+        let distance = |doc: &DocId| {
+            let distances = rig.docs[doc]
+                .iter()
+                .filter_map(|value| value.distance(vector));
+            distances.fold(f64::INFINITY, f64::min)
+        };
+        let docs: DocSet = found.iter().map(|&(doc, _)| doc).collect();
+        assert!(docs.len() == found.len() as u64 && docs.iter().all(is_allowed));
+        assert!(found.len() <= count && found.is_sorted_by_key(|&(_, distance)| distance));
+        for (doc, given) in found.iter().filter(|(doc, _)| !rig.changed.contains(*doc)) {
+            assert_eq!(
+                [Some(*given), rig.index.distance(*doc, vector)],
+                [Some(distance(doc)); 2]
+            );
+        }
+        // A document that has stayed the same is missing only if the others are at least as near.
+        let stayed = rig
+            .docs
+            .keys()
+            .filter(|&&doc| is_allowed(doc) && !rig.changed.contains(doc));
+        let mut best: Vec<f64> = stayed.map(distance).collect();
+        best.sort_by(f64::total_cmp);
+        best.truncate(count);
+        assert!(has_changes || found.len() == best.len());
+        let good = found
+            .iter()
+            .filter(|(_, distance)| Some(distance) <= best.last());
+        recall.count(
+            member,
+            good.take(best.len()).count() as u64,
+            best.len() as u64,
+        );
+    }
+    recall.assert_high();
+}

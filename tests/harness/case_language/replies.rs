@@ -1,0 +1,166 @@
+//! The notation of expected replies: one line for each reply, which stands for exact bytes in both protocols.
+//!
+//! | notation | RESP2 | RESP3 |
+//! | --- | --- | --- |
+//! | `+OK`, `-ERR why`, `:7`, `#t`, `(12` | as written | as written |
+//! | `"text"` | bulk string | bulk string |
+//! | `double"1.5"` | bulk string | double |
+//! | `txt"text"` | bulk string | verbatim string |
+//! | `nil`, `nil-array` | `$-1`, `*-1` | `_` |
+//! | `[a, b]` | array | array |
+//! | `~[a, b]`, `>[a, b]` | array | set, push |
+//! | `{a => b, c => d}` | flat array | map |
+//!
+//! Inside brackets, a status or an error with spaces has quotes: `-"ERR why"`. `resp2 REPLY` and `resp3 REPLY` name the
+//! protocol, for connections that have changed it. `raw LINE` is one line of the protocol, for all that has no notation.
+
+use anyhow::{Context, Result, bail, ensure};
+
+/// The protocol of a case's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Resp2,
+    Resp3,
+}
+
+/// The lines of the protocol that `reply` stands for. They keep the escapes and wildcards of its texts.
+pub(super) fn expand(reply: &str, protocol: Protocol) -> Result<Vec<String>> {
+    match reply.split_once(' ') {
+        Some(("raw", line)) => return Ok(vec![line.to_owned()]),
+        Some(("resp2", reply)) => return expand(reply, Protocol::Resp2),
+        Some(("resp3", reply)) => return expand(reply, Protocol::Resp3),
+        _ if reply.starts_with(['+', '-']) => return Ok(vec![reply.to_owned()]),
+        _ => {}
+    }
+    let mut reader = Reader {
+        rest: reply,
+        protocol,
+    };
+    let lines = reader.value().with_context(|| format!("in {reply}"))?;
+    ensure!(reader.rest.is_empty(), "more than one reply in {reply}");
+    Ok(lines)
+}
+
+struct Reader<'a> {
+    rest: &'a str,
+    protocol: Protocol,
+}
+
+impl<'a> Reader<'a> {
+    fn value(&mut self) -> Result<Vec<String>> {
+        let is_resp3 = self.protocol == Protocol::Resp3;
+        for (start, resp2) in [("nil-array", "*-1"), ("nil", "$-1")] {
+            if self.skip(start) {
+                return Ok(vec![if is_resp3 { "_" } else { resp2 }.to_owned()]);
+            }
+        }
+        for (start, end, mark) in [
+            ("[", "]", '*'),
+            ("~[", "]", '~'),
+            (">[", "]", '>'),
+            ("{", "}", '%'),
+        ] {
+            if self.skip(start) {
+                return self.aggregate(mark, end);
+            }
+        }
+        if self.rest.starts_with(['+', '-', ':', '#', '(']) {
+            let mark = self.take(1);
+            return Ok(vec![format!("{mark}{}", self.word()?)]);
+        }
+        let kind = self.take(self.rest.find('"').unwrap_or_default());
+        let text = self.quoted()?;
+        Ok(match kind {
+            "double" if is_resp3 => vec![format!(",{text}")],
+            "txt" if is_resp3 => with_length('=', format!("txt:{text}")),
+            "" | "double" | "txt" => with_length('$', text.to_owned()),
+            _ => bail!("no kind of reply is called {kind:?}"),
+        })
+    }
+
+    /// Reads the elements up to `end`. `mark` is the type in RESP3.
+    fn aggregate(&mut self, mark: char, end: &str) -> Result<Vec<String>> {
+        let (mut lines, mut count) = (Vec::new(), 0);
+        while !self.skip(end) {
+            ensure!(count == 0 || self.skip(", "), "no comma at {}", self.rest);
+            lines.extend(self.value()?);
+            if mark == '%' {
+                ensure!(self.skip(" => "), "no arrow at {}", self.rest);
+                lines.extend(self.value()?);
+            }
+            count += 1;
+        }
+        let header = match (self.protocol, mark) {
+            (Protocol::Resp2, '%') => format!("*{}", 2 * count),
+            (Protocol::Resp2, _) => format!("*{count}"),
+            (Protocol::Resp3, _) => format!("{mark}{count}"),
+        };
+        lines.insert(0, header);
+        Ok(lines)
+    }
+
+    /// Reads a text in quotes, a wildcard, or everything up to the next separator.
+    fn word(&mut self) -> Result<&'a str> {
+        let len = match self.rest.chars().next() {
+            Some('"') => return self.quoted(),
+            Some('{') => self.rest.find('}').map(|end| end + 1),
+            _ => self.rest.find([' ', ',', ']', '}']),
+        };
+        Ok(self.take(len.unwrap_or(self.rest.len())))
+    }
+
+    fn quoted(&mut self) -> Result<&'a str> {
+        ensure!(self.skip("\""), "no reply at {}", self.rest);
+        let mut is_escaped = false;
+        let len = self.rest.find(|character| {
+            let is_end = character == '"' && !is_escaped;
+            is_escaped = character == '\\' && !is_escaped;
+            is_end
+        });
+        let text = self.take(len.context("no closing quote")?);
+        self.take(1);
+        Ok(text)
+    }
+
+    fn skip(&mut self, start: &str) -> bool {
+        let rest = self.rest.strip_prefix(start);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn take(&mut self, len: usize) -> &'a str {
+        let (taken, rest) = self.rest.split_at(len);
+        self.rest = rest;
+        taken
+    }
+}
+
+/// The two lines of a string. If the text has a wildcard, any length matches.
+fn with_length(mark: char, text: String) -> Vec<String> {
+    let (mut rest, mut len) = (text.as_bytes(), 0);
+    loop {
+        rest = match rest {
+            [] => return vec![format!("{mark}{len}"), text],
+            [b'{', ..] => return vec![format!("{mark}{{n}}"), text],
+            [b'\\', b'x', _, _, rest @ ..] | [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
+        };
+        len += 1;
+    }
+}
+
+#[test]
+fn a_reply_stands_for_its_lines_in_each_protocol() {
+    let lines = |reply, protocol| expand(reply, protocol).unwrap().join(" ");
+    let reply = r#"{"a\x00\"" => ~[double"1.5", nil], +k => >[:{n}, txt"{*}", nil-array]}"#;
+    assert_eq!(
+        lines(reply, Protocol::Resp2),
+        r#"*4 $3 a\x00\" *2 $3 1.5 $-1 +k *3 :{n} ${n} {*} *-1"#
+    );
+    assert_eq!(
+        lines(reply, Protocol::Resp3),
+        r#"%2 $3 a\x00\" ~2 ,1.5 _ +k >3 :{n} ={n} txt:{*} _"#
+    );
+    for wrong in ["[:1", "[:1 :2]", "{:1}", ":1 :2", "\"a", "int\"1\"", "a"] {
+        assert!(expand(wrong, Protocol::Resp2).is_err(), "{wrong}");
+    }
+}

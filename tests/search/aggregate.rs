@@ -1,0 +1,235 @@
+//! FT.AGGREGATE and its cursors.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::{Client, Setup, Value, one_poller, until};
+
+use crate::{await_index, named, run_cases};
+
+one_poller! {
+    pipelines_give_their_rows,
+    replies_have_the_shape_of_each_protocol,
+    a_cursor_follows_changes_and_its_index,
+    cursors_are_limited_and_expire,
+    long_pipelines_give_the_same_in_slices_as_in_one_piece,
+}
+
+const DOCUMENTS: &str = r#"FT.CREATE i PREFIX 1 d SCHEMA t TEXT SORTABLE u TEXT g TAG n NUMERIC SORTABLE m NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2
+FT.CREATE j ON JSON SCHEMA $.g[*] AS g TAG $.n AS n NUMERIC
+HSET d2 t old
+HSET d1 t Alpha u hello g Red,blue n 10 m 1.50 x 007 v e
+HSET d2 t beta u hello g red n 20.5 m 2 v a
+HSET d3 t Gamma g red n 30 m 2 v c
+HSET d4 u bye
+JSON.SET j1 $ {"g":["a","B"],"n":1.5}"#;
+
+/// Requests after `FT.AGGREGATE`, each followed by its reply as [`brief`] shows it.
+const PIPELINES: &str = r#"
+i * LOAD 5 @__key m @t AS title
+[1 [__key d1 m 1.5 title Alpha] [__key d2 m 2 title beta] [__key d3 m 2 title Gamma] [__key d4]]
+i * LOAD * FILTER @m<2 APPLY @m*2 AS x
+[1 [m 1.50 x 3 t Alpha u hello g Red,blue n 10 v e]]
+i * FILTER @n>10 APPLY upper(@t) AS t
+[2 [n 20.5 t BETA] [n 30 t GAMMA]]
+i * LOAD 1 n LIMIT 1 2
+[2 [n 20.5] [n 30]]
+i * LIMIT 0 1 WITHCOUNT
+[4 []]
+i * LIMIT 0 0
+[4]
+i * SORTBY 2 @m DESC LOAD 1 __key
+[4 [m 2 __key d3] [m 2 __key d2] [m 1.5 __key d1] [__key d4]]
+i * SORTBY 1 @t MAX 1 LIMIT 1 2
+[4 [t beta] [t gamma]]
+i * GROUPBY 1 @g REDUCE COUNT 0 REDUCE AVG 1 @n AS a REDUCE MIN 1 @n AS b REDUCE TOLIST 1 @m AS c
+[3 [g nil __generated_aliascount 1 a nan b inf c []] [g Red,blue __generated_aliascount 1 a 10 b 10 c [1.5]] [g red __generated_aliascount 2 a 25.25 b 20.5 c [2]]]
+i * GROUPBY 0 REDUCE SUM 1 n AS a REDUCE MAX 1 n AS b REDUCE STDDEV 1 n AS c REDUCE QUANTILE 2 n 0.34 AS d REDUCE COUNT_DISTINCT 1 m AS e
+[1 [a 60.5 b 30 c 10.004165799 d 20.5 e 2]]
+i * GROUPBY 0 REDUCE FIRST_VALUE 1 n AS a REDUCE FIRST_VALUE 4 n BY m DESC AS b REDUCE RANDOM_SAMPLE 2 n 5 AS c
+[1 [a 10 b 20.5 c [10 20.5 30]]]
+i * LOAD 1 g APPLY split(lower(@g)) AS s GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 2 @c DESC
+[2 [s red c 3] [s blue c 1]]
+i * LIMIT 0 2 GROUPBY 1 @m GROUPBY 0 REDUCE SUM 1 m AS s
+[1 [s 3.5]]
+i hello|bye ADDSCORES SCORER DOCSCORE VERBATIM APPLY matched_terms() AS w LIMIT 1 5
+[2 [__score 1 w [hello]] [__score 1 w [bye]]]
+j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s
+[1 [g a n 1.5 s a3]]
+j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s DIALECT 3
+[1 [g ["a","B"] n [1.5] s a3]]
+none *
+none: no such index
+i * LOAD 1 n NOTHING
+Unknown argument `NOTHING` at position 4 for <main>
+i * APPLY @m AS y
+Property `m` not loaded nor in pipeline
+i * APPLY @t+1 AS y
+Could not convert value to a number
+i * GROUPBY 1 g
+Bad arguments for GROUPBY: Unknown property `g`. Did you mean `@g`?
+i * GROUPBY 1 @g REDUCE COUNT 0 AS g
+Property `g` specified more than once
+i * GROUPBY 1 @g SORTBY 1 @n
+Property `n` not loaded nor in schema
+i * GROUPBY 1 @g LOAD 1 @n
+LOAD cannot be applied after projectors or reducers
+i * LIMIT 5 0
+The `offset` of the LIMIT must be 0 when `num` is 0
+"#;
+
+const SHAPES: &str = r#"
+# rows, and the read that ends a cursor
+> FT.CREATE i SCHEMA n NUMERIC SORTABLE
++OK
+> HSET a n 1
+:1
+> FT.AGGREGATE i * GROUPBY 1 @n REDUCE TOLIST 1 @n AS all
+2| [:1, ["n", "1", "all", ["1"]]]
+3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"n" => "1", "all" => ["1"]}, +values => []}], +warning => []}
+> FT.AGGREGATE i * LIMIT 0 0 WITHCURSOR
+2| [[:1], :0]
+3| [{+attributes => [], +total_results => :1, +format => +STRING, +results => [], +warning => []}, :0]
+> FT.CURSOR READ i 1
+-Cursor not found
+> FT.CURSOR DEL i 1
+-Cursor does not exist
+> FT.CURSOR READ i x
+-Bad cursor ID
+"#;
+
+/// A reply without types and quotes.
+fn brief(value: &Value) -> String {
+    match (value.items(), value.integer()) {
+        (Some(items), _) => format!(
+            "[{}]",
+            items.iter().map(brief).collect::<Vec<_>>().join(" ")
+        ),
+        (_, Some(number)) => number.to_string(),
+        _ if value.is_null() => "nil".into(),
+        _ => value.text(),
+    }
+}
+
+/// Sends `request`, and compares the reply as [`brief`] shows it.
+fn check(client: &mut Client, request: &str, expected: &str) -> Result<()> {
+    let reply = brief(&client.say(request)?);
+    ensure!(
+        reply == expected,
+        "{request}: {reply} instead of {expected}"
+    );
+    Ok(())
+}
+
+/// Sends `request`, checks the rows, and returns the id of the cursor.
+fn page(client: &mut Client, request: &str, expected: &str) -> Result<i64> {
+    let reply = client.say(request)?;
+    let items = reply
+        .items()
+        .with_context(|| format!("{request}: {reply}"))?;
+    ensure!(brief(&items[0]) == expected, "{request}: {}", brief(&reply));
+    items[1].integer().context("no id")
+}
+
+/// Makes the indexes `i` and `j`.
+fn fill(client: &mut Client) -> Result<()> {
+    for line in DOCUMENTS.lines() {
+        ensure!(!client.say(line)?.is_error(), "{line}");
+    }
+    Ok(())
+}
+
+fn pipelines_give_their_rows(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    fill(client)?;
+    for case in PIPELINES.trim().lines().collect::<Vec<_>>().chunks(2) {
+        check(client, &format!("FT.AGGREGATE {}", case[0]), case[1])?;
+    }
+    let nearest = "FT.AGGREGATE|i|*=>[KNN 2 @v $b AS d]|LOAD|1|n|PARAMS|2|b|d|DIALECT|2";
+    let reply = brief(&client.call(&nearest.split('|').collect::<Vec<_>>())?);
+    ensure!(reply == "[1 [d 1 n 10] [d 1 n 30]]", "{reply}");
+    Ok(())
+}
+
+fn replies_have_the_shape_of_each_protocol(setup: &Setup) -> Result<()> {
+    run_cases(setup, SHAPES)
+}
+
+fn a_cursor_follows_changes_and_its_index(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let (client, other) = (&mut server.client()?, &mut server.client()?);
+    fill(client)?;
+    let start = "FT.AGGREGATE i -bye LOAD 1 n WITHCURSOR COUNT 1";
+    let read = format!("FT.CURSOR READ i {}", page(client, start, "[1 [n 10]]")?);
+    check(client, "DEL d2", "1")?;
+    check(client, "HSET d3 n 31", "0")?;
+    check(other, "ACL SETUSER guest on nopass +@all ~other*", "OK")?;
+    check(other, "AUTH guest any", "OK")?;
+    ensure!(other.say(&read)?.text().starts_with("NOPERM"));
+    ensure!(page(client, &read, "[1 [n 31]]")? > 0);
+    ensure!(page(client, &read, "[0]")? == 0);
+    check(client, &read, "Cursor not found")?;
+
+    // The new key gets the number of the deleted one, but not its place.
+    check(client, "HSET d2 n 40 u old", "2")?;
+    let sorted = "FT.AGGREGATE i -bye SORTBY 1 @n LOAD 1 u WITHCURSOR COUNT 1";
+    let id = page(client, sorted, "[3 [n 10 u hello]]")?;
+    check(client, "HSET d3 u new", "1")?;
+    check(client, "DEL d2", "1")?;
+    check(client, "HSET d5 n 50 u other", "2")?;
+    let read = format!("FT.CURSOR READ i {id} COUNT 5");
+    ensure!(page(client, &read, "[0 [n 31 u new]]")? == 0);
+
+    let read = format!("FT.CURSOR READ i {}", page(client, start, "[1 [n 10]]")?);
+    check(client, "FT.DROPINDEX i", "OK")?;
+    check(
+        client,
+        &read,
+        "The index was dropped while the cursor was idle",
+    )
+}
+
+fn cursors_are_limited_and_expire(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    fill(client)?;
+    let (start, mut id) = ("FT.AGGREGATE i * WITHCURSOR COUNT 1", 0);
+    for _ in 0..128 {
+        id = page(client, start, "[1 []]")?;
+    }
+    check(client, start, "Too many cursors allocated for index")?;
+    check(client, &format!("FT.CURSOR DEL i {id}"), "OK")?;
+    page(client, &format!("{start} MAXIDLE 1"), "[1 []]")?;
+    until("the idle cursor is deleted", || {
+        let cursors = named(&client.say("FT.INFO i")?, "cursor_stats")?;
+        Ok((named(&cursors, "index_total")?.integer() == Some(127)).then_some(()))
+    })
+}
+
+fn long_pipelines_give_the_same_in_slices_as_in_one_piece(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    let script = "for n = 1, 6000 do redis.call('HSET', n, 'n', n, 'g', n % 3000) end";
+    check(client, "FT.CREATE i SCHEMA n NUMERIC SORTABLE g TAG", "OK")?;
+    ensure!(client.call(&["EVAL", script, "0"])?.is_null());
+    await_index(client, "i")?;
+    for (steps, expected) in [
+        ("LOAD 1 g LIMIT 5998 9", "[5999 [g 2999] [g 0]]"),
+        ("SORTBY 2 @n DESC LIMIT 4000 1", "[6000 [n 2000]]"),
+        (
+            "GROUPBY 1 @g REDUCE SUM 1 n AS s SORTBY 2 @s DESC MAX 1",
+            "[3000 [g 0 s 9000]]",
+        ),
+        ("GROUPBY 1 @g LIMIT 0 2", "[3000 [g 0] [g 1]]"),
+        (
+            "GROUPBY 0 REDUCE QUANTILE 2 n 0.5 AS q REDUCE COUNT_DISTINCT 1 g AS d",
+            "[1 [q 3000 d 3000]]",
+        ),
+    ] {
+        let request = format!("FT.AGGREGATE i * {steps}");
+        check(client, &request, expected)?;
+        check(client, "MULTI", "OK")?;
+        check(client, &request, "QUEUED")?;
+        check(client, "EXEC", &format!("[{expected}]"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,40 @@
+//! Tests of search: the commands `FT.*`, and how indexes follow the keys.
+//!
+//! Most tests are cases in the language of `dovetail_tests::case_language`, which run in both protocols.
+
+#![forbid(unsafe_code)]
+
+mod aggregate;
+mod define;
+mod life;
+mod queries;
+mod real_engine;
+mod text;
+mod vectors;
+mod words;
+
+use anyhow::{Context, Result};
+use dovetail_tests::case_language::run_cases_on;
+use dovetail_tests::{Client, Setup, Value, until};
+
+/// Runs the cases on a new server.
+fn run_cases(setup: &Setup, cases: &str) -> Result<()> {
+    run_cases_on(&setup.start()?, cases)
+}
+
+/// The value with this name in a map, or in an array of names and values.
+fn named(pairs: &Value, name: &str) -> Result<Value> {
+    let items = pairs.items().unwrap_or_default();
+    let pair = items.chunks_exact(2).find(|pair| pair[0].text() == name);
+    pair.map(|pair| pair[1].clone())
+        .with_context(|| format!("no {name} in {pairs}"))
+}
+
+/// Waits until the index has seen all keys.
+fn await_index(client: &mut Client, index: &str) -> Result<()> {
+    until(&format!("the index {index} is built"), || {
+        let indexing = named(&client.call(&["FT.INFO", index])?, "indexing")?;
+        let is_built = matches!(indexing.encode().as_slice(), b":0\r\n" | b",0\r\n");
+        Ok(is_built.then_some(()))
+    })
+}
