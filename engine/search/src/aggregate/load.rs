@@ -10,7 +10,7 @@ use dovetail_seam::index::DocId;
 use std::rc::Rc;
 
 /// The steps of finding a key, and of reading a cold value.
-const KEY_STEPS: u64 = 30;
+const KEY_STEPS: u64 = 150;
 const DISK_STEPS: u64 = 10_000;
 
 /// Where a value comes from.

@@ -15,7 +15,7 @@ use dovetail_seam::index::DocId;
 use std::collections::BTreeSet;
 
 /// The steps for finding a key and reading a value of it.
-pub(super) const LOAD: u64 = 60;
+pub(super) const LOAD: u64 = 150;
 /// The same for a cold value.
 const LOAD_COLD: u64 = 10_000;
 
