@@ -71,7 +71,7 @@ impl Cursors {
     }
 
     /// Adds a cursor under the first free id from `id` on, and returns that id.
-    pub(crate) fn insert(&mut self, mut id: u64, cursor: Cursor) -> u64 {
+    pub(crate) fn park(&mut self, mut id: u64, cursor: Cursor) -> u64 {
         while self.by_id.contains_key(&id) {
             id += 1;
         }

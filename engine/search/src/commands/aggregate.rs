@@ -130,10 +130,7 @@ impl Running {
             remainder: self.aggregation,
         };
         let id = self.id.unwrap_or_else(|| 1 + ctx.rng.below(1 << 30));
-        let id = state::<Catalog>(ctx)
-            .borrow_mut()
-            .cursors
-            .insert(id, cursor);
+        let id = state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor);
         ctx.reply.unsigned(id);
     }
 }

@@ -74,14 +74,14 @@ impl<'m, 'r> Map<'m, 'r> {
     }
 
     /// Writes a key. The caller writes its value.
-    fn key(&mut self, key: &str) -> &mut Reply<'r> {
+    fn member(&mut self, key: &str) -> &mut Reply<'r> {
         self.pairs += 1;
         self.reply.simple(key);
         self.reply
     }
 
     fn name(&mut self, key: &str, value: impl AsRef<[u8]>) {
-        name(self.key(key), value);
+        name(self.member(key), value);
     }
 
     fn end(self) {
@@ -95,44 +95,44 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (schema, catalog) = (index.schema(), state::<Catalog>(ctx));
     let mut map = Map::begin(&mut ctx.reply);
     map.name("index_name", &schema.name);
-    names(map.key("index_options"), &schema.options.names());
-    definition(map.key("index_definition"), schema);
-    map.key("attributes").array(schema.fields.len());
+    names(map.member("index_options"), &schema.options.names());
+    definition(map.member("index_definition"), schema);
+    map.member("attributes").array(schema.fields.len());
     schema.fields.iter().for_each(|it| attribute(map.reply, it));
     sizes(&mut map, &index);
-    (map.key("hash_indexing_failures")).unsigned(index.failures(None).count);
-    map.key("total_indexing_time").double(0.0);
-    map.key("indexing")
+    (map.member("hash_indexing_failures")).unsigned(index.failures(None).count);
+    map.member("total_indexing_time").double(0.0);
+    map.member("indexing")
         .integer(index.scanned().is_some().into());
     // Keys come and go during a scan. Clients take 1 for its end.
     let share = |seen| (seen as f64 / keys.max(1) as f64).min(0.99);
-    (map.key("percent_indexed")).double(index.scanned().map_or(1.0, share));
-    map.key("number_of_uses").unsigned(index.uses());
-    map.key("cleaning").integer(0);
-    garbage(map.key("gc_stats"));
-    let mut cursors = Map::begin(map.key("cursor_stats"));
+    (map.member("percent_indexed")).double(index.scanned().map_or(1.0, share));
+    map.member("number_of_uses").unsigned(index.uses());
+    map.member("cleaning").integer(0);
+    garbage(map.member("gc_stats"));
+    let mut cursors = Map::begin(map.member("cursor_stats"));
     let open = &catalog.borrow().cursors;
-    cursors.key("global_idle").count(open.len());
-    cursors.key("global_total").count(open.len());
-    cursors.key("index_capacity").count(CURSORS_MAX);
+    cursors.member("global_idle").count(open.len());
+    cursors.member("global_total").count(open.len());
+    cursors.member("index_capacity").count(CURSORS_MAX);
     cursors
-        .key("index_total")
+        .member("index_total")
         .count(open.count_of(&schema.name));
     cursors.end();
     if let Some(words) = schema.stop_words.own_words() {
-        map.key("stopwords_list").bulks(words);
+        map.member("stopwords_list").bulks(words);
     }
-    let mut dialects = Map::begin(map.key("dialect_stats"));
+    let mut dialects = Map::begin(map.member("dialect_stats"));
     for dialect in 1..=4 {
-        (dialects.key(&format!("dialect_{dialect}"))).integer(index.has_seen(dialect).into());
+        (dialects.member(&format!("dialect_{dialect}"))).integer(index.has_seen(dialect).into());
     }
     dialects.end();
-    failures(map.key("Index Errors"), index.failures(None));
-    map.key("field statistics").array(schema.fields.len());
+    failures(map.member("Index Errors"), index.failures(None));
+    map.member("field statistics").array(schema.fields.len());
     for (position, field) in schema.fields.iter().enumerate() {
         let mut statistics = begin_field(map.reply, field);
         failures(
-            statistics.key("Index Errors"),
+            statistics.member("Index Errors"),
             index.failures(Some(position)),
         );
         statistics.end();
@@ -150,11 +150,11 @@ fn definition(reply: &mut Reply<'_>, schema: &Schema) {
     };
     let mut map = Map::begin(reply);
     map.name("key_type", schema.key_type.name());
-    names(map.key("prefixes"), &schema.prefixes);
+    names(map.member("prefixes"), &schema.prefixes);
     optional(&mut map, "filter", filter);
     optional(&mut map, "default_language", language);
     optional(&mut map, "language_field", language_field);
-    map.key("default_score").double(schema.score);
+    map.member("default_score").double(schema.score);
     optional(&mut map, "score_field", score_field);
     optional(&mut map, "payload_field", payload_field);
     map.name("indexes_all", "false");
@@ -172,7 +172,7 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
     let mut map = begin_field(reply, field);
     map.name("type", field.kind.name());
     match field.kind {
-        FieldKind::Text { weight, .. } => map.key("WEIGHT").double(weight),
+        FieldKind::Text { weight, .. } => map.member("WEIGHT").double(weight),
         FieldKind::Tag { separator, .. } => map.name("SEPARATOR", separator.as_slice()),
         FieldKind::Numeric | FieldKind::Geo => {}
         FieldKind::Shape { is_spherical } => {
@@ -187,17 +187,18 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
         } => {
             map.name("algorithm", algorithm.to_ascii_uppercase());
             map.name("data_type", name_of(COMPONENTS, &settings.component));
-            map.key("dim").count(settings.dimension);
+            map.member("dim").count(settings.dimension);
             map.name("distance_metric", name_of(METRICS, &settings.metric));
             if algorithm != FLAT {
-                map.key("M").count(settings.links);
-                map.key("ef_construction").count(settings.ef_construction);
+                map.member("M").count(settings.links);
+                map.member("ef_construction")
+                    .count(settings.ef_construction);
             }
         }
     }
     let flags = field.flags();
     if map.reply.is_resp3() {
-        names(map.key("flags"), &flags);
+        names(map.member("flags"), &flags);
         map.end();
     } else {
         flags.iter().for_each(|flag| map.reply.simple(flag));
@@ -228,13 +229,14 @@ fn sizes(map: &mut Map<'_, '_>, index: &Index) {
             sum as f64 / count as f64
         }
     };
-    map.key("num_docs").unsigned(index.all_docs().len());
-    map.key("max_doc_id").unsigned(index.last_sequence());
-    map.key("num_terms").unsigned(inverted.words);
-    map.key("num_records").unsigned(inverted.records);
-    map.key("inverted_sz_mb").double(megabytes(inverted.bytes));
-    map.key("vector_index_sz_mb").double(megabytes(vectors));
-    map.key("total_inverted_index_blocks").integer(0);
+    map.member("num_docs").unsigned(index.all_docs().len());
+    map.member("max_doc_id").unsigned(index.last_sequence());
+    map.member("num_terms").unsigned(inverted.words);
+    map.member("num_records").unsigned(inverted.records);
+    map.member("inverted_sz_mb")
+        .double(megabytes(inverted.bytes));
+    map.member("vector_index_sz_mb").double(megabytes(vectors));
+    map.member("total_inverted_index_blocks").integer(0);
     for (key, value) in [
         ("offset_vectors_sz_mb", 0.0),
         ("doc_table_size_mb", megabytes(documents)),
@@ -255,7 +257,7 @@ fn sizes(map: &mut Map<'_, '_>, index: &Index) {
         ("offsets_per_term_avg", 0.0),
         ("offset_bits_per_record_avg", 0.0),
     ] {
-        map.key(key).double(value);
+        map.member(key).double(value);
     }
 }
 
@@ -271,7 +273,7 @@ fn garbage(reply: &mut Reply<'_>) {
         "gc_numeric_trees_missed",
         "gc_blocks_denied",
     ] {
-        map.key(key).double(0.0);
+        map.member(key).double(0.0);
     }
     map.end();
 }
@@ -279,9 +281,9 @@ fn garbage(reply: &mut Reply<'_>) {
 fn failures(reply: &mut Reply<'_>, failures: &Failures) {
     let last = failures.last.as_ref();
     let mut map = Map::begin(reply);
-    map.key("indexing failures").unsigned(failures.count);
+    map.member("indexing failures").unsigned(failures.count);
     map.name("last indexing error", last.map_or("N/A", |it| &it.0));
-    (map.key("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
+    (map.member("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
     map.end();
 }
 

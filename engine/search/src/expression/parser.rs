@@ -202,7 +202,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Passes over the next token, which must be `sign`.
-    fn expect(&mut self, sign: &str) -> Result<(), String> {
+    fn require_sign(&mut self, sign: &str) -> Result<(), String> {
         match self.take(sign)? {
             true => Ok(()),
             false => Err(self.syntax_error()),
@@ -254,7 +254,7 @@ impl<'t> Parser<'t> {
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
             (_, b"(") => {
                 let inner = self.level(0)?;
-                self.expect(")")?;
+                self.require_sign(")")?;
                 inner
             }
             (_, sign) => {
@@ -282,7 +282,7 @@ impl<'t> Parser<'t> {
         let mut arguments = Vec::new();
         while !self.take(")")? {
             if !arguments.is_empty() {
-                self.expect(",")?;
+                self.require_sign(",")?;
             }
             arguments.push(self.level(0)?);
         }

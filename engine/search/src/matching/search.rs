@@ -284,7 +284,7 @@ impl Search {
                     steps,
                     kept_bytes,
                 };
-                is_done(finder.find(&mut self.run.plan, among)?).then(|| self.after_find(index))
+                is_done(finder.gather(&mut self.run.plan, among)?).then(|| self.after_find(index))
             }
             Stage::Check(candidates) => {
                 is_done(self.check(candidates, index, steps, visit)).then(|| {

@@ -26,7 +26,7 @@ type Found = Result<Option<bool>, String>;
 
 impl Finder<'_> {
     /// Continues to find the candidates of `part`, unless it is cheaper to check the `among` documents that can still match.
-    pub(super) fn find(&mut self, part: &mut Part, among: u64) -> Result<Progress, String> {
+    pub(super) fn gather(&mut self, part: &mut Part, among: u64) -> Result<Progress, String> {
         if among.saturating_mul(part.costs.checking) < part.costs.finding {
             return Ok(Progress::Done);
         }
@@ -78,7 +78,7 @@ impl Finder<'_> {
 
     /// Finds candidates that stay in memory for the check.
     fn keep(&mut self, part: &mut Part) -> Found {
-        if self.find(part, u64::MAX)? == Progress::More {
+        if self.gather(part, u64::MAX)? == Progress::More {
             return Ok(None);
         }
         *self.kept_bytes += bytes(&part.found);
@@ -92,7 +92,7 @@ impl Finder<'_> {
         while let Some(&at) = all.waiting.last() {
             let is_first = all.waiting.len() == all.parts.len();
             let part = &mut all.parts[at];
-            if self.find(part, if is_first { u64::MAX } else { found.len() })? == Progress::More {
+            if self.gather(part, if is_first { u64::MAX } else { found.len() })? == Progress::More {
                 return Ok(None);
             }
             let own = std::mem::take(&mut part.found);

@@ -14,17 +14,17 @@ impl<'q> Parser<'q> {
     /// Reads a list of attributes that begins at the current `=>`.
     pub(super) fn attributes(&mut self) -> Result<Vec<Attribute<'q>>, String> {
         self.lexer.advance();
-        self.expect(b'{')?;
+        self.require(b'{')?;
         let mut all = Vec::new();
         loop {
             if self.kind() == Kind::Parameter {
                 let name = self.lexer.advance().text;
-                self.expect(b':')?;
+                self.require(b':')?;
                 let value = self.take(TERMS)?;
                 all.push((name, self.value(value)?));
             }
             if !self.eat(b';') {
-                return self.expect(b'}').map(|()| all);
+                return self.require(b'}').map(|()| all);
             }
         }
     }

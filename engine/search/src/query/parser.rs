@@ -84,7 +84,7 @@ impl<'q> Parser<'q> {
     }
 
     /// Takes the current token, which must be this mark.
-    pub(super) fn expect(&mut self, mark: u8) -> Result<(), String> {
+    pub(super) fn require(&mut self, mark: u8) -> Result<(), String> {
         self.take(&[Kind::Mark(mark)]).map(drop)
     }
 
@@ -97,7 +97,7 @@ impl<'q> Parser<'q> {
     }
 
     /// Counts a node with so many bytes of text.
-    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
+    pub(super) fn use_room(&mut self, bytes: usize) -> Result<(), String> {
         let left = self.room.checked_sub(bytes + size_of::<Node>());
         self.room = left.ok_or(TOO_LARGE)?;
         Ok(())
@@ -112,10 +112,10 @@ impl<'q> Parser<'q> {
             let position =
                 position.ok_or_else(|| format!("No such parameter `{}`", shown(token.text)))?;
             // The search for it is work that must be limited, too.
-            self.spend(position)?;
+            self.use_room(position)?;
             value = parameters[position].1;
         }
-        self.spend(value.len())?;
+        self.use_room(value.len())?;
         Ok(value)
     }
 
@@ -198,7 +198,7 @@ impl<'q> Parser<'q> {
             self.lexer = start;
             return Ok(false);
         }
-        (0..open).try_for_each(|_: usize| self.expect(b')'))?;
+        (0..open).try_for_each(|_: usize| self.require(b')'))?;
         Ok(true)
     }
 
@@ -297,7 +297,7 @@ impl<'q> Parser<'q> {
         if self.depth == MAX_DEPTH {
             return Err("The query is nested too deeply".to_owned());
         }
-        self.spend(0)?;
+        self.use_room(0)?;
         let is_unary = matches!(self.kind(), Kind::Mark(b'-' | b'~'));
         if self.depth == 0 {
             self.outer_operands += 1 + usize::from(is_unary);
@@ -313,7 +313,7 @@ impl<'q> Parser<'q> {
                     self.lexer.advance();
                     return Err(self.unexpected());
                 }
-                self.expect(b')')?;
+                self.require(b')')?;
                 part
             }
             Kind::Field if self.is_dialect_1() || self.scope.is_none() => self.in_field()?,
@@ -347,10 +347,10 @@ impl<'q> Parser<'q> {
             return Ok(Some(self.comparison(names[0])?.into()));
         }
         while self.eat(b'|') {
-            self.spend(0)?;
+            self.use_room(0)?;
             names.push(self.take(&[Kind::Word, Kind::Number])?);
         }
-        self.expect(b':')?;
+        self.require(b':')?;
         match names[..] {
             [name] if self.eat(b'{') => return Ok(Some(self.tags(name)?.into())),
             [name] if self.eat(b'[') => return Ok(Some(self.range(name)?.into())),
@@ -383,9 +383,9 @@ impl<'q> Parser<'q> {
     /// `ismissing(@field)`.
     fn missing(&mut self) -> Result<Test, String> {
         self.lexer.advance();
-        self.expect(b'(')?;
+        self.require(b'(')?;
         let name = self.take(&[Kind::Field])?;
-        self.expect(b')')?;
+        self.require(b')')?;
         match self.field(name, None)? {
             Some((field, found)) if found.indexes_missing => Ok(Test::Missing { field }),
             _ => Err(format!(

@@ -146,7 +146,7 @@ impl<'q> Parser<'q> {
         } else {
             TERMS
         })?;
-        self.expect(b']')?;
+        self.require(b']')?;
         let (x, y, radius) = (self.signed(x)?, self.signed(y)?, self.signed(radius)?);
         let unit = self.value(unit)?;
         let unit = UNITS

@@ -37,7 +37,7 @@ struct Options {
 impl<'q> Parser<'q> {
     /// What follows `filter=>`.
     pub(super) fn knn(&mut self, mut filter: Node) -> Result<Query, String> {
-        self.expect(b'[')?;
+        self.require(b'[')?;
         let keyword = self.take(&[Kind::Word])?;
         let count = self.count()?;
         let name = self.take(&[Kind::Field])?;
@@ -55,7 +55,7 @@ impl<'q> Parser<'q> {
                 options.push((option.text, value));
             }
         }
-        self.expect(b']')?;
+        self.require(b']')?;
         if self.kind() == Kind::Arrow {
             let mut attributes = self.attributes()?;
             options.extend(take_named(&mut attributes, &OPTIONS));
@@ -96,7 +96,7 @@ impl<'q> Parser<'q> {
         radius: Token<'q>,
     ) -> Result<Test, String> {
         let vector = self.take(&[Kind::Parameter])?;
-        self.expect(b']')?;
+        self.require(b']')?;
         if !keyword.is_word("VECTOR_RANGE") {
             return Err(keyword.error("Syntax error: expecting vector similarity range command"));
         }

@@ -81,7 +81,7 @@ impl<'q> Parser<'q> {
             }
         }
         if !self.is_dialect_1() {
-            self.expect(b'}')?;
+            self.require(b'}')?;
         }
         match found {
             Some((_, it))
@@ -137,7 +137,7 @@ impl<'q> Parser<'q> {
             distance += 1;
         }
         let token = self.take(TERMS)?;
-        (0..distance).try_for_each(|_| self.expect(b'%'))?;
+        (0..distance).try_for_each(|_| self.require(b'%'))?;
         let word = plain(self.value(token)?);
         Ok(self.leaf(Pattern::Fuzzy(word, distance)))
     }
@@ -152,7 +152,7 @@ impl<'q> Parser<'q> {
         for span in text::spans(token.text) {
             let mut word = Vec::new();
             text::normalize(&token.text[span], &mut word);
-            self.spend(word.len())?;
+            self.use_room(word.len())?;
             if !word.is_empty() {
                 all.push(self.leaf(Pattern::Exact(word)));
             }
@@ -167,7 +167,7 @@ impl<'q> Parser<'q> {
             return Err(self.unexpected());
         }
         let mut row = self.row(true)?;
-        self.expect(b'"')?;
+        self.require(b'"')?;
         Ok(if row.len() == 1 {
             row.remove(0)
         } else {
@@ -234,7 +234,7 @@ impl<'q> Parser<'q> {
         }
         let mut parts = vec![word];
         for other in others {
-            self.spend(other.len())?;
+            self.use_room(other.len())?;
             parts.push(self.leaf(Pattern::Exact(other)));
         }
         Ok(Test::Or(parts).into())
