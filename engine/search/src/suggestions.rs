@@ -39,7 +39,7 @@ pub(crate) struct Suggestion {
 }
 
 impl Suggestion {
-    /// What was stored with the text.
+    /// The PAYLOAD that the client gave FT.SUGADD with the text.
     pub(crate) fn payload(&self) -> Option<&[u8]> {
         Some(&self.payload[..self.payload.len() - 1]).filter(|it| !it.is_empty())
     }

@@ -37,7 +37,7 @@ pub(crate) struct Cursor {
 pub(crate) struct Cursors {
     by_id: BTreeMap<u64, Cursor>,
     deadlines: BTreeSet<(Micros, u64)>,
-    /// What is freed in the background.
+    /// The rows of ended aggregations. The catalog frees them in the background, so that no client waits for that.
     discarded: Vec<Box<dyn Remainder>>,
 }
 

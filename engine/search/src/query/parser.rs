@@ -55,7 +55,7 @@ pub(super) struct Parser<'q> {
     depth: usize,
     /// Operands and operators outside of parentheses. The filter of KNN must be a single one.
     outer_operands: usize,
-    /// What is left of [`MAX_SIZE`].
+    /// The bytes that the parser may still add to the tree, so that no query takes more than [`MAX_SIZE`].
     room: usize,
 }
 

@@ -80,7 +80,7 @@ enum Formula {
     Inverted,
 }
 
-/// What is summed over the pairs of components.
+/// The term that a distance adds up for each pair of components.
 #[derive(Clone, Copy)]
 enum Term {
     SquaredDifference,
