@@ -368,3 +368,21 @@ fn compaction_rests_between_its_steps_unless_space_is_short() {
     rig.store.set_limit(24 << 20);
     assert!(copies_at_once(&mut rig) > 200_000);
 }
+
+#[test]
+fn a_file_whose_values_die_before_they_are_written_is_not_read() {
+    let mut rig = Rig::with_values(LogSizes::TINY, 0);
+    // At this limit, a file has one block.
+    rig.store.set_limit(64 * BLOCK_BYTES as u64);
+    (0..4).for_each(|_| rig.put().unwrap());
+    rig.store.begin_scan();
+    for (handle, _) in rig.values.drain(..3) {
+        rig.store.remove(handle);
+    }
+    rig.run_for(Micros::from_secs(1));
+    assert_eq!(rig.disk.borrow().files[&FileId(0)].len(), 0);
+    let mut found = Vec::new();
+    let mut visit = |handle, _: &[u8]| found.push(handle);
+    while rig.store.scan(Scanner::Blocking, &mut visit).unwrap() != Scanned::End {}
+    assert_eq!(found, [rig.values[0].0]);
+}

@@ -104,6 +104,16 @@ impl Walk {
     ) -> Option<Request> {
         while self.has_room() {
             let (file, Range { start, end }) = self.unread.pop_front()?;
+            // The last value of a file may die during the walk. Its queued buffers are then never written.
+            if contents.files[file].is_obsolete() {
+                self.chunks.push_back(Chunk {
+                    file,
+                    range: end..end,
+                    is_last_of_file: true,
+                    bytes: Some(Ok(Arc::new(device.pool.empty(1)))),
+                });
+                continue;
+            }
             let sealed = contents.appender.sealed_at(file, start);
             let ends = &contents.files[file].chunk_ends;
             let chunk_end = match sealed {
