@@ -212,6 +212,15 @@ impl Observers {
         }
     }
 
+    /// Like [`Self::key_changed`], for a key that the server itself has removed. An expired key may have been there
+    /// unseen at WATCH, or have come with SWAPDB. Its removal then aborts no transaction.
+    #[inline]
+    pub(super) fn key_removed(&self, key: &[u8]) {
+        if self.has_any() {
+            self.note_change_for(key, &mut self.watch.witnesses(key));
+        }
+    }
+
     /// On a writable replica, records that a command has given `key` a deadline. Does nothing on other servers.
     #[inline]
     pub(super) fn deadline_set(&self, key: &[u8], at: u64) {
@@ -220,7 +229,12 @@ impl Observers {
 
     #[inline(never)]
     fn note_change(&self, key: &[u8]) {
-        for conn in self.watch.watchers(key) {
+        self.note_change_for(key, &mut self.watch.watchers(key));
+    }
+
+    #[inline(never)]
+    fn note_change_for(&self, key: &[u8], watchers: &mut dyn Iterator<Item = ConnId>) {
+        for conn in watchers {
             self.common.changes.add(Change::Watched(conn));
         }
         if self.waiters.has(key) {

@@ -336,7 +336,7 @@ impl Db {
     /// Removes a key without counting a change. Returns its value if that is boxed, not stored in the record.
     fn remove_uncounted(&mut self, key: &Key<'_>) -> Option<Box<Value>> {
         let object = self.store.find_mut(key.hash, key.bytes)?.remove();
-        self.observers.key_changed(key.bytes);
+        self.observers.key_removed(key.bytes);
         object
     }
 
@@ -350,7 +350,7 @@ impl Db {
             self.common.discard_expired(object);
             // The key has expired. `take_changes` adds its `expired` event later.
             self.observers.expired_found(key.bytes);
-            self.observers.key_changed(key.bytes);
+            self.observers.key_removed(key.bytes);
             return None;
         }
         if self.common.touching.get() {
@@ -583,7 +583,7 @@ impl Db {
         if was_expired {
             // `take_changes` adds the `expired` event.
             self.observers.expired_found(key.bytes);
-            self.observers.key_changed(key.bytes);
+            self.observers.key_removed(key.bytes);
             return false;
         }
         self.changed(key.bytes);
@@ -630,11 +630,11 @@ impl Db {
 
     /// Makes `conn` watch `key`. Returns whether the key exists, or `None` if `conn` already watches it.
     pub(super) fn watch(&mut self, key: &Key<'_>, conn: ConnId) -> Option<bool> {
-        let now_ms = self.now_ms();
-        let is_new = self.observers.watch.add(key.bytes, conn, now_ms);
+        let (now_ms, was_there) = (self.now_ms(), self.peek(key).is_some());
+        let is_new = self.observers.watch.add(key.bytes, conn, now_ms, was_there);
         self.observers.note_clients();
         debug_assert!(self.observers.has_any(), "changes would not be noted");
-        is_new.then(|| self.peek(key).is_some())
+        is_new.then_some(was_there)
     }
 
     /// Ends the watch of `conn` on `key`.

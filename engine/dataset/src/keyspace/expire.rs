@@ -68,7 +68,7 @@ impl Keyspace {
         self.common.discard_expired(object);
         match key {
             Some(key) => {
-                self.dbs[index.index()].observers.key_changed(&key);
+                self.dbs[index.index()].observers.key_removed(&key);
                 self.note_expired(index, &key);
             }
             None => self.stats.expired += 1,

@@ -22,6 +22,8 @@ struct Watcher {
     /// When the client ran WATCH, in unix milliseconds. Removing fields or members that had already expired by then
     /// does not abort its transaction.
     since_ms: u64,
+    /// Whether the key existed then.
+    was_there: bool,
 }
 
 /// The watched keys of one database, with their clients.
@@ -53,11 +55,15 @@ impl Watch {
     }
 
     /// Adds a client. Returns false if it already watches the key.
-    pub(super) fn add(&mut self, key: &[u8], conn: ConnId, since_ms: u64) -> bool {
+    pub(super) fn add(&mut self, key: &[u8], conn: ConnId, since_ms: u64, was_there: bool) -> bool {
         let watchers = self.watchers.entry(key.into()).or_default();
         let is_new = !watchers.iter().any(|watcher| watcher.conn == conn);
         if is_new {
-            watchers.push(Watcher { conn, since_ms });
+            watchers.push(Watcher {
+                conn,
+                since_ms,
+                was_there,
+            });
         }
         is_new
     }
@@ -90,6 +96,12 @@ impl Watch {
     /// The clients that watch `key`.
     pub(super) fn watchers(&self, key: &[u8]) -> impl Iterator<Item = ConnId> {
         self.watchers_before(key, u64::MAX)
+    }
+
+    /// The clients that watch `key`, and for which it existed at WATCH.
+    pub(super) fn witnesses(&self, key: &[u8]) -> impl Iterator<Item = ConnId> {
+        let watchers = self.watchers.get(key).into_iter().flatten();
+        watchers.filter(|it| it.was_there).map(|it| it.conn)
     }
 
     /// The clients that began to watch `key` before this time, in unix milliseconds.

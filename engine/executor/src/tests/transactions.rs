@@ -62,14 +62,17 @@ fn watch_removes_no_expired_key_while_writes_are_paused() {
 fn swapdb_with_an_expired_key_does_not_fail_exec() {
     let mut rig = Rig::new();
     let (one, two) = (rig.connect(), rig.connect());
-    if rig.run(two, &["SWAPDB 0 1"]) != "+OK\r\n" {
-        return;
+    for (finder, pause_ms) in [("PING", 0), ("GET k", 0), ("DEL k", 0), ("PING", 500)] {
+        rig.run(two, &["SELECT 1", "SET k v PX 10"]);
+        rig.millis += 10;
+        rig.run(one, &["WATCH k"]);
+        let swapped = rig.run(two, &["SWAPDB 0 1", "SELECT 0"]);
+        assert_eq!(swapped, "+OK\r\n+OK\r\n");
+        rig.run(two, &[finder]);
+        rig.advance_ms(pause_ms);
+        assert_eq!(attempt(&mut rig, one), DONE, "{finder}, {pause_ms} ms");
     }
-    rig.run(two, &["SELECT 1", "SET k v PX 10"]);
-    rig.millis += 10;
-    rig.run(one, &["WATCH k"]);
-    rig.run(two, &["SWAPDB 0 1"]);
-    assert_eq!(attempt(&mut rig, one), DONE);
+    rig.run(two, &["SELECT 1"]);
     rig.run(two, &["SET k v"]);
     rig.run(one, &["WATCH k"]);
     rig.run(two, &["SELECT 5", "SWAPDB 0 1"]);
@@ -88,10 +91,7 @@ fn a_change_made_from_another_database_fails_exec() {
         }
         rig.run(two, &["SET k v"]);
         rig.run(one, &["WATCH k"]);
-        if rig.run(two, &[change]).starts_with("-ERR unknown") {
-            rig.run(one, &["UNWATCH"]);
-            continue;
-        }
+        rig.run(two, &[change]);
         assert_eq!(attempt(&mut rig, one), FAILED, "{change}");
     }
 }
