@@ -70,6 +70,8 @@ impl<T> ChunkedVec<T> {
     pub(crate) fn push(&mut self, item: T) {
         if self.len.is_multiple_of(CHUNK) {
             let before = room_bytes(&self.chunks);
+            // Most vectors never get a second chunk.
+            self.chunks.reserve_exact(usize::from(self.len == 0));
             self.chunks.push(Vec::new());
             self.bytes = self.bytes - before + room_bytes(&self.chunks);
         }

@@ -3,9 +3,15 @@
 use crate::arena::Arena;
 use crate::chunked_vec::heap_bytes;
 
-/// The strings, each with a stable index.
+/// The assertion message for an index while there are no strings.
+const IN_USE: &str = "an index in use has a string";
+
+/// The strings, each with a stable index. Most collections have none, so this is only a pointer.
 #[derive(Clone, Debug)]
-pub(crate) struct LongStrings {
+pub(crate) struct LongStrings(Option<Box<Stored>>);
+
+#[derive(Clone, Debug)]
+struct Stored {
     strings: Arena<Box<[u8]>>,
     string_bytes: usize,
 }
@@ -15,75 +21,79 @@ impl LongStrings {
     pub(crate) const INDEX_BYTES: usize = size_of::<u32>();
 
     pub(crate) const fn new() -> Self {
-        Self {
-            strings: Arena::new(),
-            string_bytes: 0,
-        }
+        Self(None)
     }
 
     /// Heap bytes of all strings.
     pub(crate) const fn bytes(&self) -> usize {
-        self.strings.bytes() + self.string_bytes
+        match &self.0 {
+            Some(it) => heap_bytes(size_of::<Stored>()) + it.strings.bytes() + it.string_bytes,
+            None => 0,
+        }
     }
 
     /// Number of strings.
     pub(crate) const fn len(&self) -> usize {
-        self.strings.len()
+        match &self.0 {
+            Some(it) => it.strings.len(),
+            None => 0,
+        }
     }
 
     pub(crate) fn get(&self, index: u32) -> &[u8] {
-        self.strings.get(index)
+        self.0.as_ref().expect(IN_USE).strings.get(index)
     }
 
     /// Adds a copy of `bytes` and returns its index.
     pub(crate) fn add(&mut self, bytes: &[u8]) -> u32 {
-        self.string_bytes += heap_bytes(bytes.len());
-        self.strings.add(bytes.into())
+        let stored = self.0.get_or_insert_with(|| {
+            Box::new(Stored {
+                strings: Arena::new(),
+                string_bytes: 0,
+            })
+        });
+        stored.string_bytes += heap_bytes(bytes.len());
+        stored.strings.add(bytes.into())
     }
 
     /// Replaces the string with this index by a copy of `bytes`.
     pub(crate) fn set(&mut self, index: u32, bytes: &[u8]) {
-        let string = self.strings.get_mut(index);
+        let stored = self.0.as_mut().expect(IN_USE);
+        let string = stored.strings.get_mut(index);
         if string.len() == bytes.len() {
             string.copy_from_slice(bytes);
             return;
         }
-        self.string_bytes -= heap_bytes(string.len());
-        self.string_bytes += heap_bytes(bytes.len());
+        stored.string_bytes -= heap_bytes(string.len());
+        stored.string_bytes += heap_bytes(bytes.len());
         *string = bytes.into();
     }
 
     /// Frees the string with this index.
     pub(crate) fn remove(&mut self, index: u32) {
-        self.string_bytes -= heap_bytes(self.strings.remove(index).len());
+        let stored = self.0.as_mut().expect(IN_USE);
+        stored.string_bytes -= heap_bytes(stored.strings.remove(index).len());
+        self.0.take_if(|it| it.strings.bytes() == 0);
     }
 
     /// Frees the last cell of the arena, with its string if it has one. Returns false if no cell is left.
     pub(crate) fn drop_last(&mut self) -> bool {
-        let last = self.strings.take_last();
-        let bytes = last
-            .as_ref()
-            .and_then(Option::as_ref)
-            .map_or(0, |b| b.len());
-        self.string_bytes -= heap_bytes(bytes);
-        debug_assert!(
-            last.is_some() || self.string_bytes == 0,
-            "without strings there are no bytes"
-        );
-        last.is_some()
+        let Some(stored) = &mut self.0 else {
+            return false;
+        };
+        if let Some(string) = stored.strings.take_last().flatten() {
+            stored.string_bytes -= heap_bytes(string.len());
+        }
+        self.0.take_if(|it| it.strings.bytes() == 0);
+        true
     }
 
     /// Asserts the invariants.
     pub(crate) fn check(&self) {
-        self.strings.check();
-        let bytes = self
-            .strings
-            .iter()
-            .map(|(_, bytes)| heap_bytes(bytes.len()));
-        assert_eq!(
-            self.string_bytes,
-            bytes.sum::<usize>(),
-            "bytes of the strings"
-        );
+        let Some(stored) = &self.0 else { return };
+        stored.strings.check();
+        let strings = stored.strings.iter();
+        let bytes: usize = strings.map(|(_, it)| heap_bytes(it.len())).sum();
+        assert_eq!(stored.string_bytes, bytes, "bytes of the strings");
     }
 }
