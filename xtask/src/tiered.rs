@@ -72,6 +72,13 @@ const NEED_A_CHILD: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "process",
+        &[
+            "each_part_uses_its_processors",
+            "score_follows_the_setting_the_role_and_the_kind_of_process",
+        ],
+    ),
+    (
         "replication",
         &[
             "a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies",
