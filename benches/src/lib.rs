@@ -30,6 +30,7 @@ use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry, PolicySettings, Touch};
+use dovetail_seam::index::IndexType;
 use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, SharedDisk};
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
@@ -126,6 +127,13 @@ impl Lab {
     #[must_use]
     pub fn cold_store(mut self, entry: ColdStoreEntry) -> Self {
         self.own.cold_stores.push(entry);
+        self
+    }
+
+    /// Adds an index for vectors. It is measured in this process, as the built-in ones: `compare index=hnsw,NAME`.
+    #[must_use]
+    pub fn index(mut self, member: &'static IndexType) -> Self {
+        self.own.indexes.push(member);
         self
     }
 

@@ -11,11 +11,13 @@ use dovetail_backends::poller::{POLLERS, PollerEntry, choose};
 use dovetail_config::ReplicationMode;
 use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::eviction::PolicyEntry;
+use dovetail_seam::index::IndexType;
 use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::AckPolicyEntry;
 use dovetail_server::{Backends, OpenLink};
 
 use crate::subjects::eviction::reference::ReferencePolicy;
+use crate::subjects::indexes;
 
 /// The value of the parameter `link` for a server without an added link.
 pub(crate) const NO_LINK: &str = "none";
@@ -49,6 +51,8 @@ pub(crate) struct Own {
     pub(crate) links: Vec<(&'static str, OpenLink)>,
     /// Stores for cold values.
     pub(crate) cold_stores: Vec<ColdStoreEntry>,
+    /// Indexes for vectors.
+    pub(crate) indexes: Vec<&'static IndexType>,
 }
 
 impl Own {
@@ -77,10 +81,11 @@ impl Own {
             .iter()
             .chain(&self.cold_stores);
         check_names("cold", stores.map(|row| row.name).chain(["none"]))?;
+        check_names("index", indexes::members(self).map(|row| row.name))?;
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
     }
 
-    /// Whether another crate has added anything but eviction policies. Such parts can be measured only in a server.
+    /// Whether another crate has added a part that can be measured only in a server: all but policies and indexes.
     pub(crate) fn needs_server(&self) -> bool {
         self.pollers.len() + self.persistence.len() + self.acks.len() + self.links.len() > 0
             || !self.cold_stores.is_empty()

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aggregate;
 mod clients;
 mod last_replicas;
 mod life;
@@ -10,6 +11,8 @@ mod node;
 mod partition;
 mod replies;
 mod rig;
+mod search;
+mod search_definitions;
 mod slot_moves;
 mod start;
 mod writers;

@@ -1,6 +1,7 @@
 //! FT.AGGREGATE and its cursors.
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 use crate::{await_index, named, run_cases};
@@ -11,6 +12,7 @@ one_poller! {
     a_cursor_follows_changes_and_its_index,
     cursors_are_limited_and_expire,
     long_pipelines_give_the_same_in_slices_as_in_one_piece,
+    the_rows_of_queries_are_limited_and_evict_no_keys,
 }
 
 const DOCUMENTS: &str = r#"FT.CREATE i PREFIX 1 d SCHEMA t TEXT SORTABLE u TEXT g TAG n NUMERIC SORTABLE m NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2
@@ -232,4 +234,51 @@ fn long_pipelines_give_the_same_in_slices_as_in_one_piece(setup: &Setup) -> Resu
         check(client, "EXEC", &format!("[{expected}]"))?;
     }
     Ok(())
+}
+
+fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    let script = "for n = 1, 10000 do redis.call('HSET', n, 'n', n, 'x', n .. ('x'):rep(2000)) end";
+    check(client, "FT.CREATE i SCHEMA n NUMERIC SORTABLE", "OK")?;
+    ensure!(client.call(&["EVAL", script, "0"])?.is_null());
+    await_index(client, "i")?;
+    // The queries then get 8 MB together, which is more than is free.
+    let limit = field(client, "used_memory")?.parse::<u64>()? + (3 << 20);
+    let evicting = format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random");
+    check(client, &evicting, "OK")?;
+    let is_refused = |reply: &Value| reply.is_error() && reply.text().contains("raise maxmemory");
+    for request in [
+        "FT.AGGREGATE i * LOAD 1 x SORTBY 1 @x MAX 10000",
+        "FT.AGGREGATE i * LOAD 1 x GROUPBY 1 @x LIMIT 0 1",
+        "FT.AGGREGATE i * LOAD 1 x GROUPBY 0 REDUCE COUNT_DISTINCT 1 x",
+        "FT.AGGREGATE i * LOAD *",
+        "FT.SEARCH i * LIMIT 0 10000",
+    ] {
+        ensure!(is_refused(&client.say(request)?), "{request}");
+    }
+    let large = "FT.AGGREGATE i * LOAD 1 x SORTBY 1 @x MAX 2000 WITHCURSOR COUNT 1";
+    let id = client.say(large)?.items().and_then(|it| it[1].integer());
+    ensure!(is_refused(&client.say(large)?), "two large cursors");
+    check(
+        client,
+        "FT.AGGREGATE i * SORTBY 1 @n MAX 1",
+        "[10000 [n 1]]",
+    )?;
+    let delete = format!("FT.CURSOR DEL i {}", id.context("no cursor")?);
+    check(client, &delete, "OK")?;
+    ensure!(!client.say(large)?.is_error(), "the room is free again");
+
+    // Replies that nobody reads.
+    let mut readers = Vec::new();
+    for _ in 0..8 {
+        readers.push(server.client()?);
+        let request = "FT.SEARCH i * LIMIT 0 500\r\n".repeat(8);
+        (readers.last_mut().context("a reader")?).send_raw(request.as_bytes())?;
+    }
+    for reader in &mut readers {
+        check(client, "SET written 1", "OK")?;
+        reader.read_many(8)?;
+    }
+    check(client, "DBSIZE", "10001")
 }

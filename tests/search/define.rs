@@ -350,6 +350,15 @@ const DEFINITIONS: &str = r#"
 > FT.CONFIG GET maxsearchresults
 2| [[+MAXSEARCHRESULTS, "unlimited"]]
 3| {+MAXSEARCHRESULTS => "unlimited"}
+> CONFIG GET search-max-search-results
+{"search-max-search-results" => "-1"}
+> CONFIG SET search-default-dialect 2
++OK
+> FT.CONFIG GET DEFAULT_DIALECT
+2| [[+DEFAULT_DIALECT, "2"]]
+3| {+DEFAULT_DIALECT => "2"}
+> CONFIG SET search-default-dialect 1 search-max-search-results 1000000
++OK
 > FT.CONFIG SET DEFAULT_DIALECT 5
 -Default dialect version cannot be higher than 4
 > FT.CONFIG SET MINPREFIX 0

@@ -33,8 +33,8 @@ one_poller! {
     long_searches_keep_their_place_and_may_lose_their_client,
 }
 
-const OK: &str = "+OK\r\n";
-const CREATE: &str = "FT.CREATE i PREFIX 1 doc: SCHEMA color TAG n NUMERIC title TEXT";
+pub(crate) const OK: &str = "+OK\r\n";
+pub(crate) const CREATE: &str = "FT.CREATE i PREFIX 1 doc: SCHEMA color TAG n NUMERIC title TEXT";
 /// Returns the number of documents, and the keys of the red ones.
 const READ_KEYS: &str = "local all, red = 0, {}
     for _, key in ipairs(redis.call('KEYS', 'doc:*')) do
@@ -46,7 +46,7 @@ const READ_KEYS: &str = "local all, red = 0, {}
     return {all, unpack(red)}";
 
 /// Runs commands that must not fail.
-fn must(client: &mut Client, commands: &[&str]) -> Result<()> {
+pub(crate) fn must(client: &mut Client, commands: &[&str]) -> Result<()> {
     for command in commands {
         let reply = client.say(command)?;
         ensure!(!reply.is_error(), "{command}: {reply}");
@@ -55,7 +55,7 @@ fn must(client: &mut Client, commands: &[&str]) -> Result<()> {
 }
 
 /// Writes documents; those with even numbers are red.
-fn fill(client: &mut Client, numbers: Range<usize>) -> Result<()> {
+pub(crate) fn fill(client: &mut Client, numbers: Range<usize>) -> Result<()> {
     let write = |n: usize| {
         let color = ["red", "blue"][n % 2];
         let line = format!("HSET doc:{n} color {color} n {n} title car");
@@ -86,7 +86,7 @@ fn count_and_keys(reply: &Value) -> Result<(i64, Vec<String>)> {
 }
 
 /// The number of documents in the index, counted by the index alone.
-fn documents(client: &mut Client) -> Result<i64> {
+pub(crate) fn documents(client: &mut Client) -> Result<i64> {
     let count = named(&client.say("FT.INFO i")?, "num_docs")?;
     count
         .integer()

@@ -6,7 +6,9 @@
 
 mod aggregate;
 mod define;
+mod hidden;
 mod life;
+mod memory;
 mod queries;
 mod real_engine;
 mod text;

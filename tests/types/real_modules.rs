@@ -127,9 +127,20 @@ fn later_commands(real: NewerServer, number: u64) -> Result<Vec<Command>> {
 
 fn work_later(real: NewerServer, server: &Server, number: u64) -> Result<()> {
     let mut client = server.client()?;
-    later_commands(real, number)?
+    let commands = later_commands(real, number)?.into_iter();
+    let commands = commands.flat_map(|it| [removal_before(&it), Some(it)]);
+    (commands.flatten().collect::<Vec<_>>())
         .chunks(20)
         .try_for_each(|batch| client.pipeline(batch).map(drop))
+}
+
+/// Removes the element that `command` may add to a vector set: Redis does not propagate a VADD that replaces a vector.
+fn removal_before(command: &Command) -> Option<Command> {
+    let is_vadd = |word: &&Vec<u8>| word.eq_ignore_ascii_case(b"VADD");
+    let mut rest = command.iter().skip_while(|it| !is_vadd(it));
+    let key = rest.nth(1)?;
+    let element = rest.find(|it| matches!(it[..], [b'e', b'0'..=b'9']))?;
+    Some(vec![b"VREM".to_vec(), key.clone(), element.clone()])
 }
 
 fn by_payloads(real: NewerServer, writer: &Launch, reader: &Launch) -> Result<[Server; 2]> {

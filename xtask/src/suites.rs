@@ -617,6 +617,23 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
+        "index-libraries",
+        900,
+        "does the lab measure the indexes of hnsw_rs and USearch?",
+        &[(
+            Program::Cargo,
+            &[
+                "test",
+                "--package",
+                "dovetail-bench",
+                "--lib",
+                "--all-features",
+                "indexes",
+            ],
+        )],
+    )
+    .long(),
+    suite(
         "build-libraries",
         600,
         "does the server compile with the stores in LMDB and redb?",

@@ -40,6 +40,11 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "evicting::",
         "these tests expect values to fill the memory, and their keys to be evicted",
     ),
+    ("search", "a_scan_waits_while_memory_is_full", FILLS_MEMORY),
+    ("search", "an_index_that_waits_for_memory", FILLS_MEMORY),
+    ("search", "keys_are_evicted_for_a_scan", FILLS_MEMORY),
+    ("search", "a_replica_that_ignores_maxmemory", FILLS_MEMORY),
+    ("search", "the_rows_of_queries_are_limited", FILLS_MEMORY),
 ];
 
 /// The tests that are also left out for the [`LIBRARIES`], by their suites.
@@ -91,6 +96,7 @@ const NEED_A_CHILD: &[(&str, &[&str])] = &[
 const NO_CHILD: &str =
     "it needs a child process or a base file of commands, and a child cannot read this store";
 const NO_SPARE_ROOM: &str = "a string loses its spare room when it is spilled";
+const FILLS_MEMORY: &str = "it sets maxmemory for a server whose values stay in memory";
 const MEASURES_MEMORY: &str = "it measures the memory of values";
 
 /// Makes the servers of `command`, which has these `words`, spill all values to `store`. Names the tests that are

@@ -6,12 +6,14 @@
 //!     cargo run --release -- compare ack=quorum,first-replica
 //!     cargo run --release -- compare link=none,to-file
 //!     cargo run --release -- compare cold=log,slots
+//!     cargo run --release -- compare index=flat,hnsw,signs
 //!
 //! In Dovetail's repository, add `-p own-parts`. Each seam has a file in its folder `engine/seam/src` that begins with
 //! the contract. `cargo test` checks that the store for cold values keeps its contract.
 
 mod ack;
 mod cold;
+mod index;
 mod link;
 mod persistence;
 mod policy;
@@ -32,5 +34,6 @@ fn main() -> ExitCode {
         .ack(ack::NAME, |_copies| Box::new(ack::FirstReplica::default()))
         .link(link::NAME, link::open)
         .cold_store(cold::STORE)
+        .index(&index::SIGNS)
         .run()
 }

@@ -127,6 +127,15 @@ fn stores_go_through_all_parts_of_tiering() {
     }
 }
 
+#[test]
+fn own_index_is_drawn_beside_the_graph() {
+    let folder = folder("index");
+    let words = "index=hnsw,signs keys=200 dimension=8 links=4,8 --export paper";
+    assert_measured(&compare(&folder, words, &[]).unwrap(), &["hnsw", "signs"]);
+    let chart = read(&folder, "paper/indexes-memory-against-recall.svg");
+    assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
+}
+
 /// Starts the server in a folder, sends it one request, and kills it. Returns the first line of the reply.
 fn serve_once(folder: &Path, options: &str, request: &str) -> String {
     // The path of a socket must be short.

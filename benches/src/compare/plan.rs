@@ -41,6 +41,7 @@ pub(crate) const PLANS: &[(&str, &[&str])] = &[
 /// whose parameters are all on the command line.
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["cold"], "tiering"),
+    (&["index"], "indexes"),
     (&["policy", SERVER], "cache"),
     (&["live"], "cache"),
     (&["policy"], "eviction"),
@@ -302,6 +303,7 @@ mod tests {
                 "snapshots server=dovetail",
             ),
             ("cold=none,log part=hot", "tiering server=dovetail"),
+            ("index=flat,hnsw", "indexes"),
             ("link=none", "requests workload=set server=dovetail"),
             ("threads=1,2", "requests server=dovetail"),
             ("server=dovetail,redis", "requests"),

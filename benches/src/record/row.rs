@@ -73,6 +73,9 @@ pub(crate) struct Plot {
     /// The title of the horizontal axis. If it names a parameter, rows that differ only in that parameter share a
     /// line.
     pub(crate) x: String,
+    /// Another parameter whose rows share a line; usually empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) along: String,
     /// The title of the vertical axis.
     pub(crate) y: String,
     /// Whether the vertical axis is logarithmic.

@@ -122,7 +122,8 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
     let place = |(row, curve): (&Row, &Curve)| {
         (
             curve.plot.clone(),
-            row.load.only(|word| word != curve.plot.x),
+            row.load
+                .only(|word| word != curve.plot.x && word != curve.plot.along),
         )
     };
     let systems = distinct(rows.iter().map(|row| &row.system));

@@ -29,7 +29,7 @@ const END: &str = "<!-- end of figure -->";
 /// The name of the marker in a document where all tables of the last run are inserted.
 const RUN: &str = "run";
 /// The runs that are shown as one table with charts. Each name is that of a marker, and of `docs/figures/NAME.json`.
-const SIDE_BY_SIDE: [&str; 3] = ["tiering", "tiering-stores", "tiering-hour"];
+const SIDE_BY_SIDE: [&str; 4] = ["tiering", "tiering-stores", "tiering-hour", "indexes"];
 
 /// The contents of `docs/figures/earlier.json`: the tables of earlier measurements.
 #[derive(Debug, Deserialize)]

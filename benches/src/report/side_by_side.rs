@@ -44,7 +44,11 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     let (rows, mut html, mut groups) = (shortened(section).0, String::new(), Vec::new());
     for comparison in comparisons(&rows) {
         for mut group in bars::groups(&comparison) {
-            (group.title, group.note) = (capital(&comparison.what), String::new());
+            let title = match comparison.lines.len() {
+                1 => capital(&comparison.what),
+                _ => format!("{}: {}", capital(&group.title), comparison.what),
+            };
+            (group.title, group.note) = (title, String::new());
             groups.extend((group.bars.len() > 1).then_some(group));
         }
     }

@@ -9,6 +9,7 @@ mod engine;
 pub(crate) mod eviction;
 mod expiry;
 mod growth;
+pub(crate) mod indexes;
 mod memory;
 mod mix;
 mod persistence;
@@ -37,6 +38,7 @@ pub(crate) static SUBJECTS: &[&Subject] = &[
     &document::SUBJECT,
     &search::SUBJECT,
     &vectors::SUBJECT,
+    &indexes::SUBJECT,
     &expiry::SUBJECT,
     &mix::SUBJECT,
     &eviction::SUBJECT,

@@ -25,13 +25,10 @@ pub(super) static SUBJECT: Subject = Subject {
     words: &[
         Word::text("index", "q8", "a vector set, or FT.SEARCH over hashes")
             .one_of(|| vec!["q8", "noquant", SEARCH, FLAT]),
-        Word::text("data", "clustered", "how the vectors are distributed")
-            .one_of(|| vec!["clustered", "random"]),
-        KEYS.usually("100k").within(100.0, 1e8),
-        Word::whole("dimension", "100", "components of a vector").within(2.0, 65536.0),
-        Word::text("recall", "0.95", "the recall at which times are compared")
-            .within(0.01, 1.0)
-            .with_role(Role::Setting),
+        DATA,
+        VECTORS,
+        DIMENSION,
+        RECALL,
         CORES,
     ],
     has_servers: true,
@@ -45,12 +42,27 @@ pub(super) static SUBJECT: Subject = Subject {
     },
 };
 
+pub(super) const DATA: Word = Word::text("data", "clustered", "how the vectors are distributed")
+    .one_of(|| vec!["clustered", "random"]);
+pub(super) const VECTORS: Word = KEYS.usually("100k").within(100.0, 1e8);
+pub(super) const DIMENSION: Word =
+    Word::whole("dimension", "100", "components of a vector").within(2.0, 32768.0);
+pub(super) const RECALL: Word =
+    Word::text("recall", "0.95", "the recall at which times are compared")
+        .within(0.01, 1.0)
+        .with_role(Role::Setting);
+
+/// The labels of results.
+pub(super) const MEMORY: &str = "memory of a vector, bytes";
+pub(super) const ADDING: &str = "CPU time of adding a vector, us";
+pub(super) const FOUND: &str = "recall: share of the nearest ten that is found, %";
 /// The values of `index` that use FT.SEARCH: with a graph, and without one.
 const SEARCH: &str = "search";
 const FLAT: &str = "flat";
 /// A server rests when it uses less than a tenth of this time.
 const REST: Duration = Duration::from_millis(100);
-const NEAREST: usize = 10;
+/// The number of vectors that a search asks for.
+pub(super) const NEAREST: usize = 10;
 const QUERIES: usize = 1000;
 /// The queries that are sent together.
 const PIPELINE: usize = 20;
@@ -59,50 +71,88 @@ const EFS: [u32; 10] = [10, 14, 20, 30, 50, 100, 200, 400, 800, 1600];
 const CENTRES: usize = 500;
 const NOISE: f32 = 0.6;
 
+/// The vectors of a measurement.
+pub(super) struct Data {
+    /// Those that are stored. Their numbers are their names.
+    pub(super) vectors: Vec<Vec<f32>>,
+    /// Those whose neighbours are searched.
+    pub(super) queries: Vec<Vec<f32>>,
+    /// The right answer to each query.
+    truth: Vec<Vec<usize>>,
+}
+
+impl Data {
+    /// Makes the vectors that the words `keys`, `dimension` and `data` describe.
+    pub(super) fn of(trial: Trial<'_>) -> Self {
+        let keys = trial.load.size_of("keys");
+        let mut vectors = generate(trial, keys + QUERIES);
+        let queries = vectors.split_off(keys);
+        let truth = queries.iter().map(|it| nearest(it, &vectors)).collect();
+        Self {
+            vectors,
+            queries,
+            truth,
+        }
+    }
+
+    /// Searches with more and more candidates, and adds the results to `row`. `search` gets that number, and returns the
+    /// answers to all queries with their CPU time in seconds. Returns the recall with the fewest candidates, in percent.
+    pub(super) fn sweep(
+        &self,
+        trial: Trial<'_>,
+        is_exact: bool,
+        row: &mut Row,
+        mut search: impl FnMut(u32) -> Result<(Vec<Vec<usize>>, f64)>,
+    ) -> Result<f64> {
+        let mut points = Vec::new();
+        for ef in EFS {
+            let (found, cpu) = search(ef)?;
+            let hits = found.iter().zip(&self.truth).map(|(found, truth)| {
+                let right = truth.iter().filter(|it| found.contains(it));
+                right.count()
+            });
+            let recall = hits.sum::<usize>() as f64 / (NEAREST * QUERIES) as f64;
+            points.push((recall, 1e6 * cpu / QUERIES as f64));
+            if is_exact || recall == 1.0 {
+                break;
+            }
+        }
+        let wanted = trial.load.number_of("recall");
+        row.less(
+            "CPU time of a search at the recall, us",
+            time_at(&points, wanted),
+        );
+        row.detail("best recall", points.iter().map(|it| it.0).reduce(f64::max));
+        let plot = Plot {
+            title: "CPU time against recall".to_owned(),
+            x: FOUND.to_owned(),
+            y: "CPU time of a search, us".to_owned(),
+            is_log: true,
+            ..Plot::default()
+        };
+        points.iter_mut().for_each(|point| point.0 *= 100.0);
+        let first = points[0].0;
+        row.draw_curve(&plot, false, points);
+        Ok(first)
+    }
+}
+
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (keys, index) = (trial.load.whole_of("keys"), trial.load.text_of("index"));
-    let mut vectors = generate(trial, keys as usize + QUERIES);
-    let queries = vectors.split_off(keys as usize);
+    let data = Data::of(trial);
     let (process, mut client) = (server.process(), server.client()?);
     let empty = client.used_memory()?;
     let ((), usage) = process.usage_during(|| {
-        fill(&mut client, index, &vectors)?;
+        fill(&mut client, index, &data.vectors)?;
         await_rest(process)
     })?;
-    let memory = growth_of_each(empty, client.used_memory()?, keys);
-    row.less("memory of a vector, bytes", memory);
-    row.less(
-        "CPU time of adding a vector, us",
-        1e6 * usage.cpu / f64::from(keys),
-    );
-    let truth: Vec<_> = queries.iter().map(|it| nearest(it, &vectors)).collect();
-    let mut points = Vec::new();
-    for ef in EFS {
-        let (found, usage) = process.usage_during(|| search(&mut client, index, &queries, ef))?;
-        let hits = found.iter().zip(&truth).map(|(found, truth)| {
-            let right = truth.iter().filter(|it| found.contains(it));
-            right.count()
-        });
-        let recall = hits.sum::<usize>() as f64 / (NEAREST * QUERIES) as f64;
-        points.push((recall, 1e6 * usage.cpu / QUERIES as f64));
-        if index == FLAT || recall == 1.0 {
-            break;
-        }
-    }
-    let wanted = trial.load.number_of("recall");
-    row.less(
-        "CPU time of a search at the recall, us",
-        time_at(&points, wanted),
-    );
-    row.detail("best recall", points.iter().map(|it| it.0).reduce(f64::max));
-    let plot = Plot {
-        title: "CPU time against recall".to_owned(),
-        x: "share of the nearest ten that is found".to_owned(),
-        y: "CPU time of a search, us".to_owned(),
-        is_log: true,
-        ..Plot::default()
-    };
-    row.draw_curve(&plot, false, points);
+    row.less(MEMORY, growth_of_each(empty, client.used_memory()?, keys));
+    row.less(ADDING, 1e6 * usage.cpu / f64::from(keys));
+    data.sweep(trial, index == FLAT, row, |ef| {
+        let (found, usage) =
+            process.usage_during(|| search(&mut client, index, &data.queries, ef))?;
+        Ok((found, usage.cpu))
+    })?;
     Ok(())
 }
 
@@ -169,9 +219,14 @@ fn nearest(query: &[f32], vectors: &[Vec<f32>]) -> Vec<usize> {
     all[..NEAREST].iter().map(|it| it.0).collect()
 }
 
+/// A vector as clients send it.
+pub(super) fn bytes_of(vector: &[f32]) -> Vec<u8> {
+    vector.iter().flat_map(|it| it.to_le_bytes()).collect()
+}
+
 /// Appends a request. The `words` are separated by commas, and `vector` takes the place of the word `?`.
 fn write_request(words: &str, vector: &[f32], out: &mut Vec<u8>) {
-    let vector: Vec<u8> = vector.iter().flat_map(|it| it.to_le_bytes()).collect();
+    let vector = bytes_of(vector);
     out.extend_from_slice(format!("*{}\r\n", words.split(',').count()).as_bytes());
     for word in words.split(',') {
         let word = if word == "?" {

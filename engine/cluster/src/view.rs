@@ -12,6 +12,16 @@ use std::collections::BTreeMap;
 /// The value in `owners` for a slot without an owner.
 const NOBODY: u16 = u16::MAX;
 
+/// The checksum of the slots from `first` to `last`. That of a range is the wrapping sum of those of its parts.
+fn checksum_of(first: u16, last: u16) -> u64 {
+    let mark = |border: u64| {
+        let mixed = (border + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let mixed = (mixed ^ mixed >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB)
+    };
+    mark(u64::from(last) + 1).wrapping_sub(mark(first.into()))
+}
+
 /// The facts about a node that replies to clients need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
@@ -54,6 +64,8 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// The index of the owner of each slot.
     owners: Box<[u16]>,
+    /// For each node, the checksum of its slots: the sum of [`checksum_of`] their ranges.
+    checksums: Vec<u64>,
     /// The slots of this node.
     mine: SlotSet,
     /// The slots of this node's primary.
@@ -74,6 +86,7 @@ impl ClusterView {
     pub(crate) fn new<'a>(nodes: impl Iterator<Item = (NodeView, &'a SlotSet)>) -> Self {
         let mut owners = vec![NOBODY; usize::from(SLOTS)];
         let mut views: Vec<NodeView> = Vec::new();
+        let mut checksums = Vec::new();
         let (mut mine, mut copied) = (SlotSet::default(), SlotSet::default());
         for (node, slots) in nodes {
             match views.first() {
@@ -82,15 +95,19 @@ impl ClusterView {
                 Some(_) => {}
             }
             let index = u16::try_from(views.len()).unwrap_or(NOBODY);
+            let mut checksum = 0_u64;
             for (first, last) in slots.ranges() {
+                checksum = checksum.wrapping_add(checksum_of(first, last));
                 owners[usize::from(first)..=usize::from(last)].fill(index);
             }
             views.push(node);
+            checksums.push(checksum);
         }
         Self {
             is_ok: false,
             nodes: views,
             owners: owners.into_boxed_slice(),
+            checksums,
             mine,
             copied,
             migrating: BTreeMap::new(),
@@ -128,6 +145,25 @@ impl ClusterView {
             let owner = self.nodes.get(usize::from(range[0]))?;
             Some((first, next - 1, owner))
         })
+    }
+
+    /// The nodes that have slots, each with the checksum of its slots.
+    pub fn owners(&self) -> impl Iterator<Item = (&NodeView, u64)> {
+        let nodes = self.nodes.iter().zip(self.checksums.iter().copied());
+        nodes.filter(|(_, checksum)| *checksum != 0)
+    }
+
+    /// Whether each slot has an owner.
+    #[must_use]
+    pub fn has_all_owners(&self) -> bool {
+        let checksums = self.checksums.iter().copied();
+        checksums.fold(0, u64::wrapping_add) == checksum_of(0, SLOTS - 1)
+    }
+
+    /// The checksum of this node's slots; 0 if it has none.
+    #[must_use]
+    pub fn my_checksum(&self) -> u64 {
+        self.checksums.first().copied().unwrap_or(0)
     }
 
     /// This node's own entry in the view.
@@ -177,6 +213,11 @@ impl ClusterView {
         for slot in lost.iter() {
             let owner = newer.owner(slot).map(|owner| owner.id);
             let index = self.nodes.iter().position(|node| Some(node.id) == owner);
+            let moved = checksum_of(slot, slot);
+            view.checksums[0] = view.checksums[0].wrapping_sub(moved);
+            if let Some(index) = index {
+                view.checksums[index] = view.checksums[index].wrapping_add(moved);
+            }
             let index = index.and_then(|index| u16::try_from(index).ok());
             view.owners[usize::from(slot)] = index.unwrap_or(NOBODY);
             view.migrating.remove(&slot);

@@ -376,6 +376,34 @@ choices! {
         /// Each sample takes 16 bytes.
         Uncompressed = "uncompressed",
     }
+    /// How search computes the score of a document (`search-default-scorer`).
+    Scorer {
+        /// BM25.
+        Standard = "BM25STD",
+        /// BM25, divided by the best score of the query.
+        Normalized = "BM25STD.NORM",
+        /// BM25, mapped into the range from 0 to 1.
+        Tanh = "BM25STD.TANH",
+        /// The older form of BM25, in which the length of a document does not count.
+        Bm25 = "BM25",
+        /// TF-IDF, divided by the count of the document's most frequent word.
+        TfIdf = "TFIDF",
+        /// TF-IDF, divided by the length of the document.
+        TfIdfByLength = "TFIDF.DOCNORM",
+        /// The counts of the words that match.
+        DisMax = "DISMAX",
+        /// The score that the document was given.
+        DocScore = "DOCSCORE",
+        /// The nearness of the payloads of the query and the document.
+        Hamming = "HAMMING",
+    }
+    /// What Redis replies when a query has taken too long (`search-on-timeout`).
+    OnSearchTimeout {
+        /// The results so far.
+        Return = "return",
+        /// An error.
+        Fail = "fail",
+    }
     /// The value of `cluster-config-save-behavior`: how the server writes `nodes.conf`, and reacts if that fails.
     ClusterConfigSave {
         /// The server syncs every change to disk and exits if that fails.

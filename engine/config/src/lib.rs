@@ -31,9 +31,9 @@ use get_set::settable_names;
 pub use choice::{
     AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
-    MaxmemoryPolicy, OomScoreAdj, Permission, PollerChoice, PropagationError, PubsubDefault,
-    RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, SnapshotBy, Supervision,
-    SyslogFacility, TieredPolicy, TlsAuthClients, TlsClientUser,
+    MaxmemoryPolicy, OnSearchTimeout, OomScoreAdj, Permission, PollerChoice, PropagationError,
+    PubsubDefault, RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, Scorer,
+    SnapshotBy, Supervision, SyslogFacility, TieredPolicy, TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Directive, Effect, Group, Mutability, Visibility};
 pub use directives::cluster::Cluster;
@@ -46,6 +46,7 @@ pub use directives::observe::Observe;
 pub use directives::persistence::Persistence;
 pub use directives::process::Process;
 pub use directives::replication::Replication;
+pub use directives::search::Search;
 pub use directives::security::Security;
 pub use directives::series::{AGGREGATORS, Compaction, Series};
 pub use directives::sketches::{Fraction, Sketches};
@@ -97,6 +98,8 @@ pub struct Config {
     pub sketches: Sketches,
     /// The defaults of time series.
     pub series: Series,
+    /// The defaults and limits of search.
+    pub search: Search,
     /// Snapshots and the append-only file.
     pub persistence: Persistence,
     /// Replication between a primary and its replicas.

@@ -48,7 +48,8 @@ pub(crate) fn check_world(world: &World) {
 fn check_postponed_clients(world: &World) {
     let (clients, postponed) = (&world.clients, world.clients.postponed.clients());
     let unfinished = &clients.unfinished;
-    for conn in postponed.iter().chain(&unfinished.queue) {
+    let (queue, asking) = (&unfinished.queue, &unfinished.asking);
+    for conn in postponed.iter().chain(queue).chain(asking) {
         assert!(
             clients.has_flag(*conn, SessionFlags::PAUSED),
             "{conn:?} is postponed but runs requests"
@@ -61,7 +62,7 @@ fn check_postponed_clients(world: &World) {
         "the progress of a request that has ended is kept"
     );
     assert_eq!(
-        postponed.len() + unfinished.queue.len() + Fetching::waiting_clients(world),
+        postponed.len() + queue.len() + asking.len() + Fetching::waiting_clients(world),
         clients.count_flagged(SessionFlags::PAUSED),
         "a postponed request would never run again"
     );

@@ -82,6 +82,11 @@ const DUTIES: &[Duty] = &[
         due: |engine| next_end_of_wait(&engine.world),
     },
     Duty {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.inquiries.turn(&mut engine.world),
+        due: |engine| engine.inquiries.due(&engine.world),
+    },
+    Duty {
         when: BETWEEN_SCRIPTS,
         run: |engine| engine.requests.resume_unfinished(&mut engine.world),
         due: |engine| at_once_if(!engine.world.clients.unfinished.queue.is_empty()),

@@ -158,6 +158,7 @@ impl Engine {
             Purpose::Primary => self
                 .replicator
                 .on_event(world, &mut self.loader, ticket, event),
+            Purpose::Inquiry => self.inquiries.on_event(world, ticket, &event),
             Purpose::SlotMove => self.node.on_event(world, ticket, event),
         }
     }

@@ -35,7 +35,7 @@ mod world;
 pub use dovetail_context::command::ctx::Stopwatch;
 
 use check::check_world;
-use cluster::Node;
+use cluster::{Inquiries, Node};
 use connections::{Acceptor, Requests, send_all_replies};
 use cron::Cron;
 use dovetail_base::{ConnId, Micros, Now};
@@ -129,6 +129,7 @@ pub struct Engine {
     replicator: Replicator,
     links: Links,
     node: Node,
+    inquiries: Inquiries,
     migrator: Migrator,
     visitors: Visitors,
     signals: Signals,
@@ -161,6 +162,7 @@ impl Engine {
             replicator: Replicator::default(),
             links: Links::default(),
             node: Node::default(),
+            inquiries: Inquiries::default(),
             migrator: Migrator::default(),
             signals: Signals::default(),
         })
@@ -336,6 +338,7 @@ impl Machine for Engine {
             self.requests.check();
             self.loader.check(&self.world);
             self.migrator.check(&self.world);
+            self.inquiries.check(&self.world);
             self.visitors.check();
             self.signals.check(&self.world);
         }

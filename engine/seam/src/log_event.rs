@@ -220,6 +220,7 @@ log_events! {
     CLUSTER_STATE Warning "cluster-state" "The cluster cannot serve clients any more, or it can again.";
     CLUSTER_SLOTS Verbose "cluster-slots" "Hash slots have another owner.";
     FOREIGN_KEYS Warning "foreign-keys" "This node has keys in hash slots of other nodes.";
+    CLUSTER_HANDOVER_FAILED Warning "cluster-handover-failed" "A node that has got hash slots from this one has not taken its search indexes.";
     CLUSTER_ROLE Warning "cluster-role" "A node has become a primary, or a replica of another one.";
     CLUSTER_VOTE Notice "cluster-vote" "A replica wants to replace its primary, and asks for votes or gets one.";
     CLUSTER_FAILOVER Warning "cluster-failover" "This replica replaces its primary, or cannot.";

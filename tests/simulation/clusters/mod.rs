@@ -11,6 +11,7 @@ mod regressions;
 mod replicas;
 mod requested_failover;
 mod returning_primaries;
+mod searches;
 mod sentinel_failover;
 mod single_server;
 mod slot_group;

@@ -13,6 +13,7 @@ pub(super) mod observe;
 pub(super) mod persistence;
 pub(super) mod process;
 pub(super) mod replication;
+pub(super) mod search;
 pub(super) mod security;
 pub(super) mod series;
 pub(super) mod sketches;
@@ -69,6 +70,10 @@ pub static GROUPS: &[Group] = &[
     Group {
         title: "Time series",
         rows: series::ROWS,
+    },
+    Group {
+        title: "Search",
+        rows: search::ROWS,
     },
     Group {
         title: "Persistence",

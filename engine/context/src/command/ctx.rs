@@ -7,6 +7,7 @@
 use super::CmdError;
 use super::migration::Migration;
 use super::module::ModuleStates;
+use super::module::shards::Inquiry;
 use super::propagation::{Propagation, RemovalCommand};
 use super::table::CommandTable;
 use crate::conn::computation::Computation;
@@ -260,6 +261,8 @@ pub struct Effects {
     pub computed_ns: u64,
     /// Run the command again when the cold values that it has asked for have arrived; see [`super::cold::await_values`].
     pub awaits_values: bool,
+    /// Send these requests to other nodes, and run the command again when they have answered.
+    pub inquiry: Option<Box<Inquiry>>,
     /// Run the command again soon, for the next slice of its work; see [`super::module::suspend()`].
     pub goes_on_later: bool,
     /// Block the client, until the deadline if there is one.
@@ -269,10 +272,14 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Whether the command blocks its client, or waits for a long computation or for cold values, and so has no reply yet.
+    /// Whether the command blocks its client, or waits for a long computation, cold values or other nodes, and so has no reply yet.
     #[must_use]
     pub const fn is_unfinished(&self) -> bool {
-        self.block.is_some() || self.compute.is_some() || self.awaits_values || self.goes_on_later
+        self.block.is_some()
+            || self.compute.is_some()
+            || self.awaits_values
+            || self.inquiry.is_some()
+            || self.goes_on_later
     }
 }
 

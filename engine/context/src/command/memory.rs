@@ -15,7 +15,7 @@ const REPLICA_EXCESS_SHARE: u64 = 10;
 /// It never stops for an excess of fewer bytes.
 const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 
-/// The bytes that do not count towards `maxmemory`: connections and their buffers, unflushed changes, the backlog,
+/// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries, unflushed changes, the backlog,
 /// the buffers of the append-only file and of the store for cold values, and a running forkless snapshot with the flushed databases that it still
 /// needs. Large values that are being sent are not included, because the dataset may share them.
 ///
@@ -35,7 +35,7 @@ pub fn transient_bytes(
         tier.buffer_memory() + bytes_in_transit(clients, replication)
     });
     let bytes = clients.transient_memory() + records + persist.save_memory() + cold;
-    bytes as u64 + keyspace.flushed_memory()
+    (bytes + clients.unfinished.memory.get()) as u64 + keyspace.flushed_memory()
 }
 
 /// The snapshots that are on their way to replicas, and the changes that have come from the primary. With tiering they do not

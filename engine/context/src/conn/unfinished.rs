@@ -5,8 +5,15 @@
 //! Invariant: only the request that has left a progress gets it.
 
 use dovetail_base::ConnId;
+use dovetail_cluster::NodeId;
+use dovetail_resp::Value;
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+/// A node that was asked, with its reply or the reason why there is none.
+pub type Answer = (NodeId, Result<Value, String>);
 
 /// What a request has done so far.
 #[derive(Debug)]
@@ -22,9 +29,16 @@ pub struct Progress {
 /// The requests that have begun their work and not ended it.
 #[derive(Debug, Default)]
 pub struct Unfinished {
-    /// The clients that wait for their next slice, the next one first. The others wait for cold values or in a pause.
+    /// The clients that wait for their next slice, the next one first. The others wait for cold values, for nodes or in a pause.
     pub queue: VecDeque<ConnId>,
+    /// The clients that wait for the answers of other nodes.
+    pub asking: BTreeSet<ConnId>,
+    /// The bytes that handlers say they hold for such requests. They do not count towards `maxmemory`, so the handlers
+    /// must limit them.
+    pub memory: Rc<Cell<usize>>,
     progress: BTreeMap<ConnId, Progress>,
+    /// The answers that no handler has taken yet, each with the number of its request.
+    answers: BTreeMap<ConnId, (u64, Vec<Answer>)>,
 }
 
 impl Unfinished {
@@ -43,24 +57,42 @@ impl Unfinished {
         Some((*found.value.downcast().ok()?, found.nanos))
     }
 
-    /// Drops the progress of a client if it belongs to one of its first `ended` requests. A request that is refused
+    /// Keeps the answers for `request` of a client that is `asking`, and queues the client for its next slice.
+    pub fn give_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
+        if self.asking.remove(&conn) {
+            self.answers.insert(conn, (request, answers));
+            self.queue.push_back(conn);
+        }
+    }
+
+    /// Takes the answers for a client, if they belong to `request`.
+    pub fn take_answers(&mut self, conn: ConnId, request: u64) -> Vec<Answer> {
+        let found = self.answers.remove(&conn).filter(|it| it.0 == request);
+        found.map_or_else(Vec::new, |(_, answers)| answers)
+    }
+
+    /// Drops the progress and the answers of a client if they belong to one of its first `ended` requests. A request that is refused
     /// when it runs again does not take its progress.
     #[inline]
     pub fn drop_ended(&mut self, conn: ConnId, ended: u64) {
         if (self.progress.get(&conn)).is_some_and(|it| it.request <= ended) {
             self.progress.remove(&conn);
         }
+        if (self.answers.get(&conn)).is_some_and(|(request, _)| *request <= ended) {
+            self.answers.remove(&conn);
+        }
     }
 
     /// Removes a client that has disconnected.
     pub fn forget(&mut self, conn: ConnId) {
-        if self.progress.remove(&conn).is_some() {
-            self.queue.retain(|other| *other != conn);
-        }
+        self.asking.remove(&conn);
+        self.answers.remove(&conn);
+        self.progress.remove(&conn);
+        self.queue.retain(|other| *other != conn);
     }
 
-    /// The clients that have a progress here.
+    /// The clients that have a progress or answers here.
     pub fn clients(&self) -> impl Iterator<Item = ConnId> {
-        self.progress.keys().copied()
+        self.progress.keys().chain(self.answers.keys()).copied()
     }
 }

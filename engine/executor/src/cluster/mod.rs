@@ -7,10 +7,12 @@
 //! nodes announce about themselves, because they repeat it. While another thread writes the file, replies to CLUSTER
 //! commands wait, and the engine serves all other clients.
 
+mod inquiries;
 mod leftovers;
 mod moves;
 mod redirect;
 
+pub(crate) use inquiries::Inquiries;
 pub(crate) use moves::on_slot_source_closed;
 
 use crate::messages::deliver;
@@ -33,6 +35,7 @@ use dovetail_seam::machine::{ConnectTicket, Machine as _};
 use dovetail_seam::poller::Event;
 use leftovers::{Leftovers, continue_slot_flush, next_slot_flush};
 use moves::{Moves, fail_overtaken_imports, show_adopted_slots};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// This server as a node of a cluster.
@@ -151,6 +154,9 @@ impl Node {
             return self.leftovers.release_superseded(world);
         }
         let before = self.view.replace(Rc::clone(&view));
+        if let Some(before) = &before {
+            world.orders.heirs.extend(new_shards(before, &view));
+        }
         self.moves.follow_slot_owners(world);
         self.follow_role(world, before.as_deref(), &view);
         world.set_write_pause(WritePause::Takeover, view.must_pause_writes);
@@ -213,6 +219,15 @@ impl Node {
             primary.predecessor_contact = contact;
         }
     }
+}
+
+/// The nodes that had no slot `before`, and now have one that this node has sent them key by key.
+fn new_shards(before: &ClusterView, view: &ClusterView) -> BTreeSet<NodeId> {
+    let is_shard = |view: &ClusterView, id| view.owners().any(|(node, _)| node.id == id);
+    let targets = before.migrating.values().copied();
+    targets
+        .filter(|id| is_shard(view, *id) && !is_shard(before, *id))
+        .collect()
 }
 
 /// When the cluster bus must run next.

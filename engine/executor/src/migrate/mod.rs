@@ -4,16 +4,14 @@
 //! RESTORE per key. A key is serialized only after the ones before it were sent, so that at most one large
 //! value is in memory twice; such a value is serialized in parts, one in each turn. At the end the accepted
 //! keys are removed, in one transaction for the log. The connection stays open for the next migration; see
-//! `idle`.
+//! `outbound::idle`.
 //! Invariant: during a migration nothing else changes the dataset: writing commands wait, and expired keys
 //! are kept.
-
-mod idle;
 
 use crate::AT_ONCE;
 use crate::memory_keeping::{HeldValue, fetch_soon};
 use crate::messages::pass_on_changes;
-use crate::outbound::{ConnectionEvent, Purpose};
+use crate::outbound::{ConnectionEvent, IdleConnections, Purpose};
 use crate::waiting::finish_blocked_command;
 use crate::world::World;
 use bytes::Bytes;
@@ -32,7 +30,6 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::outbound::{OutboundConnections, Target};
 use dovetail_seam::poller::Close;
-use idle::IdleConnections;
 use std::collections::VecDeque;
 
 /// Bytes that are given to the poller at a time. The timeout starts again whenever they have been sent.
@@ -43,6 +40,11 @@ const COPIED_BYTES: usize = 16 << 10;
 const KEYS_AHEAD: usize = 32;
 /// The maximum length of a reply from the target, in bytes. The expected replies have only one line.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
+/// The maximum number of idle connections.
+const IDLE_CONNECTIONS_MAX: usize = 64;
+
+/// Where a connection leads, the arguments of its AUTH, and its database.
+type Setup = (Target, Vec<Bytes>, i64);
 
 /// The step at which the connection to the target server failed. It decides the text of the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,7 +258,7 @@ impl Migrating {
 #[derive(Debug, Default)]
 pub(crate) struct Migrator {
     running: Option<Box<Migrating>>,
-    idle: IdleConnections,
+    idle: IdleConnections<Setup>,
 }
 
 impl Migrator {
@@ -270,7 +272,7 @@ impl Migrator {
             self.running.is_none(),
             "the client of another MIGRATE would never get its reply"
         );
-        let idle = self.idle.take(&asked);
+        let idle = self.idle.reuse(&setup(&asked));
         let ticket = idle.unwrap_or_else(|| {
             world
                 .outbound
@@ -311,13 +313,7 @@ impl Migrator {
     ) {
         let migrating = self.running.as_deref_mut();
         let Some(migrating) = migrating.filter(|migrating| migrating.ticket == ticket) else {
-            // The target has sent data that this server did not ask for, or has closed the connection: do not reuse it.
-            if !matches!(event, ConnectionEvent::Drained) && self.idle.remove(ticket) {
-                world
-                    .outbound
-                    .close(ticket, Close::Now, &mut world.out.actions);
-            }
-            return;
+            return self.idle.on_idle_event(world, ticket, &event);
         };
         migrating.restart_timeout(world.now);
         match event {
@@ -372,11 +368,7 @@ impl Migrator {
     pub(crate) fn turn(&mut self, world: &mut World) {
         self.begin_ordered(world);
         self.advance_migration(world);
-        while let Some(ticket) = self.idle.next_overdue(world.now.monotonic) {
-            world
-                .outbound
-                .close(ticket, Close::Graceful, &mut world.out.actions);
-        }
+        self.idle.close_overdue(world, IDLE_CONNECTIONS_MAX);
         let connections = self.idle.len() + usize::from(self.running.is_some());
         world.observed.stats.migration_connections = connections;
     }
@@ -431,7 +423,8 @@ impl Migrator {
     fn end_migration(&mut self, world: &mut World, migrating: &Migrating) -> Option<u64> {
         let (ticket, asked) = (migrating.ticket, &migrating.asked);
         if migrating.leaves_clean_connection() && world.outbound.is_open(ticket) {
-            self.idle.keep(world.now.monotonic, ticket, asked);
+            self.idle
+                .put_aside(world.now.monotonic, ticket, setup(asked));
         } else {
             let how = match migrating.lost {
                 None => Close::Graceful,
@@ -596,6 +589,10 @@ fn restore_request(
 }
 
 /// The server to which a migration connects.
+fn setup(asked: &Migration) -> Setup {
+    (target(asked), asked.auth_args.clone(), asked.target_db)
+}
+
 fn target(asked: &Migration) -> Target {
     Target {
         peer: asked.peer.clone(),

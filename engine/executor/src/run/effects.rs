@@ -1,6 +1,6 @@
 //! Applies the effects of a command: the work that its handler cannot do itself and asks the engine to do.
 
-use super::postpone::{wait_for_computation, wait_for_next_slice, wait_for_store};
+use super::postpone::{wait_for_computation, wait_for_next_slice, wait_for_nodes, wait_for_store};
 use super::role::{abort_shutdown, apply_role_change};
 use super::{Flow, Runner};
 use crate::admission::Source;
@@ -42,6 +42,10 @@ impl Runner<'_> {
             Flow::Postponed
         } else if effects.awaits_values {
             wait_for_store(&mut self.ctx)
+        } else if let Some(inquiry) = effects.inquiry {
+            let request = self.ctx.session().commands;
+            (self.orders.inquiries).push((self.ctx.conn, request, inquiry));
+            wait_for_nodes(&mut self.ctx)
         } else if effects.goes_on_later {
             wait_for_next_slice(&mut self.ctx)
         } else if let Some((on, deadline)) = effects.block

@@ -25,6 +25,12 @@ pub(super) fn wait_for_next_slice(ctx: &mut Ctx<'_>) -> Flow {
     hold_request(ctx, SessionFlags::PAUSED)
 }
 
+/// Like [`postpone_request`], for a request that runs again when other nodes have answered its inquiry.
+pub(super) fn wait_for_nodes(ctx: &mut Ctx<'_>) -> Flow {
+    ctx.clients.unfinished.asking.insert(ctx.conn);
+    hold_request(ctx, SessionFlags::PAUSED)
+}
+
 /// Makes the client wait with the flags `how`, and undoes what the start of its request has changed in its session.
 fn hold_request(ctx: &mut Ctx<'_>, how: SessionFlags) -> Flow {
     ctx.clients.begin_wait(ctx.conn, how);

@@ -28,7 +28,7 @@ impl ModuleState for Diary {
         self.told.push(key.escape_ascii().to_string());
     }
 
-    fn dataset_replaced(&mut self, _keyspace: &Keyspace, _is_in_cluster: bool) {
+    fn dataset_replaced(&mut self, _keyspace: &Keyspace) {
         self.told.push("all".to_owned());
     }
 

@@ -17,10 +17,11 @@ use dovetail_acl::Acl;
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
-use dovetail_cluster::ClusterBus;
+use dovetail_cluster::{ClusterBus, NodeId};
 use dovetail_config::{Config, ShutdownOptions};
 use dovetail_context::command::ctx::{Reload, Stopwatch};
 use dovetail_context::command::migration::Migration;
+use dovetail_context::command::module::shards::Inquiry;
 use dovetail_context::command::module::{self, Module, ModuleStates};
 use dovetail_context::command::{CommandTable, Ctx, Effects, Propagation, Spec};
 use dovetail_context::conn::{Clients, PRIMARY, SessionFlags, WritePause};
@@ -70,6 +71,10 @@ pub(crate) enum Shutdown {
 pub(crate) struct Orders {
     /// A MIGRATE that has not begun yet, and its client.
     pub(crate) migration: Option<(Box<Migration>, ConnId)>,
+    /// The inquiries that have not begun yet, each with its client and the number of that client's request.
+    pub(crate) inquiries: Vec<(ConnId, u64, Box<Inquiry>)>,
+    /// The nodes that have got slots from this one, and have not been sent the states of the modules yet.
+    pub(crate) heirs: Vec<NodeId>,
     /// A DEBUG RELOAD or DEBUG LOADAOF, and its client.
     pub(crate) reload: Option<(Reload, ConnId)>,
     /// Whether DEBUG PAUSE-CRON has stopped the periodic work.

@@ -1,6 +1,6 @@
 //! The stage of `GROUPBY`. It gives the groups in the order of their values.
 
-use super::reducers::{Reducer, State};
+use super::reducers::{Reducer, Role, State};
 use super::row::{Around, Costs, Next, Row};
 use crate::expression::Value;
 use dovetail_base::map::{Map, map};
@@ -24,6 +24,12 @@ pub(super) struct Group {
     scratch: Vec<Value>,
     /// The number of groups that it has given.
     given: u64,
+    seed: u64,
+}
+
+/// About how much memory a group takes, without the values that its reducers keep.
+fn bytes_of(key: &[Value], states: &[State]) -> usize {
+    size_of_val(states) + key.iter().map(Value::bytes).sum::<usize>()
 }
 
 impl Group {
@@ -36,7 +42,22 @@ impl Group {
             many: BTreeMap::new(),
             scratch: Vec::new(),
             given: 0,
+            seed,
         }
+    }
+
+    /// If all reducers can work with summaries: returns the stage that makes them on a shard, and from now on takes its rows.
+    pub(super) fn split_off_part(&mut self) -> Option<Self> {
+        if !self.reducers.iter().all(Reducer::is_summable) {
+            return None;
+        }
+        let width = self.columns.len();
+        let columns = std::mem::replace(&mut self.columns, (0..width).collect());
+        let mut parts = self.reducers.clone();
+        for (at, (merge, part)) in self.reducers.iter_mut().zip(&mut parts).enumerate() {
+            (merge.of, merge.role, part.role) = (Some(width + at), Role::Merge, Role::Part);
+        }
+        Some(Self::new(columns, parts, self.seed))
     }
 
     /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their items.
@@ -81,9 +102,7 @@ impl Group {
         let mut states: Box<[State]> = reducers.iter().map(|_| State::default()).collect();
         reduce(&mut states, around)?;
         around.costs.steps += 20;
-        around
-            .costs
-            .hold(size_of_val(&*states) + key.iter().map(Value::bytes).sum::<usize>())?;
+        around.costs.hold(bytes_of(key, &states))?;
         match self.few.len() < FEW_MAX {
             true => self.few.insert(key.into(), states),
             false => self.many.insert(key.into(), states),
@@ -126,9 +145,10 @@ impl Group {
         }
         self.given += 1;
         row.reset(0, self.given);
-        let values = first.remove_entry().0.into_iter();
+        let (key, states) = first.remove_entry();
+        costs.release(bytes_of(&key, &states));
         row.values
-            .extend(values.chain(self.scratch.drain(..)).map(Some));
+            .extend(key.into_iter().chain(self.scratch.drain(..)).map(Some));
         Next::Row
     }
 

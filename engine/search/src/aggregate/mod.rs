@@ -14,7 +14,10 @@
 //! | `request` | reads the words of a request |
 //! | `plan` | makes the stages for a request |
 //! | `page` | the rows of one reply |
+//! | `split` | in a cluster: divides the stages between the shards and the coordinator |
+//! | `wire`, `feed` | the rows on their way between them |
 
+mod feed;
 mod group;
 mod load;
 mod page;
@@ -23,18 +26,25 @@ mod reducers;
 mod request;
 mod row;
 mod sort;
+mod split;
 mod stage;
+mod wire;
 
+pub(crate) use feed::Batch;
 pub(crate) use page::Page;
 pub(crate) use request::{Paging, Request};
 
-use crate::catalog::{Limits, Remainder, SharedIndex};
+use crate::catalog::{Catalog, Claim, Limits, Remainder, SharedIndex};
 use crate::expression::Value;
-use crate::matching::Search;
+use crate::matching::{SLICE, Search};
+use dovetail_base::Micros;
+use dovetail_context::command::module::{shards::NodeId, state};
 use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_seam::index::{Progress, Steps};
+use feed::Feed;
 use plan::Plan;
 use row::{Around, Costs, Next, Row};
+use split::{counting, split};
 use stage::Stage;
 use std::fmt;
 use std::mem::take;
@@ -43,15 +53,29 @@ use std::rc::Rc;
 /// The steps of taking a row from the search or from a stage.
 const ROW_STEPS: u64 = 3;
 
+/// Which of the stages an aggregation runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Whole,
+    Shard,
+    Coordinator,
+}
+
 /// A running aggregation.
 pub(crate) struct Aggregation {
     pub(crate) index: SharedIndex,
+    /// On a coordinator it never runs: the rows come from `feed`.
     pub(crate) search: Search,
+    pub(crate) side: Side,
+    feed: Option<Feed>,
+    /// On a coordinator: the token under which the shards wait, and when it has asked them last.
+    pub(crate) token: u64,
+    pub(crate) asked_at: Micros,
+    /// The number of loaded columns. It tells whether two nodes have made the same plan.
+    pub(crate) loads: u64,
     pub(crate) paging: Option<Paging>,
     adds_scores: bool,
     costs: Costs,
-    /// [`Costs::room`] at the start.
-    room: usize,
     pipeline: Pipeline,
 }
 
@@ -77,7 +101,7 @@ impl Pipeline {
         around: &mut Around<'_>,
         page: &mut Page,
     ) -> Outcome {
-        page.count += u64::from(from == self.counted);
+        page.count = page.count.saturating_add((from == self.counted).into());
         for (at, stage) in self.stages.iter_mut().enumerate().skip(from) {
             if !stage.push(row, around)? {
                 return Ok(());
@@ -89,6 +113,36 @@ impl Pipeline {
             }
         }
         page.add(row, &self.names, around.costs)
+    }
+
+    /// Whether a limit is reached, so that the source need not give more rows.
+    fn has_enough(&self) -> bool {
+        (self.stages.iter()).any(|it| matches!(it, Stage::Limit { left: 0, .. }))
+    }
+
+    /// Takes the rows of the shards, and then goes on like [`Self::pull`].
+    fn drink(
+        &mut self,
+        feed: &mut Feed,
+        around: &mut Around<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let mut row = Row::default();
+        while !page.is_full() && !self.has_enough() {
+            if feed.has_row() {
+                feed.next_row(&mut row, around.costs)?;
+                self.push(0, &mut row, around, page)?;
+            } else if feed.open_shards().next().is_none() {
+                break;
+            } else {
+                return Ok(Progress::More);
+            }
+            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+                return Ok(Progress::More);
+            }
+        }
+        self.pull(around, page, steps)
     }
 
     /// Takes rows from the stages that hold them, until the page is full or all are empty.
@@ -130,7 +184,7 @@ impl Aggregation {
         index: SharedIndex,
         request: Request<'_>,
         limits: &Limits,
-        room: usize,
+        (side, room): (Side, usize),
     ) -> Result<Self, String> {
         let (options, adds_scores) = (&request.matching, request.adds_scores);
         let mut search = options.start(&index, request.query, limits, adds_scores)?;
@@ -147,38 +201,61 @@ impl Aggregation {
         for step in request.steps {
             plan.add(step)?;
         }
-        let orders_hits = plan.order_hits(search.query().knn.as_ref().map(|_| 0), hits_have_values);
+        let nearest = search.query().knn.as_ref().map(|knn| knn.count);
+        let orders_hits = plan.order_hits(nearest, hits_have_values);
         // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
         let counted = usize::from(orders_hits && !request.counts_all);
-        let (stages, names) = (plan.stages, plan.names);
+        let local = usize::from(orders_hits && nearest.is_none());
+        let (stages, counted, feed) = match side {
+            Side::Whole => (plan.stages, counted, None),
+            Side::Shard => (split(plan.stages, local, plan.width).shard, 0, None),
+            Side::Coordinator => {
+                let stages = split(plan.stages, local, plan.width).coordinator;
+                let (counted, hits) = counting(&stages, counted == 1, nearest);
+                (stages, counted, Some(Feed::new(hits)))
+            }
+        };
         if let [Stage::Count] = stages[..] {
             search.only_count();
         }
-        let counters = vec![0; stages.len()];
         Ok(Self {
             index: Rc::clone(&index),
             search,
+            side,
+            feed,
+            token: 0,
+            asked_at: Micros(0),
+            loads: plan.loads,
             paging: request.paging,
             adds_scores,
-            costs: Costs { steps: 0, room },
-            room,
+            costs: Costs {
+                steps: 0,
+                room,
+                claim: Claim::new(ctx),
+            },
             pipeline: Pipeline {
+                counters: vec![0; stages.len()],
                 stages,
-                counters,
-                names,
+                names: plan.names,
                 giving: 0,
                 counted,
             },
         })
     }
 
-    /// Continues until `page` is full, or there are no more rows.
+    /// Continues until `page` is full, or there are no more rows. A coordinator also stops if it [`Self::wants_rows`].
     pub(crate) fn advance(
         &mut self,
         ctx: &mut Ctx<'_>,
         page: &mut Page,
         steps: &mut Steps,
     ) -> Result<Progress, CmdError> {
+        if self.costs.claim.is_large() {
+            let catalog = state::<Catalog>(ctx);
+            if catalog.borrow_mut().cursors.free_discarded(steps) == Progress::More {
+                return Ok(Progress::More);
+            }
+        }
         let index = self.index.borrow();
         let mut around = Around {
             index: &index,
@@ -187,6 +264,9 @@ impl Aggregation {
             costs: &mut self.costs,
             search: None,
         };
+        if let Some(feed) = &mut self.feed {
+            return self.pipeline.drink(feed, &mut around, page, steps);
+        }
         let (mut row, mut outcome) = (Row::default(), Ok(()));
         let progress = self.search.advance(steps, &mut |index, hit| {
             row.reset(hit.doc, index.sequence_of(hit.doc));
@@ -198,10 +278,12 @@ impl Aggregation {
             if outcome.is_ok() {
                 outcome = self.pipeline.push(0, &mut row, &mut around, page);
             }
-            ROW_STEPS + take(&mut around.costs.steps)
+            // Only on a shard can a hit reach the page at once. A full one ends the turn.
+            let ending = if page.is_full() { SLICE.0 } else { 0 };
+            ROW_STEPS + ending + take(&mut around.costs.steps)
         });
         outcome?;
-        if progress.map_err(CmdError::text)? == Progress::More {
+        if progress.map_err(CmdError::text)? == Progress::More && !page.is_full() {
             return Ok(Progress::More);
         }
         if let [Stage::Count] = self.pipeline.stages[..] {
@@ -209,6 +291,33 @@ impl Aggregation {
         }
         around.search = Some(&mut self.search);
         self.pipeline.pull(&mut around, page, steps)
+    }
+
+    /// Must be called before other commands can change the index.
+    pub(crate) fn before_pause(&mut self) {
+        if self.feed.is_none() {
+            self.search.before_pause();
+        }
+    }
+
+    /// The shards that have more rows for this coordinator.
+    pub(crate) fn open_shards(&self) -> Vec<NodeId> {
+        self.feed.iter().flat_map(Feed::open_shards).collect()
+    }
+
+    /// Whether it is a coordinator that cannot go on without more rows.
+    pub(crate) fn wants_rows(&self) -> bool {
+        let is_dry = |feed: &Feed| !feed.has_row() && feed.open_shards().next().is_some();
+        self.feed.as_ref().is_some_and(is_dry) && !self.pipeline.has_enough()
+    }
+
+    /// Gives a coordinator an answer of a shard.
+    pub(crate) fn receive(&mut self, batch: Batch, page: &mut Page) -> Outcome {
+        if let Some(feed) = &mut self.feed {
+            let hits = feed.receive(batch, &mut self.costs)?;
+            page.count = page.count.saturating_add(hits);
+        }
+        Ok(())
     }
 
     /// The stages in the words of FT.PROFILE, each with the number of rows that have left it.
@@ -233,7 +342,7 @@ impl Remainder for Aggregation {
     }
 
     fn bytes(&self) -> usize {
-        self.room.saturating_sub(self.costs.room)
+        self.costs.claim.bytes()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The rows of one reply. They are written as they come, so that the reply itself is only a copy.
 
 use super::row::{Costs, Row};
+use super::wire::pack;
 use crate::matching::{Results, end_row};
 use dovetail_context::command::Outcome;
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
@@ -16,6 +17,8 @@ pub(crate) struct Page {
     pub(super) count: u64,
     /// That count at the time of the first row.
     total: Option<u64>,
+    /// On a shard: the packed rows, and the number of bytes with which it is full.
+    batch: Option<(Vec<u8>, usize)>,
 }
 
 impl Page {
@@ -31,16 +34,30 @@ impl Page {
             rows_max,
             count: 0,
             total: None,
+            batch: None,
+        }
+    }
+
+    /// An empty page of a shard, which is full with so many `bytes`.
+    pub(crate) fn for_batch(reply: &Reply<'_>, bytes: usize) -> Self {
+        Self {
+            batch: Some((Vec::new(), bytes)),
+            ..Self::new(reply, usize::MAX)
         }
     }
 
     /// Whether it takes no more rows.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.rows >= self.rows_max
+    pub(crate) fn is_full(&self) -> bool {
+        self.rows >= self.rows_max || (self.batch.as_ref()).is_some_and(|it| it.0.len() >= it.1)
     }
 
     /// Adds a row with the columns `names`.
     pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
+        if let Some((batch, _)) = &mut self.batch {
+            pack(row, batch);
+            costs.copy(row.bytes());
+            return Ok(());
+        }
         let before = self.buf.len();
         let mut reply = Reply {
             buf: &mut self.buf,
@@ -59,7 +76,15 @@ impl Page {
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
         costs.copy(self.buf.len().saturating_sub(before));
-        end_row(&mut self.buf)
+        end_row(&mut self.buf, &mut costs.claim)
+    }
+
+    /// Writes the answer of a shard: the count, whether more may follow, and the packed rows.
+    pub(crate) fn reply_batch(&self, reply: &mut Reply<'_>) {
+        reply.array(3);
+        reply.unsigned(self.count);
+        reply.integer(self.is_full().into());
+        reply.bulk_or_null(self.batch.as_ref().map(|it| &it.0));
     }
 
     /// Writes the total and the rows: see [`Results::reply`].

@@ -2,7 +2,7 @@
 
 use super::group::Group;
 use super::load::{Load, Origin};
-use super::reducers::Reducer;
+use super::reducers::{Reducer, Role};
 use super::request::{Arrange, Reduce, Step};
 use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
@@ -19,6 +19,10 @@ pub(super) struct Plan<'s> {
     pub(super) stages: Vec<Stage>,
     /// The names of the columns that the rows have after them.
     pub(super) names: Vec<Vec<u8>>,
+    /// The most columns that the row of a document has at any stage.
+    pub(super) width: usize,
+    /// The number of columns that they load from documents.
+    pub(super) loads: u64,
     /// The columns that have the form in which the index sorts, which a `LOAD` replaces.
     normalized: Vec<usize>,
     schema: &'s Schema,
@@ -46,6 +50,8 @@ impl<'s> Plan<'s> {
     ) -> Self {
         Self {
             stages: Vec::new(),
+            width: names.len(),
+            loads: 0,
             names,
             normalized: Vec::new(),
             schema,
@@ -97,8 +103,8 @@ impl<'s> Plan<'s> {
     }
 
     /// Adds a first stage that puts the hits in order, if their order can be seen; returns whether it did. The hits of KNN
-    /// are ordered by their column `distance`.
-    pub(super) fn order_hits(&mut self, distance: Option<usize>, hits_have_values: bool) -> bool {
+    /// are ordered by their first column, the distance, and are at most the `nearest` ones.
+    pub(super) fn order_hits(&mut self, nearest: Option<usize>, hits_have_values: bool) -> bool {
         let mut most = usize::MAX;
         for (at, stage) in self.stages.iter().enumerate() {
             match stage {
@@ -111,15 +117,15 @@ impl<'s> Plan<'s> {
                     most = skip.saturating_add(*left);
                 }
                 Stage::Limit { .. } => {}
-                _ if distance.is_none() && !self.asks_search => return false,
+                _ if nearest.is_none() && !self.asks_search => return false,
                 _ => {}
             }
             break;
         }
         let stage = match hits_have_values {
             true => Stage::Sort(Sort::new(
-                distance.iter().map(|it| (*it, false)).collect(),
-                most,
+                nearest.iter().map(|_| (0, false)).collect(),
+                most.min(nearest.unwrap_or(most)),
             )),
             false => Stage::Order(Order::new(most)),
         };
@@ -137,6 +143,7 @@ impl<'s> Plan<'s> {
         let column = self.column(name).unwrap_or(self.names.len());
         if column == self.names.len() {
             self.names.push(name.to_vec());
+            self.width = self.width.max(self.names.len());
         }
         self.normalized.retain(|it| *it != column);
         column
@@ -179,6 +186,7 @@ impl<'s> Plan<'s> {
             },
         };
         let column = self.written(name);
+        self.loads += 1;
         self.load_stage(|load| load.columns.push((column, origin)));
         column
     }
@@ -257,6 +265,7 @@ impl<'s> Plan<'s> {
                 function: step.function,
                 of: step.of.map(&mut column).transpose()?,
                 by: step.by.map(&mut column).transpose()?,
+                role: Role::Whole,
             });
             names.push(step.name);
         }

@@ -21,14 +21,29 @@ pub(super) enum Function {
     Sample(usize),
 }
 
+/// The memory of a [`Kept`] with the first node of its tree.
+const KEPT_BYTES: usize = 200;
+
+/// What a reducer gets and gives. A summary is a list of the three numbers of a [`State`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Values, and the result.
+    Whole,
+    /// Values, and a summary.
+    Part,
+    /// Summaries, and the result.
+    Merge,
+}
+
 /// A reducer with its columns.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Reducer {
     pub(super) function: Function,
     /// The column of the values; `COUNT` has none.
     pub(super) of: Option<usize>,
     /// `BY` of `FIRST_VALUE`.
     pub(super) by: Option<usize>,
+    pub(super) role: Role,
 }
 
 /// What a reducer knows of one group.
@@ -79,6 +94,38 @@ impl State {
         };
     }
 
+    /// Counts the numbers that a summary stands for.
+    fn add_summary(&mut self, function: Function, summary: &Value) -> Option<()> {
+        let Value::List(items) = summary else {
+            return None;
+        };
+        let [
+            Value::Number(count),
+            Value::Number(number),
+            Value::Number(squares),
+        ] = items[..]
+        else {
+            return None;
+        };
+        let (before, distance) = (self.count as f64, number - self.number);
+        // The count travels in the bits of a number.
+        let count = Some(count.to_bits()).filter(|it| *it > 0)?;
+        self.count = self.count.saturating_add(count);
+        self.squares += squares;
+        self.number = match function {
+            _ if self.count == count => number,
+            Function::Min => self.number.min(number),
+            Function::Max => self.number.max(number),
+            Function::Deviation => {
+                let weight = count as f64 / self.count as f64;
+                self.squares += distance * distance * before * weight;
+                self.number + distance * weight
+            }
+            _ => self.number + number,
+        };
+        Some(())
+    }
+
     /// Counts a value among its equals.
     fn add_value(&mut self, function: Function, value: &Value, around: &mut Around<'_>) -> Outcome {
         let counts = &mut self.kept.get_or_insert_default().counts;
@@ -87,7 +134,10 @@ impl State {
         let is_new = *count == 1;
         self.count += u64::from(is_new || function != Function::Distinct);
         around.costs.steps += 5 * u64::from(counts.len().ilog2() + 1);
-        around.costs.hold(if is_new { value.bytes() } else { 0 })
+        match is_new {
+            true => around.costs.hold(value.bytes()),
+            false => Ok(()),
+        }
     }
 
     /// Keeps a sample of `size` in which each value is equally likely.
@@ -117,6 +167,12 @@ fn is_nested(value: &Value) -> bool {
 }
 
 impl Reducer {
+    /// Whether it needs only a summary of its values.
+    pub(super) const fn is_summable(&self) -> bool {
+        use Function::{Average, Count, Deviation, Max, Min, Sum};
+        matches!(self.function, Count | Sum | Average | Min | Max | Deviation)
+    }
+
     /// Adds a row of the group.
     pub(super) fn add(&self, state: &mut State, row: &Row, around: &mut Around<'_>) -> Outcome {
         let Some(column) = self.of else {
@@ -126,7 +182,12 @@ impl Reducer {
         let Some(value) = row.get(column) else {
             return Ok(());
         };
+        if state.kept.is_none() && !self.is_summable() {
+            state.kept = Some(Box::default());
+            around.costs.hold(KEPT_BYTES)?;
+        }
         match self.function {
+            _ if self.role == Role::Merge => _ = state.add_summary(self.function, value),
             // Lists share their items, so each further level could multiply the size of a reply.
             Function::List | Function::Sample(_) if is_nested(value) => {
                 return Err(CmdError::text("Lists are nested too deeply"));
@@ -147,10 +208,9 @@ impl Reducer {
                     order.then(row.position.cmp(position)).is_lt()
                 });
                 if is_first {
-                    around
-                        .costs
-                        .hold(if chosen.is_empty() { value.bytes() } else { 0 })?;
-                    chosen.clear();
+                    (chosen.drain(..)).for_each(|it| around.costs.release(it.1.bytes()));
+                    around.costs.hold(value.bytes())?;
+                    around.costs.hold(by.bytes())?;
                     chosen.extend([value, by].map(|it| (row.position, it.clone())));
                 }
             }
@@ -167,6 +227,10 @@ impl Reducer {
 
     /// The result, or `None` after one small step towards it.
     pub(super) fn finish(&self, state: &mut State) -> Option<Value> {
+        if self.role == Role::Part {
+            let summary = [f64::from_bits(state.count), state.number, state.squares];
+            return Some(Value::List(summary.map(Value::Number).into()));
+        }
         let count = state.count as f64;
         if let Some(kept) = &mut state.kept
             && let Some((value, times)) = kept.counts.pop_first()

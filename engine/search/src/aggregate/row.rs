@@ -1,6 +1,6 @@
 //! A row, and what the stages need to work on it.
 
-use crate::catalog::Index;
+use crate::catalog::{Claim, Index};
 use crate::expression::{MATCHED_TERMS, Value};
 use crate::matching::Search;
 use dovetail_base::rng::Rng;
@@ -80,8 +80,10 @@ impl Row {
 pub(super) struct Costs {
     /// The steps that are not yet taken from those of the turn.
     pub(super) steps: u64,
-    /// The bytes that sortings and groups may still take.
+    /// The bytes that sortings and groups may take.
     pub(super) room: usize,
+    /// The bytes that they have.
+    pub(super) claim: Claim,
 }
 
 impl Costs {
@@ -93,12 +95,20 @@ impl Costs {
     /// Counts bytes that a stage keeps.
     pub(super) fn hold(&mut self, bytes: usize) -> Outcome {
         self.copy(bytes);
-        self.room = self
-            .room
-            .checked_sub(bytes)
-            .ok_or(CmdError::RESULT_TOO_LARGE)?;
-        Ok(())
+        self.claim.resize(self.claim.bytes() + footprint(bytes))?;
+        let fits = self.claim.bytes() <= self.room;
+        fits.then_some(()).ok_or(CmdError::RESULT_TOO_LARGE)
     }
+
+    /// Undoes one call of [`Self::hold`].
+    pub(super) fn release(&mut self, bytes: usize) {
+        self.claim.release(footprint(bytes));
+    }
+}
+
+/// The memory for an item of so many bytes. Small ones need more than twice as much, in nodes of trees that are half full.
+fn footprint(bytes: usize) -> usize {
+    bytes + bytes.min(1024) + 32
 }
 
 /// The surroundings of the stages.

@@ -35,15 +35,17 @@ impl Order {
     }
 
     /// Takes a row.
-    pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) {
+    pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
         if row.sequence > self.last {
-            return;
+            return Ok(());
         }
         costs.steps += 2;
         self.unsorted.push((row.sequence, row.doc));
         if self.unsorted.len() == RUN {
             self.close_run();
+            costs.hold(RUN.min(self.most) * size_of::<(u64, DocId)>())?;
         }
+        Ok(())
     }
 
     /// Makes a run of the unsorted rows.
@@ -158,6 +160,11 @@ impl Sort {
         }
     }
 
+    /// An empty one with the same order and limit.
+    pub(super) fn twin(&self) -> Self {
+        Self::new(Rc::clone(&self.keys), self.most)
+    }
+
     /// Takes a row.
     pub(super) fn push(&mut self, row: &mut Row, around: &mut Around<'_>) -> Outcome {
         if self.rows.len() >= self.most {
@@ -168,7 +175,9 @@ impl Sort {
             {
                 return Ok(());
             }
-            around.costs.room += self.rows.pop_last().map_or(0, |last| last.0.bytes());
+            if let Some(last) = self.rows.pop_last() {
+                around.costs.release(last.0.bytes());
+            }
         }
         row.key_hash = row.key_hash.or_else(|| around.key_hash(row.doc));
         self.rows.insert(Ranked(row.clone(), Rc::clone(&self.keys)));
@@ -184,6 +193,7 @@ impl Sort {
         };
         self.given += 1;
         costs.steps += 20;
+        costs.release(first.bytes());
         *row = Row {
             position: self.given,
             ..first

@@ -33,6 +33,8 @@ impl Formula {
 #[derive(Debug)]
 pub(super) enum Stage {
     Load(Load),
+    /// Stands for a load on a coordinator: moves values from the first of two columns to the second.
+    Move(Vec<(usize, usize)>),
     /// Writes to this column.
     Apply(Formula, usize),
     Filter(Formula),
@@ -52,7 +54,7 @@ impl Stage {
     /// Its name in FT.PROFILE.
     pub(super) const fn name(&self) -> &'static str {
         match self {
-            Self::Load(_) => "Loader",
+            Self::Load(_) | Self::Move(_) => "Loader",
             Self::Apply(..) => "Projector",
             Self::Filter(_) => "Filter",
             Self::Limit { .. } => "Pager/Limiter",
@@ -70,6 +72,13 @@ impl Stage {
     ) -> Result<bool, CmdError> {
         match self {
             Self::Load(load) => return load.run(row, around),
+            Self::Move(moves) => {
+                for &(from, to) in &*moves {
+                    let value = row.values.get_mut(from).and_then(Option::take);
+                    row.set(to, value);
+                }
+                return Ok(true);
+            }
             Self::Apply(formula, column) => {
                 let value = formula.compute(row, around.costs)?;
                 row.set(*column, value);
@@ -86,7 +95,7 @@ impl Stage {
                 return Ok(true);
             }
             Self::Limit { skip, .. } => *skip -= 1,
-            Self::Order(order) => order.push(row, around.costs),
+            Self::Order(order) => order.push(row, around.costs)?,
             Self::Sort(sort) => sort.push(row, around)?,
             Self::Group(group) => group.push(row, around)?,
         }

@@ -1,6 +1,7 @@
 //! The cursors of aggregations, between two reads.
 
 use super::SharedIndex;
+use super::claims::Pieces;
 use dovetail_base::Micros;
 use dovetail_seam::index::{Progress, Steps};
 use std::any::Any;
@@ -9,6 +10,10 @@ use std::fmt::Debug;
 
 /// The most cursors of one index.
 pub(crate) const CURSORS_MAX: usize = 128;
+/// The ids from this one on are those of parts: cursors on a shard, which a coordinator reads.
+pub(crate) const PART_IDS: u64 = 1 << 62;
+/// How often the pieces of replies are looked at.
+const SWEEP: Micros = Micros::from_millis(10);
 /// The work of one call of [`Cursors::expire`].
 const FREEING: Steps = Steps(2000);
 
@@ -39,17 +44,30 @@ pub(crate) struct Cursors {
     deadlines: BTreeSet<(Micros, u64)>,
     /// The rows of ended aggregations. The catalog frees them in the background, so that no client waits for that.
     discarded: Vec<Box<dyn Remainder>>,
+    pub(super) pieces: Pieces,
+    /// When `pieces` are looked at next.
+    sweep_at: Micros,
 }
 
 impl Cursors {
-    /// The number of cursors.
+    /// The cursors that are not parts.
+    fn of_clients(&self) -> impl Iterator<Item = &Cursor> {
+        self.by_id.range(..PART_IDS).map(|it| it.1)
+    }
+
+    /// The number of the cursors of clients.
     pub(crate) fn len(&self) -> usize {
+        self.of_clients().count()
+    }
+
+    /// The number of all cursors.
+    pub(crate) fn len_with_parts(&self) -> usize {
         self.by_id.len()
     }
 
     /// The number of cursors of an index, without those of a dropped one that had the same name.
     pub(crate) fn count_of(&self, name: &[u8]) -> usize {
-        let named = self.by_id.values().filter(|cursor| cursor.name == name);
+        let named = self.of_clients().filter(|cursor| cursor.name == name);
         named
             .filter(|cursor| {
                 !cursor
@@ -94,19 +112,33 @@ impl Cursors {
         }
     }
 
+    /// Frees discarded rows now, to make room.
+    pub(crate) fn free_discarded(&mut self, steps: &mut Steps) -> Progress {
+        while let Some(last) = self.discarded.last_mut() {
+            if last.drain(steps) == Progress::More {
+                return Progress::More;
+            }
+            self.discarded.pop();
+        }
+        Progress::Done
+    }
+
     /// When [`Self::expire`] has something to do.
     pub(crate) fn due(&self) -> Micros {
-        match self.discarded.is_empty() {
-            true => self
-                .deadlines
-                .first()
-                .map_or(Micros::NEVER, |first| first.0),
-            false => Micros(0),
+        let deadline = self.deadlines.first().map_or(Micros::NEVER, |it| it.0);
+        match (self.discarded.is_empty(), self.pieces.is_empty()) {
+            (true, true) => deadline,
+            (true, false) => deadline.min(self.sweep_at),
+            (false, _) => Micros(0),
         }
     }
 
     /// Does one step: deletes a cursor that was idle for too long, or frees some rows.
     pub(crate) fn expire(&mut self, now: Micros) {
+        if self.sweep_at <= now {
+            self.pieces.free_sent();
+            self.sweep_at = now.plus(SWEEP);
+        }
         let expired = self
             .deadlines
             .first()

@@ -1,5 +1,6 @@
 //! The documents of an index: their numbers, their keys, and what scores need to know of them.
 
+use super::slots::Served;
 use dovetail_base::map::hasher;
 use dovetail_indexes::Blocks;
 use dovetail_memory::{PackedTable, Shape, heap_bytes, prefetch};
@@ -37,7 +38,10 @@ struct Record {
 /// The table of documents.
 #[derive(Debug)]
 pub(super) struct Documents {
-    pub(super) all: DocSet,
+    /// Those in the slots that are served, and the others.
+    pub(super) shown: DocSet,
+    pub(super) hidden: DocSet,
+    served: Served,
     pub(super) last_sequence: u64,
     pub(super) total_length: u64,
     seed: u64,
@@ -53,9 +57,11 @@ pub(super) struct Documents {
 }
 
 impl Documents {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, served: Served) -> Self {
         Self {
-            all: DocSet::new(),
+            shown: DocSet::new(),
+            hidden: DocSet::new(),
+            served,
             last_sequence: 0,
             total_length: 0,
             seed,
@@ -108,12 +114,22 @@ impl Documents {
         let next = DocId::try_from(self.len()).expect("memory ends before 2^32 documents");
         let (doc, seed) = (self.free.min().unwrap_or(next), self.seed);
         self.free.remove(doc);
-        self.all.insert(doc);
+        self.follow_slot(doc, key);
         let rehash = |key: &[u8]| hash(seed, key);
         (self.numbers).insert(rehash(key), key, &doc.to_le_bytes(), &rehash);
         self.key_bytes += heap_bytes(key.len());
         self.records.slot(doc).key = key.into();
         doc
+    }
+
+    /// Hides or shows a document, by the slot of its key. Returns whether that is a change.
+    pub(super) fn follow_slot(&mut self, doc: DocId, key: &[u8]) -> bool {
+        let (from, to) = match self.served.hides(key) {
+            true => (&mut self.shown, &mut self.hidden),
+            false => (&mut self.hidden, &mut self.shown),
+        };
+        from.remove(doc);
+        to.insert(doc)
     }
 
     /// Keeps a hash of `origin`. Returns whether it differs from the one before. Clients cannot make two hashes equal,
@@ -150,7 +166,8 @@ impl Documents {
         self.total_length -= u64::from(length);
         drop(self.payloads.take(doc));
         *self.sequences.slot(doc) = 0;
-        self.all.remove(doc);
+        self.shown.remove(doc);
+        self.hidden.remove(doc);
         self.free.insert(doc);
     }
 

@@ -21,7 +21,7 @@ pub(super) struct Buffers {
 }
 
 /// How often a value could not be indexed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Failures {
     pub(crate) count: u64,
     /// The last error, and its key.

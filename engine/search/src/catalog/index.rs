@@ -3,7 +3,8 @@
 use super::DB;
 use super::documents::{Document, Documents};
 use super::fields::{Buffers, Failures, FieldState, replace};
-use super::source::{Source, number};
+use super::slots::Served;
+use super::source::{Source, number_at, text_at};
 use super::texts::Texts;
 use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
@@ -21,6 +22,8 @@ const BUCKET_STEPS: u64 = 30;
 const DOCUMENT_STEPS: u64 = 1000;
 /// A scan goes on after so many steps of the members, even if writes keep them busy.
 const SCAN_WAITS_MAX: u8 = 32;
+/// FT.DROPINDEX DD deletes so many documents in a slice.
+const DOOMED_AT_ONCE: u64 = 32;
 
 /// A scan over all keys.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,6 +53,8 @@ pub(crate) struct Index {
     dialects: Cell<u8>,
     /// When the index was last used, or got a document.
     active_at: Micros,
+    /// How many documents the last slice of FT.DROPINDEX DD has left.
+    spared: u64,
     is_dropped: bool,
     /// Whether `text` is freed, which is the last part to go.
     is_freed: bool,
@@ -67,9 +72,19 @@ impl Index {
         self.is_dropped
     }
 
-    /// All documents.
+    /// All documents that are not hidden.
     pub(crate) const fn all_docs(&self) -> &DocSet {
-        &self.documents.all
+        &self.documents.shown
+    }
+
+    /// The documents in slots that this node does not serve. The indexes of fields have them, but no result may.
+    pub(crate) const fn hidden(&self) -> &DocSet {
+        &self.documents.hidden
+    }
+
+    /// The number of documents that the counts of words refer to: also the hidden ones.
+    pub(crate) const fn counted_docs(&self) -> u64 {
+        self.documents.len() as u64
     }
 
     /// The documents that lack a field with INDEXMISSING.
@@ -92,8 +107,9 @@ impl Index {
         self.documents.total_length as f64 / self.documents.len().max(1) as f64
     }
 
+    /// `None` if it is gone or hidden.
     pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
-        self.documents.get(doc)
+        (self.documents.get(doc)).filter(|_| !self.hidden().contains(doc))
     }
 
     /// Loads the documents, and perhaps their words, into the processor's cache. The loads overlap.
@@ -181,13 +197,13 @@ impl Index {
 
 /// What the catalog does.
 impl Index {
-    pub(super) fn new(schema: Schema, members: &Members, now: Micros) -> Self {
+    pub(super) fn new(schema: Schema, members: &Members, served: Served, now: Micros) -> Self {
         let states = schema.fields.iter().map(|it| members.open(it));
         Self {
             fields: states.map(FieldState::new).collect(),
             schema,
             revision: 0,
-            documents: Documents::new(members.seed),
+            documents: Documents::new(members.seed, served),
             text: members.open_text(),
             scan: None,
             was_scanned: false,
@@ -196,6 +212,7 @@ impl Index {
             uses: 0,
             dialects: Cell::new(0),
             active_at: now,
+            spared: u64::MAX,
             is_dropped: false,
             is_freed: false,
             is_queued: false,
@@ -235,6 +252,21 @@ impl Index {
         if self.take(keyspace, key, entry, buffers, false) {
             self.keep_alive(keyspace.now().monotonic);
         }
+    }
+
+    /// Hides or shows the document of `key`, if it has one. For searches and cursors that is like a write.
+    pub(super) fn follow_slot_of(&mut self, key: &[u8]) {
+        let doc = self.schema.covers(key).then(|| self.doc_of(key)).flatten();
+        if let Some(doc) = doc.filter(|&doc| self.documents.follow_slot(doc, key)) {
+            self.documents.move_to_end(doc);
+            self.tell_watchers(doc);
+        }
+    }
+
+    /// How many documents the next slice of FT.DROPINDEX DD may leave: fewer each time, however many are written.
+    pub(super) fn spare_fewer(&mut self) -> u64 {
+        self.spared = (self.spared.min(self.all_docs().len())).saturating_sub(DOOMED_AT_ONCE);
+        self.spared
     }
 
     /// Makes a key a document, or removes it. Returns whether it is one. A document `keeps_order` when it is only scanned.
@@ -427,7 +459,7 @@ impl Index {
             let may_fit = self.schema.covers(entry.key())
                 && kind_of(entry) == stored_kind(key_type)
                 && (entry.is_cold() || Source::of(entry, key_type).is_some());
-            match self.doc_of(entry.key()).and_then(|doc| self.document(doc)) {
+            match (self.doc_of(entry.key())).and_then(|doc| self.documents.get(doc)) {
                 Some(document) => {
                     assert!(may_fit && document.key == entry.key(), "a wrong document");
                     (documents, length) = (documents + 1, length + u64::from(document.length));
@@ -442,7 +474,8 @@ impl Index {
         while cursor != 0 {
             cursor = store.scan(cursor, &mut visit);
         }
-        assert_eq!(documents, self.all_docs().len(), "each document is a key");
+        let listed = self.all_docs().len() + self.hidden().len();
+        assert_eq!(documents, listed, "each document is a key");
         assert_eq!(length, self.documents.total_length, "the sum of lengths");
     }
 }
@@ -452,20 +485,5 @@ const fn stored_kind(key_type: KeyType) -> Kind {
     match key_type {
         KeyType::Hash => Kind::Hash,
         KeyType::Json => Kind::Module,
-    }
-}
-
-fn text_at(source: &Source<'_>, path: Option<&[u8]>) -> Option<Rc<[u8]>> {
-    match source.load(path?, 1)? {
-        Value::Text(text) => Some(text),
-        _ => None,
-    }
-}
-
-fn number_at(source: &Source<'_>, path: &[u8]) -> Option<f64> {
-    match (source.load(path, 1)?, source) {
-        (Value::Number(number), _) => Some(number),
-        (Value::Text(text), Source::Hash(_)) => number(&text).ok(),
-        _ => None,
     }
 }

@@ -3,38 +3,52 @@
 //! | module | task |
 //! | --- | --- |
 //! | `source` | reads the fields of a hash or a JSON document |
+//! | `slots` | in a cluster: hides the documents of slots that are not served |
+//! | `room` | whether there is memory for building indexes |
 //! | `documents` | the numbers of the documents, and what is known of each |
 //! | `texts` | the texts of one document, on their way into words |
 //! | `fields` | what an index keeps of one field |
 //! | `index` | one index: how it takes a key, and scans the database |
+//! | `claims` | the memory of the rows of queries |
 //! | `cursors` | aggregations that wait for their next read |
+//! | `copies` | in a cluster: definitions that are copied between shards |
 //! | `saved` | the blocks in snapshots, and the commands for a rewritten log |
 
+mod claims;
+mod copies;
 mod cursors;
 mod documents;
 mod fields;
 mod index;
+mod room;
 mod saved;
+mod slots;
 mod source;
 #[cfg(test)]
 mod tests;
 mod texts;
 
-pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, Remainder};
+pub(crate) use claims::Claim;
+pub(crate) use copies::{Definition, Handover};
+pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
 pub(crate) use source::Source;
 
 use crate::schema::{Members, Schema};
+use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
+use dovetail_config::{Scorer, Search};
 use dovetail_context::command::Ctx;
 use dovetail_context::command::module::{self, ModuleState};
 use dovetail_dataset::keyspace::{EventClasses, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
-use dovetail_seam::index::{IndexType, Steps};
+use dovetail_seam::index::{IndexType, Progress, Steps};
 use dovetail_seam::value_type::ModuleId;
 use fields::Buffers;
+use room::Room;
+use slots::Slots;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -51,31 +65,29 @@ const EXPIRY_RETRY: Micros = Micros::from_secs(1);
 /// An index, as the catalog and the searches that are under way share it.
 pub(crate) type SharedIndex = Rc<RefCell<Index>>;
 
-/// The settings of FT.CONFIG. `usize::MAX` stands for no limit.
+/// The directives that queries need. `usize::MAX` stands for no limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
     pub(crate) default_dialect: u8,
-    pub(crate) default_scorer: Vec<u8>,
+    pub(crate) default_scorer: Scorer,
     pub(crate) min_prefix: usize,
     pub(crate) max_expansions: usize,
     pub(crate) max_search_results: usize,
     pub(crate) max_aggregate_results: usize,
-    /// TIMEOUT and ON_TIMEOUT are only shown: long queries run in slices, and are never cut short.
-    pub(crate) timeout_ms: usize,
-    pub(crate) on_timeout: &'static str,
 }
 
-impl Default for Limits {
-    fn default() -> Self {
+impl From<&Search> for Limits {
+    fn from(config: &Search) -> Self {
+        fn most(limit: impl TryInto<usize>) -> usize {
+            limit.try_into().unwrap_or(usize::MAX)
+        }
         Self {
-            default_dialect: 1,
-            default_scorer: b"BM25STD".to_vec(),
-            min_prefix: 2,
-            max_expansions: 200,
-            max_search_results: 1_000_000,
-            max_aggregate_results: usize::MAX,
-            timeout_ms: 500,
-            on_timeout: "return",
+            default_dialect: config.default_dialect.try_into().unwrap_or(1),
+            default_scorer: config.default_scorer,
+            min_prefix: most(config.min_prefix),
+            max_expansions: most(config.max_prefix_expansions),
+            max_search_results: most(config.max_search_results),
+            max_aggregate_results: most(config.max_aggregate_results),
         }
     }
 }
@@ -83,12 +95,14 @@ impl Default for Limits {
 /// The state of the module.
 #[derive(Debug)]
 pub(crate) struct Catalog {
-    pub(crate) settings: Limits,
     pub(crate) dictionaries: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     pub(crate) cursors: Cursors,
+    pub(crate) copies: Copies,
     /// For each alias, the name of an index that exists.
     pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) members: Members,
+    pub(crate) room: Room,
+    slots: Slots,
     indexes: BTreeMap<Vec<u8>, SharedIndex>,
     /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
     busy: VecDeque<SharedIndex>,
@@ -103,11 +117,13 @@ impl Catalog {
     /// A catalog without indexes, whose fields will be indexed by the first of `types` that fits.
     pub(crate) fn new(seed: u64, types: Vec<&'static IndexType>) -> Self {
         Self {
-            settings: Limits::default(),
             dictionaries: BTreeMap::new(),
             cursors: Cursors::default(),
+            copies: Copies::default(),
             aliases: BTreeMap::new(),
             members: Members { seed, types },
+            room: Room::default(),
+            slots: Slots::default(),
             indexes: BTreeMap::new(),
             busy: VecDeque::new(),
             next_expiry: Micros::NEVER,
@@ -142,7 +158,8 @@ impl Catalog {
             }
             None => {
                 let name = schema.name.clone();
-                let index = Index::new(schema, &self.members, keyspace.now().monotonic);
+                let served = self.slots.served.clone();
+                let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
                 let shared = Rc::new(RefCell::new(index));
                 self.indexes.insert(name, Rc::clone(&shared));
                 shared
@@ -170,18 +187,27 @@ impl Catalog {
         let Some(shared) = self.indexes.remove(name) else {
             return;
         };
+        self.copies.note_removal(name, ctx.now.monotonic);
         self.aliases.retain(|_, target| target.as_slice() != name);
         self.retire(&shared);
-        let index = shared.borrow();
-        let doomed = index.all_docs().iter().take_while(|_| deletes);
-        for document in doomed.filter_map(|doc| index.document(doc)) {
-            let key = ctx.keyspace.key(document.key);
-            if ctx.keyspace.db(DB).remove(&key) {
-                (ctx.keyspace).notify(EventClasses::GENERIC, "del", DB, document.key);
-                propagate(ctx, &[b"DEL", document.key]);
-            }
+        if deletes {
+            delete_documents(ctx, &shared.borrow(), 0, propagate);
         }
         propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
+    }
+
+    /// Deletes some documents for a request that will drop their index. It is done when the rest can go with the index.
+    pub(crate) fn thin_out(&mut self, ctx: &mut Ctx<'_>, shared: &SharedIndex) -> Progress {
+        let mut index = shared.borrow_mut();
+        // The scan must go on even while memory is full. What it finds is deleted at once.
+        index.scan(ctx.keyspace, &mut self.buffers, STEP);
+        enqueue(&mut self.busy, shared, &mut index);
+        let spared = index.spare_fewer();
+        if spared == 0 && index.scanned().is_none() {
+            return Progress::Done;
+        }
+        delete_documents(ctx, &index, spared, |ctx, words| ctx.propagate_as(words));
+        Progress::More
     }
 
     /// Frees an index in the background.
@@ -222,6 +248,23 @@ impl Catalog {
     }
 }
 
+/// Deletes the keys of all documents but `spared`. Tells `propagate` the commands that do the same.
+fn delete_documents(
+    ctx: &mut Ctx<'_>,
+    index: &Index,
+    spared: u64,
+    propagate: fn(&mut Ctx<'_>, &[&[u8]]),
+) {
+    let doomed = index.all_docs().iter().zip(spared..index.all_docs().len());
+    for document in doomed.filter_map(|(doc, _)| index.document(doc)) {
+        let key = ctx.keyspace.key(document.key);
+        if ctx.keyspace.db(DB).remove(&key) {
+            (ctx.keyspace).notify(EventClasses::GENERIC, "del", DB, document.key);
+            propagate(ctx, &[b"DEL", document.key]);
+        }
+    }
+}
+
 /// Gives `index`, which is the content of `shared`, a place in the queue if it has work to do.
 fn enqueue(busy: &mut VecDeque<SharedIndex>, shared: &SharedIndex, index: &mut Index) {
     if !index.is_queued && index.has_work() {
@@ -248,13 +291,16 @@ impl ModuleState for Catalog {
         }
     }
 
-    fn dataset_replaced(&mut self, keyspace: &Keyspace, is_in_cluster: bool) {
+    fn dataset_replaced(&mut self, keyspace: &Keyspace) {
+        for name in self.indexes.keys().chain(self.aliases.keys()) {
+            self.copies.note_removal(name, keyspace.now().monotonic);
+        }
         for shared in std::mem::take(&mut self.indexes).values() {
             self.retire(shared);
         }
         self.aliases.clear();
         self.dictionaries.clear();
-        self.load(keyspace, is_in_cluster);
+        self.load(keyspace);
     }
 
     fn reads_block(&self, id: ModuleId) -> bool {
@@ -265,10 +311,16 @@ impl ModuleState for Catalog {
         self.write_commands(out);
     }
 
+    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+        let has_any = !self.indexes.is_empty() || !self.dictionaries.is_empty();
+        has_any.then(|| [vec![b"FT._SHARDCOPY".to_vec()], self.handover_words()].concat())
+    }
+
     fn due(&self) -> Micros {
+        let timers = self.next_expiry.min(self.cursors.due());
         match self.busy.is_empty() {
-            true => self.next_expiry.min(self.cursors.due()),
-            false => Micros(0),
+            true => timers,
+            false => timers.min(self.room.retry_at),
         }
     }
 
@@ -279,6 +331,13 @@ impl ModuleState for Catalog {
         }
         if self.next_expiry <= now {
             self.expire(ctx);
+        }
+        if !self.room.is_left(ctx) {
+            // Only the work of dropped indexes needs no memory.
+            match self.busy.iter().position(|it| it.borrow().is_dropped()) {
+                Some(at) => self.busy.swap(0, at),
+                None => return self.room.rest(now),
+            }
         }
         self.step(ctx.keyspace);
     }

@@ -74,13 +74,12 @@ impl Catalog {
     }
 
     /// Fills the empty catalog from the blocks. A block is taken as a whole, or carried.
-    pub(super) fn load(&mut self, keyspace: &Keyspace, is_in_cluster: bool) {
+    pub(super) fn load(&mut self, keyspace: &Keyspace) {
         self.carried.clear();
         for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
             let id = block.data.id();
             let items = &mut ItemReader::new(block.data.items().to_vec());
-            let is_read = !is_in_cluster
-                && is_known(id)
+            let is_read = is_known(id)
                 && match id {
                     DICTIONARIES => self.load_dictionaries(items).is_ok(),
                     _ => self.load_indexes(keyspace, items, id.version()).is_ok(),
@@ -109,6 +108,7 @@ impl Catalog {
         for (schema, aliases) in indexes {
             let aliases = aliases.into_iter().map(|it| (it, schema.name.clone()));
             self.aliases.extend(aliases);
+            self.copies.scanning.insert(schema.name.clone());
             self.define(keyspace, schema, true);
         }
         Ok(())
@@ -133,11 +133,20 @@ impl Catalog {
             out(&[b"FT._ALIASADDIFNX", alias, name]);
         }
         for (name, words) in &self.dictionaries {
-            let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
-            for some in words.chunks(WORDS_IN_COMMAND) {
-                out(&[&[b"FT.DICTADD".as_slice(), name], some].concat());
-            }
+            dictionary_commands(name, words.iter(), out);
         }
+    }
+}
+
+/// Gives `out` the commands that add `words` to the dictionary `name`.
+pub(super) fn dictionary_commands<'w>(
+    name: &[u8],
+    words: impl Iterator<Item = &'w Vec<u8>>,
+    out: &mut dyn FnMut(&[&[u8]]),
+) {
+    let words: Vec<_> = words.map(Vec::as_slice).collect();
+    for some in words.chunks(WORDS_IN_COMMAND) {
+        out(&[&[b"FT.DICTADD".as_slice(), name], some].concat());
     }
 }
 

@@ -11,6 +11,7 @@ use dovetail_json::path::{Node, Number, View};
 use dovetail_json::{ValueRef, document_of, print};
 use dovetail_seam::index::VectorSettings;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 /// From this dialect on, a JSONPath gives an array of all its matches.
 const DIALECT_OF_ARRAYS: u8 = 3;
@@ -178,8 +179,25 @@ impl<'e> Source<'e> {
     }
 }
 
+/// The string at `path`, if there is a path.
+pub(super) fn text_at(source: &Source<'_>, path: Option<&[u8]>) -> Option<Rc<[u8]>> {
+    match source.load(path?, 1)? {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+/// The number at `path`.
+pub(super) fn number_at(source: &Source<'_>, path: &[u8]) -> Option<f64> {
+    match (source.load(path, 1)?, source) {
+        (Value::Number(number), _) => Some(number),
+        (Value::Text(text), Source::Hash(_)) => number(&text).ok(),
+        _ => None,
+    }
+}
+
 /// A number in a hash.
-pub(super) fn number(text: &[u8]) -> Result<f64, String> {
+fn number(text: &[u8]) -> Result<f64, String> {
     /// The error shows at most so many bytes of the text.
     const SHOWN: usize = 128;
     parse_score(text).ok_or_else(|| {

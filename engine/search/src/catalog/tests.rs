@@ -60,7 +60,7 @@ impl Server {
         let mut catalog = Catalog::new(1, dovetail_indexes::INDEXES.to_vec());
         let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
         keyspace.set_module_blocks(blocks);
-        catalog.dataset_replaced(&keyspace, false);
+        catalog.dataset_replaced(&keyspace);
         Self { catalog, keyspace }
     }
 
@@ -166,7 +166,7 @@ fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
         assert!(!server.catalog.reads_block(id) && !server.catalog.follows_keys());
         server.say(DEFINITIONS[2]);
         assert_eq!(server.saved()[..2], [items("7"), newer.clone()]);
-        server.catalog.dataset_replaced(&server.keyspace, false);
+        server.catalog.dataset_replaced(&server.keyspace);
         assert!(server.catalog.has_index(b"c"));
         assert_eq!(server.saved().len(), 3);
     }
@@ -227,7 +227,7 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
     assert_eq!(index.borrow().missing(3), index.borrow().all_docs());
     assert_eq!(index.borrow().sequence_of(doc), sequence);
 
-    server.catalog.dataset_replaced(&server.keyspace, false);
+    server.catalog.dataset_replaced(&server.keyspace);
     assert!(index.borrow().is_dropped());
     assert!(server.settle() > 10);
     assert_eq!(Rc::strong_count(&index), 1);

@@ -1,9 +1,12 @@
 //! FT.AGGREGATE, and FT.CURSOR, which reads its further rows.
 
+use super::batches::{self, Wish};
+use super::cluster::{self, Lookup, Pause, Round, Turn};
 use super::common::{self, SINCE};
-use crate::aggregate::{Aggregation, Page, Request};
-use crate::catalog::{CURSORS_MAX, Catalog, Cursor};
+use crate::aggregate::{Aggregation, Page, Request, Side};
+use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use crate::matching::SLICE;
+use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_context::command::module::{self, state};
 use dovetail_context::command::options::is;
@@ -41,37 +44,58 @@ pub(super) struct Running {
     pub(super) page: Page,
     /// The id of its cursor, if it has one already.
     id: Option<u64>,
+    /// What a coordinator is asking the shards.
+    round: Option<(Wish, Round)>,
+    /// FT.CURSOR DEL.
+    is_deleted: bool,
+    /// The reply, while the shards are told to drop the rows of an aggregation that has failed.
+    failure: Option<CmdError>,
 }
 
 impl Running {
     /// Begins an aggregation of the index that word 1 names. The query is the word at `from`.
     pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
-        let (name, limits) = (args.get(1), common::limits(ctx));
-        let index = common::open(ctx, name, || common::no_such_index(name))?;
+        let index = common::open(ctx, args.get(1), || common::no_such_index(args.get(1)))?;
+        Self::on(ctx, index, args, from, Side::Whole)
+    }
+
+    /// Begins one `side` of an aggregation of `index`.
+    pub(super) fn on(
+        ctx: &mut Ctx<'_>,
+        index: SharedIndex,
+        args: &Args<'_>,
+        from: usize,
+        side: Side,
+    ) -> Result<Self, CmdError> {
+        let limits = common::limits(ctx);
         let request =
             Request::read(args, from, limits.max_aggregate_results).map_err(CmdError::text)?;
-        let count = |name| state::<Catalog>(ctx).borrow().cursors.count_of(name);
-        if request.paging.is_some() && count(&index.borrow().schema().name) >= CURSORS_MAX {
-            return Err(CmdError::fixed("Too many cursors allocated for index"));
-        }
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
+            let catalog = state::<Catalog>(ctx);
+            let cursors = &catalog.borrow().cursors;
+            let is_at_most = cursors.count_of(&index.borrow().schema().name) >= CURSORS_MAX;
+            if is_at_most && side != Side::Shard {
+                return Err(CmdError::fixed("Too many cursors allocated for index"));
+            }
             // Cursors outlast their clients, so all of them share the room of one reply.
-            room = room.saturating_sub(state::<Catalog>(ctx).borrow().cursors.bytes());
+            room = room.saturating_sub(cursors.bytes());
         }
-        let aggregation =
-            Aggregation::start(ctx, index, request, &limits, room).map_err(CmdError::text)?;
-        Ok(Self::of(ctx, Box::new(aggregation), None))
+        let aggregation = Aggregation::start(ctx, index, request, &limits, (side, room));
+        let aggregation = Box::new(aggregation.map_err(CmdError::text)?);
+        Ok(Self::of(ctx, aggregation, None))
     }
 
     /// Begins the next page of `aggregation`.
-    fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
+    pub(super) fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
         let rows = aggregation.paging.map_or(usize::MAX, |paging| paging.count);
-        let page = Page::new(&ctx.reply, rows);
         Self {
             aggregation,
-            page,
+            page: Page::new(&ctx.reply, rows),
             id,
+            round: None,
+            is_deleted: false,
+            failure: None,
         }
     }
 
@@ -83,7 +107,7 @@ impl Running {
             Steps::ALL
         };
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
-        self.aggregation.search.before_pause();
+        self.aggregation.before_pause();
         Ok(progress)
     }
 
@@ -95,12 +119,32 @@ impl Running {
             .discard(self.aggregation);
     }
 
+    /// Lets it wait as a cursor for at most `idle`, under the first free id from `id` on. Returns that id.
+    pub(super) fn park(self, ctx: &Ctx<'_>, id: u64, idle: Micros) -> u64 {
+        let index = Rc::clone(&self.aggregation.index);
+        let name = index.borrow().schema().name.clone();
+        let cursor = Cursor {
+            index,
+            name,
+            deadline: ctx.now.monotonic.plus(idle),
+            remainder: self.aggregation,
+        };
+        state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor)
+    }
+
     /// Does the work of a turn, and replies if the page is complete.
     fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
-        match self.advance(ctx) {
-            Ok(Progress::More) => module::suspend(ctx, self),
-            Ok(Progress::Done) => self.reply(ctx),
-            Err(error) => {
+        match (self.turn(ctx), self.failure.clone()) {
+            (Ok(Some(pause)), _) => pause.keep(ctx, self),
+            (Ok(None), None) => self.reply(ctx),
+            (Err(error), None)
+                if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
+            {
+                let round = Wish::End.round(&mut self.aggregation, ctx.now.monotonic);
+                (self.round, self.failure) = (Some((Wish::End, round)), Some(error));
+                module::suspend(ctx, self);
+            }
+            (_, Some(error)) | (Err(error), None) => {
                 self.discard(ctx);
                 return Err(error);
             }
@@ -108,8 +152,37 @@ impl Running {
         Ok(())
     }
 
+    /// Does the work of a turn. The page is complete unless there is a pause.
+    fn turn(&mut self, ctx: &mut Ctx<'_>) -> Result<Option<Pause>, CmdError> {
+        if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
+            // A cursor from the time when this node was the only shard would miss the documents that have left.
+            return Err(batches::GONE);
+        }
+        if let Some((wish, round)) = &mut self.round {
+            match round.advance(ctx) {
+                Ok(Turn::Pause(pause)) => return Ok(Some(pause)),
+                // A shard that was not told drops its rows later.
+                _ if *wish == Wish::End => return Ok(None),
+                Ok(Turn::Done(answers)) => batches::receive(self, answers)?,
+                Err(error) => return Err(error),
+            }
+        }
+        let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
+        let (has_ended, now) = (is_done && !self.page.is_full(), ctx.now.monotonic);
+        let wish = Wish::of(&self.aggregation, has_ended, now);
+        self.round = wish.map(|wish| (wish, wish.round(&mut self.aggregation, now)));
+        match wish {
+            Some(_) if !module::may_suspend(ctx) => self.turn(ctx),
+            _ => Ok((wish.is_some() || !is_done).then_some(Pause::UsedUp)),
+        }
+    }
+
     /// Replies with the page. If more rows may follow, the aggregation waits as a cursor.
     fn reply(mut self, ctx: &mut Ctx<'_>) {
+        if self.is_deleted {
+            ctx.reply.ok();
+            return self.discard(ctx);
+        }
         let Some(paging) = self.aggregation.paging else {
             self.page.reply(false, &mut ctx.reply);
             return self.discard(ctx);
@@ -120,27 +193,41 @@ impl Running {
             ctx.reply.integer(0);
             return self.discard(ctx);
         }
-        let index = Rc::clone(&self.aggregation.index);
-        let name = index.borrow().schema().name.clone();
-        let deadline = ctx.now.monotonic.plus(paging.idle);
-        let cursor = Cursor {
-            index,
-            name,
-            deadline,
-            remainder: self.aggregation,
-        };
         let id = self.id.unwrap_or_else(|| 1 + ctx.rng.below(1 << 30));
-        let id = state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor);
+        let id = self.park(ctx, id, paging.idle);
         ctx.reply.unsigned(id);
     }
 }
 
 /// FT.AGGREGATE.
 fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    match module::resume::<Running>(ctx) {
-        Some(running) => running.run(ctx),
-        None => Running::start(ctx, args, 2)?.run(ctx),
+    let is_spread = cluster::is_spread(ctx);
+    if !is_spread && cluster::is_behind(ctx) {
+        return Ok(());
     }
+    if let Some(running) = module::resume::<Running>(ctx) {
+        if is_spread && running.aggregation.side == Side::Whole {
+            // It has begun on the only shard, which may have lost documents since.
+            running.discard(ctx);
+        } else {
+            return running.run(ctx);
+        }
+    }
+    if !is_spread {
+        return Running::start(ctx, args, 2)?.run(ctx);
+    }
+    let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
+    let index = match lookup.advance(ctx)? {
+        Turn::Done(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
+        Turn::Pause(pause) => {
+            pause.keep(ctx, lookup);
+            return Ok(());
+        }
+    };
+    let mut running = Running::on(ctx, index, args, 2, Side::Coordinator)?;
+    let round = batches::first_round(ctx, args, &mut running.aggregation);
+    running.round = Some((Wish::Rows, round));
+    running.run(ctx)
 }
 
 /// FT.CURSOR.
@@ -148,20 +235,24 @@ fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(running) = module::resume::<Running>(ctx) {
         return running.run(ctx);
     }
-    common::refuse_in_cluster(ctx)?;
     let id = parse_u64(args.get(3)).ok_or(CmdError::fixed("Bad cursor ID"))?;
+    // No cursor has the id 0, and those of shards are not for clients.
+    let id = if id < PART_IDS { id } else { 0 };
     match args.get(1) {
-        word if is(word, "READ") => return read(ctx, args, id),
+        word if is(word, "READ") => read(ctx, args, id),
         word if is(word, "DEL") => {
-            let aggregation = take(ctx, id, "Cursor does not exist")?;
-            Running::of(ctx, aggregation, None).discard(ctx);
-            ctx.reply.ok();
+            let aggregation = take(ctx, id, CmdError::fixed("Cursor does not exist"))?;
+            let mut running = Running::of(ctx, aggregation, None);
+            running.is_deleted = true;
+            running.run(ctx)
         }
         // Cursors are deleted as soon as they have been idle for too long, so there are none to collect.
-        word if is(word, "GC") => ctx.reply.integer(0),
-        _ => return Err(CmdError::fixed("Unknown subcommand")),
+        word if is(word, "GC") => {
+            ctx.reply.integer(0);
+            Ok(())
+        }
+        _ => Err(CmdError::fixed("Unknown subcommand")),
     }
-    Ok(())
 }
 
 /// FT.CURSOR READ.
@@ -174,7 +265,11 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
         }
         _ => return Err(CmdError::Syntax),
     };
-    let mut aggregation = take(ctx, id, "Cursor not found")?;
+    if cluster::is_spread(ctx) {
+        // This refusal leaves the cursor as it is.
+        cluster::reachable(ctx)?;
+    }
+    let mut aggregation = take(ctx, id, CmdError::fixed("Cursor not found"))?;
     if let Some(paging) = aggregation.paging.as_mut().filter(|_| count > 0) {
         paging.count = count;
     }
@@ -190,16 +285,17 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
 
 /// Takes a cursor out of the table, for a client that may use its index. As in Redis, the index that the request names
 /// plays no part.
-fn take(ctx: &Ctx<'_>, id: u64, missing: &'static str) -> Result<Box<Aggregation>, CmdError> {
-    let (catalog, missing) = (state::<Catalog>(ctx), || CmdError::fixed(missing));
-    let name = {
-        let catalog = catalog.borrow();
-        let cursor = catalog.cursors.get(id).ok_or_else(missing)?;
-        (!cursor.index.borrow().is_dropped()).then(|| cursor.name.clone())
-    };
-    if let Some(name) = name {
-        common::open(ctx, &name, missing)?;
+pub(super) fn take(
+    ctx: &Ctx<'_>,
+    id: u64,
+    missing: CmdError,
+) -> Result<Box<Aggregation>, CmdError> {
+    let catalog = state::<Catalog>(ctx);
+    let cursors = &mut catalog.borrow_mut().cursors;
+    if let Some(cursor) = cursors.get(id).filter(|it| !it.index.borrow().is_dropped()) {
+        common::check_use(ctx, cursor.index.borrow().schema())?;
+        cursor.index.borrow_mut().count_use(ctx.now.monotonic);
     }
-    let remainder: Box<dyn Any> = catalog.borrow_mut().cursors.take(id).ok_or_else(missing)?;
-    remainder.downcast().map_err(|_| missing())
+    let remainder = cursors.take(id).map(|it| it as Box<dyn Any>);
+    remainder.and_then(|it| it.downcast().ok()).ok_or(missing)
 }

@@ -15,15 +15,19 @@ pub(super) fn open(
     name: &[u8],
     missing: impl FnOnce() -> CmdError,
 ) -> Result<SharedIndex, CmdError> {
-    refuse_in_cluster(ctx)?;
     let index = state::<Catalog>(ctx).borrow().find(name);
     let index = index.ok_or_else(missing)?;
+    check_use(ctx, index.borrow().schema())?;
+    index.borrow_mut().count_use(ctx.now.monotonic);
+    Ok(index)
+}
+
+/// Refuses a client that may not query an index with this schema.
+pub(super) fn check_use(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
     if ctx.db != DbIndex(0) && !ctx.replays_records() {
         return Err(CmdError::fixed("Cannot use an index on db != 0"));
     }
-    check_rights(ctx, index.borrow().schema(), false)?;
-    index.borrow_mut().count_use(ctx.now.monotonic);
-    Ok(index)
+    check_rights(ctx, schema, false)
 }
 
 /// Refuses a user who may not read all keys that can be documents, or may not change them if the command `deletes` them.
@@ -45,9 +49,9 @@ pub(super) const fn unknown_index() -> CmdError {
     CmdError::fixed("Unknown index name")
 }
 
-/// The settings of FT.CONFIG.
+/// The directives that queries need.
 pub(super) fn limits(ctx: &Ctx<'_>) -> Limits {
-    state::<Catalog>(ctx).borrow().settings.clone()
+    Limits::from(&ctx.config.search)
 }
 
 /// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. Nothing may be
@@ -55,14 +59,4 @@ pub(super) fn limits(ctx: &Ctx<'_>) -> Limits {
 pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
     state::<Catalog>(ctx).borrow().save(ctx.keyspace);
     state_changed(ctx);
-}
-
-/// A node has only a part of the documents, and results from that part would mislead.
-pub(super) fn refuse_in_cluster(ctx: &Ctx<'_>) -> Outcome {
-    match ctx.cluster.is_some() {
-        true => Err(CmdError::fixed(
-            "ERR search is not supported in cluster mode",
-        )),
-        false => Ok(()),
-    }
 }

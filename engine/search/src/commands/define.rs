@@ -3,15 +3,16 @@
 //! The log and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made before.
 
 use super::common::{self, SINCE, unknown_index};
+use super::{cluster, spelling};
 use crate::catalog::Catalog;
 use crate::schema::{Field, FieldKind, Schema};
 use dovetail_base::DbIndex;
 use dovetail_context::command::module::{may_suspend, state, suspend};
 use dovetail_context::command::options::is;
 use dovetail_context::command::rows::GROW;
-use dovetail_context::command::spec::Handler;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::Args;
+use dovetail_seam::index::Progress;
 
 const CREATE: &str = "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [FILTER expression] [LANGUAGE language] \
     [LANGUAGE_FIELD field] [SCORE score] [SCORE_FIELD field] [PAYLOAD_FIELD field] [MAXTEXTFIELDS] [TEMPORARY seconds] \
@@ -22,77 +23,92 @@ const SCANS: &str = "O(K) for K fields; the keys are indexed in the background";
 const DELETES: &str = "O(1), or O(N) if N documents are deleted";
 
 /// The row of a command that changes a definition.
-const fn row(
-    name: &'static str,
-    arity: i16,
-    run: Handler,
-    cost: &'static str,
-    flags: Flags,
-) -> Spec {
-    Spec::new(name, arity, run)
+const fn row(name: &'static str, arity: i16, cost: &'static str, flags: Flags) -> Spec {
+    Spec::new(name, arity, cluster::change)
         .of(Group::Search, SINCE, cost)
         .flags(flags)
 }
 
 /// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
-    row("ft.create", -5, create, SCANS, GROW).doc(
+    row("ft.create", -5, SCANS, GROW).doc(
         CREATE,
         "Creates an index of the hashes or JSON documents with some prefixes.",
     ),
-    row("ft._createifnx", -5, create, SCANS, GROW)
-        .doc(CREATE, "Creates an index unless it exists."),
-    row("ft.alter", -5, alter, SCANS, GROW).doc(ALTER, "Adds fields to an index."),
-    row("ft._alterifnx", -5, alter, SCANS, GROW).doc(
+    row("ft._createifnx", -5, SCANS, GROW).doc(CREATE, "Creates an index unless it exists."),
+    row("ft.alter", -5, SCANS, GROW).doc(ALTER, "Adds fields to an index."),
+    row("ft._alterifnx", -5, SCANS, GROW).doc(
         ALTER,
         "Adds fields to an index unless it has the first of them.",
     ),
-    row("ft.dropindex", -2, drop_index, DELETES, Flags::WRITE)
+    row("ft.dropindex", -2, DELETES, Flags::WRITE)
         .doc("index [DD]", "Deletes an index, and with DD its documents."),
-    row("ft._dropindexifx", -2, drop_index, DELETES, Flags::WRITE)
+    row("ft._dropindexifx", -2, DELETES, Flags::WRITE)
         .doc("index [DD]", "Deletes an index if it exists."),
-    row("ft.drop", -2, drop_index, DELETES, Flags::WRITE).doc(
+    row("ft.drop", -2, DELETES, Flags::WRITE).doc(
         "index [KEEPDOCS]",
         "Deletes an index, and without KEEPDOCS its documents.",
     ),
-    row("ft._dropifx", -2, drop_index, DELETES, Flags::WRITE).doc(
+    row("ft._dropifx", -2, DELETES, Flags::WRITE).doc(
         "index [KEEPDOCS]",
         "Deletes an index and its documents if it exists.",
     ),
-    row("ft.aliasadd", 3, add_alias, "O(1)", GROW)
-        .doc("alias index", "Gives an index another name."),
-    row("ft._aliasaddifnx", 3, add_alias, "O(1)", GROW)
-        .doc("alias index", "Adds an alias unless it exists."),
-    row("ft.aliasupdate", 3, update_alias, "O(1)", GROW).doc(
+    row("ft.aliasadd", 3, "O(1)", GROW).doc("alias index", "Gives an index another name."),
+    row("ft._aliasaddifnx", 3, "O(1)", GROW).doc("alias index", "Adds an alias unless it exists."),
+    row("ft.aliasupdate", 3, "O(1)", GROW).doc(
         "alias index",
         "Adds an alias, or moves it to another index.",
     ),
-    row("ft.aliasdel", 2, delete_alias, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
-    row("ft._aliasdelifx", 2, delete_alias, "O(1)", Flags::WRITE)
-        .doc("alias", "Deletes an alias if it exists."),
-    row(
-        "ft.synupdate",
-        -4,
-        update_synonyms,
-        "O(N) for N synonyms",
-        GROW,
-    )
-    .doc(
+    row("ft.aliasdel", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
+    row("ft._aliasdelifx", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias if it exists."),
+    row("ft.synupdate", -4, "O(N) for N synonyms", GROW).doc(
         "index group [SKIPINITIALSCAN] word [word ...]",
         "Adds words to a group of synonyms.",
     ),
-    row(
-        "ft.syndump",
-        2,
-        dump_synonyms,
-        "O(N) for N synonyms",
-        Flags::READONLY,
-    )
-    .doc(
-        "index",
-        "Returns the synonyms of an index, each with its groups.",
-    ),
+    Spec::new("ft.syndump", 2, dump_synonyms)
+        .of(Group::Search, SINCE, "O(N) for N synonyms")
+        .flags(Flags::READONLY)
+        .doc(
+            "index",
+            "Returns the synonyms of an index, each with its groups.",
+        ),
 ];
+
+/// The errors that say that a change was made before.
+const INDEX_EXISTS: &str = "Index already exists";
+const NO_INDEX: &str = "Unknown Index name";
+const ALIAS_EXISTS: &str = "Alias already exists";
+const NO_ALIAS: &str = "Alias does not exist";
+
+/// Makes the change of the running command on this node.
+pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let handler = match ctx.command_name() {
+        "ft.create" | "ft._createifnx" => create,
+        "ft.alter" | "ft._alterifnx" => alter,
+        "ft.dropindex" | "ft._dropindexifx" | "ft.drop" | "ft._dropifx" => drop_index,
+        "ft.aliasadd" | "ft._aliasaddifnx" => add_alias,
+        "ft.aliasupdate" => update_alias,
+        "ft.aliasdel" | "ft._aliasdelifx" => delete_alias,
+        "ft.synupdate" => update_synonyms,
+        "ft.dictadd" => spelling::add,
+        "ft.dictdel" => spelling::remove,
+        _ => return Err(CmdError::Syntax),
+    };
+    handler(ctx, args)
+}
+
+/// Whether the `error` of a shard says that it has made the change before.
+pub(super) fn says_unchanged(error: &[u8]) -> bool {
+    let mut known = [
+        INDEX_EXISTS,
+        NO_INDEX,
+        ALIAS_EXISTS,
+        NO_ALIAS,
+        "Duplicate field",
+    ]
+    .into_iter();
+    known.any(|it| error.starts_with(it.as_bytes()))
+}
 
 /// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
 fn unchanged(ctx: &mut Ctx<'_>, error: CmdError) -> Outcome {
@@ -130,13 +146,12 @@ fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
 }
 
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
     if ctx.db != DbIndex(0) {
         return Err(CmdError::fixed("Cannot create index on db != 0"));
     }
     let (catalog, name) = (state::<Catalog>(ctx), args.get(1));
     if catalog.borrow().has_index(name) {
-        return unchanged(ctx, CmdError::fixed("Index already exists"));
+        return unchanged(ctx, CmdError::fixed(INDEX_EXISTS));
     }
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
     let schema = schema.map_err(CmdError::text)?;
@@ -183,13 +198,12 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
     if args.len() > 3 {
         return Err(CmdError::Arity(ctx.command_name().into()));
     }
     let catalog = state::<Catalog>(ctx);
     if catalog.borrow().find(args.get(1)).is_none() {
-        return unchanged(ctx, CmdError::fixed("Unknown Index name"));
+        return unchanged(ctx, CmdError::fixed(NO_INDEX));
     }
     let index = common::open(ctx, args.get(1), unknown_index)?;
     let (name, is_temporary) = {
@@ -204,8 +218,10 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
     common::check_rights(ctx, index.borrow().schema(), deletes)?;
-    if deletes && index.borrow().scanned().is_some() && may_suspend(ctx) {
-        // The index does not know all its documents yet, as after a restart.
+    if deletes && cluster::is_behind(ctx) {
+        return Ok(());
+    }
+    if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
         suspend(ctx, ());
         return Ok(());
     }
@@ -222,7 +238,7 @@ fn add_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .aliases
         .contains_key(args.get(1))
     {
-        return unchanged(ctx, CmdError::fixed("Alias already exists"));
+        return unchanged(ctx, CmdError::fixed(ALIAS_EXISTS));
     }
     set_alias(ctx, args, "FT._ALIASADDIFNX")
 }
@@ -272,17 +288,17 @@ fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
 }
 
 fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
     let (catalog, alias) = (state::<Catalog>(ctx), args.get(1));
     if !catalog.borrow().aliases.contains_key(alias) {
         let error = match catalog.borrow().has_index(alias) {
             true => "Alias does not belong to provided spec",
-            false => "Alias does not exist",
+            false => NO_ALIAS,
         };
         return unchanged(ctx, CmdError::fixed(error));
     }
     open_aliased(ctx, alias)?;
     catalog.borrow_mut().aliases.remove(alias);
+    (catalog.borrow_mut().copies).note_removal(alias, ctx.now.monotonic);
     changed(ctx, args, "FT._ALIASDELIFX")
 }
 

@@ -1,19 +1,19 @@
 //! The commands that show indexes and settings: FT.INFO, FT._LIST, FT.TAGVALS and FT.CONFIG.
 
+use super::cluster::{self, BAD_ANSWER, Kept, Step};
 use super::common::{self, SINCE, unknown_index};
-use crate::catalog::{CURSORS_MAX, Catalog, Failures, Index, Limits};
-use crate::matching::Scorer;
+use super::figures::Figures;
+use crate::catalog::{CURSORS_MAX, Catalog, Failures};
 use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
 use crate::schema::{Field, FieldKind, Schema, whole_number};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
+use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
 use dovetail_context::command::module::state;
 use dovetail_context::command::options::is;
 use dovetail_context::command::rows::{UNORDERED, VARIES};
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
-use dovetail_seam::index::{Pattern, Progress, Resume, Sizes, Steps};
-use std::ops::ControlFlow;
 
 /// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
@@ -30,7 +30,7 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(Flags::READONLY)
         .tips(UNORDERED)
         .doc("", "Returns the names of all indexes."),
-    Spec::new("ft.tagvals", 3, tag_values)
+    Spec::new("ft.tagvals", 3, super::tags::tag_values)
         .of(Group::Search, SINCE, "O(N) for N different tags")
         .flags(Flags::READONLY)
         .doc("index field", "Returns the different tags in a field."),
@@ -90,24 +90,52 @@ impl<'m, 'r> Map<'m, 'r> {
 }
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if cluster::is_spread(ctx) {
+        let gathered = cluster::gather(ctx, "INFO", args, Some(unknown_index()))?;
+        if let Some((answers, Some(index))) = gathered {
+            let mut figures = Figures::default();
+            for (_, answer) in answers {
+                figures.add_answer(answer).ok_or(BAD_ANSWER)?;
+            }
+            describe(ctx, index.borrow().schema(), figures);
+        }
+    } else if !cluster::is_behind(ctx) {
+        let index = common::open(ctx, args.get(1), unknown_index)?;
+        let figures = Figures::of(ctx, &index.borrow());
+        describe(ctx, index.borrow().schema(), figures);
+    }
+    Ok(())
+}
+
+/// `INFO index`: the [`Figures`] of this shard.
+pub(super) fn info_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    _: &mut Kept,
+) -> Result<Step, CmdError> {
     let index = common::open(ctx, args.get(1), unknown_index)?;
-    let (index, keys) = (index.borrow(), ctx.keyspace.peek_db(ctx.db).len());
-    let (schema, catalog) = (index.schema(), state::<Catalog>(ctx));
+    Figures::of(ctx, &index.borrow()).answer(&mut ctx.reply);
+    Ok(Step::Done)
+}
+
+/// Writes the reply of FT.INFO.
+fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
+    (figures.failures).resize_with(1 + schema.fields.len(), Failures::default);
+    let catalog = state::<Catalog>(ctx);
     let mut map = Map::begin(&mut ctx.reply);
     map.name("index_name", &schema.name);
     names(map.member("index_options"), &schema.options.names());
     definition(map.member("index_definition"), schema);
     map.member("attributes").array(schema.fields.len());
     schema.fields.iter().for_each(|it| attribute(map.reply, it));
-    sizes(&mut map, &index);
-    (map.member("hash_indexing_failures")).unsigned(index.failures(None).count);
+    sizes(&mut map, &figures);
+    (map.member("hash_indexing_failures")).unsigned(figures.failures[0].count);
     map.member("total_indexing_time").double(0.0);
-    map.member("indexing")
-        .integer(index.scanned().is_some().into());
+    map.member("indexing").integer((figures.scans > 0).into());
     // Keys come and go during a scan. Clients take 1 for its end.
-    let share = |seen| (seen as f64 / keys.max(1) as f64).min(0.99);
-    (map.member("percent_indexed")).double(index.scanned().map_or(1.0, share));
-    map.member("number_of_uses").unsigned(index.uses());
+    let share = (figures.scanned as f64 / figures.keys.max(1) as f64).min(0.99);
+    (map.member("percent_indexed")).double(if figures.scans > 0 { share } else { 1.0 });
+    map.member("number_of_uses").unsigned(figures.uses);
     map.member("cleaning").integer(0);
     garbage(map.member("gc_stats"));
     let mut cursors = Map::begin(map.member("cursor_stats"));
@@ -123,22 +151,26 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         map.member("stopwords_list").bulks(words);
     }
     let mut dialects = Map::begin(map.member("dialect_stats"));
-    for dialect in 1..=4 {
-        (dialects.member(&format!("dialect_{dialect}"))).integer(index.has_seen(dialect).into());
+    for (dialect, seen) in (1..).zip(figures.dialects) {
+        (dialects.member(&format!("dialect_{dialect}"))).integer((seen > 0).into());
     }
     dialects.end();
-    failures(map.member("Index Errors"), index.failures(None));
+    failures(
+        map.member("Index Errors"),
+        &figures.failures[0],
+        figures.held_up > 0,
+    );
     map.member("field statistics").array(schema.fields.len());
     for (position, field) in schema.fields.iter().enumerate() {
         let mut statistics = begin_field(map.reply, field);
         failures(
             statistics.member("Index Errors"),
-            index.failures(Some(position)),
+            &figures.failures[1 + position],
+            false,
         );
         statistics.end();
     }
     map.end();
-    Ok(())
 }
 
 fn definition(reply: &mut Reply<'_>, schema: &Schema) {
@@ -207,19 +239,8 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
 }
 
 /// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
-fn sizes(map: &mut Map<'_, '_>, index: &Index) {
-    let (mut inverted, mut vectors, mut shapes) = (index.text().sizes(), 0, 0);
-    for (position, field) in index.schema().fields.iter().enumerate() {
-        let sizes = index.field_index(position).map(|it| it.sizes());
-        let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
-        inverted.records += records;
-        match field.kind {
-            FieldKind::Vector { .. } => vectors += bytes,
-            FieldKind::Shape { .. } => shapes += bytes,
-            _ => inverted.bytes += bytes,
-        }
-    }
-    let [documents, sorted, keys] = index.table_bytes().map(|bytes| bytes as u64);
+fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
+    let (inverted, [vectors, shapes, documents, sorted, keys]) = (&figures.inverted, figures.bytes);
     let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let mean = |sum: u64, count: u64| {
@@ -229,8 +250,8 @@ fn sizes(map: &mut Map<'_, '_>, index: &Index) {
             sum as f64 / count as f64
         }
     };
-    map.member("num_docs").unsigned(index.all_docs().len());
-    map.member("max_doc_id").unsigned(index.last_sequence());
+    map.member("num_docs").unsigned(figures.documents);
+    map.member("max_doc_id").unsigned(figures.last_sequence);
     map.member("num_terms").unsigned(inverted.words);
     map.member("num_records").unsigned(inverted.records);
     map.member("inverted_sz_mb")
@@ -248,7 +269,7 @@ fn sizes(map: &mut Map<'_, '_>, index: &Index) {
         ("geoshapes_sz_mb", megabytes(shapes)),
         (
             "records_per_doc_avg",
-            mean(inverted.records, index.all_docs().len()),
+            mean(inverted.records, figures.documents),
         ),
         (
             "bytes_per_record_avg",
@@ -278,82 +299,74 @@ fn garbage(reply: &mut Reply<'_>) {
     map.end();
 }
 
-fn failures(reply: &mut Reply<'_>, failures: &Failures) {
+fn failures(reply: &mut Reply<'_>, failures: &Failures, waits_for_memory: bool) {
     let last = failures.last.as_ref();
     let mut map = Map::begin(reply);
     map.member("indexing failures").unsigned(failures.count);
     map.name("last indexing error", last.map_or("N/A", |it| &it.0));
     (map.member("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
+    if waits_for_memory {
+        map.name("background indexing status", "OOM failure");
+    }
     map.end();
 }
 
-fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
+fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !cluster::is_spread(ctx) {
+        return list_part(ctx, args, &mut None).map(drop);
+    }
+    if let Some((answers, _)) = cluster::gather(ctx, "LIST", args, None)? {
+        let all = cluster::union(answers)?;
+        ctx.reply.set(all.len());
+        all.iter().for_each(|it| name(&mut ctx.reply, it));
+    }
+    Ok(())
+}
+
+/// `LIST ""`: the indexes of this node.
+pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Result<Step, CmdError> {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
     ctx.reply.set(catalog.names().len());
     catalog.names().for_each(|it| name(&mut ctx.reply, it));
-    Ok(())
-}
-
-fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let index = common::open(ctx, args.get(1), || CmdError::fixed("Unknown Index name"))?;
-    let index = index.borrow();
-    let field = index.schema().field(args.get(2));
-    let (position, field) = field.ok_or(CmdError::fixed("No such field"))?;
-    if !matches!(field.kind, FieldKind::Tag { .. }) {
-        return Err(CmdError::fixed("Not a tag field"));
-    }
-    let (start, mut count) = (ctx.reply.position(), 0);
-    if let Some(tags) = index.field_index(position) {
-        let (all, mut steps) = (Pattern::Prefix(Vec::new()), Steps::ALL);
-        let progress = tags.words(&all, &mut Resume::None, &mut steps, &mut |tag| {
-            ctx.reply.bulk(tag.text);
-            count += 1;
-            ControlFlow::Continue(())
-        });
-        debug_assert_eq!(progress, Progress::Done, "there is no limit");
-    }
-    ctx.reply.set_since(start, count);
-    Ok(())
+    Ok(Step::Done)
 }
 
 /// The names of the settings with their values.
-fn settings(limits: &Limits) -> [(&'static str, String); 9] {
-    let most = |limit| match limit {
-        usize::MAX => "unlimited".to_owned(),
+fn settings(config: &Search) -> [(&'static str, String); 9] {
+    let most = |limit: i64| match limit {
+        ..0 => "unlimited".to_owned(),
         _ => limit.to_string(),
     };
-    let scorer = String::from_utf8_lossy(&limits.default_scorer);
+    let expansions = config.max_prefix_expansions;
     [
-        ("MINPREFIX", limits.min_prefix.to_string()),
-        ("MAXSEARCHRESULTS", most(limits.max_search_results)),
-        ("MAXAGGREGATERESULTS", most(limits.max_aggregate_results)),
-        ("MAXEXPANSIONS", limits.max_expansions.to_string()),
-        ("MAXPREFIXEXPANSIONS", limits.max_expansions.to_string()),
-        ("TIMEOUT", limits.timeout_ms.to_string()),
-        ("ON_TIMEOUT", limits.on_timeout.to_owned()),
-        ("DEFAULT_DIALECT", limits.default_dialect.to_string()),
-        ("DEFAULT_SCORER", scorer.into_owned()),
+        ("MINPREFIX", config.min_prefix.to_string()),
+        ("MAXSEARCHRESULTS", most(config.max_search_results)),
+        ("MAXAGGREGATERESULTS", most(config.max_aggregate_results)),
+        ("MAXEXPANSIONS", expansions.to_string()),
+        ("MAXPREFIXEXPANSIONS", expansions.to_string()),
+        ("TIMEOUT", config.timeout_ms.to_string()),
+        ("ON_TIMEOUT", config.on_timeout.word().to_owned()),
+        ("DEFAULT_DIALECT", config.default_dialect.to_string()),
+        ("DEFAULT_SCORER", config.default_scorer.word().to_owned()),
     ]
 }
 
 fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
-    let (mut limits, option) = (common::limits(ctx), args.get(2));
+    let option = args.get(2);
     if is(args.get(1), "SET") {
         if args.len() > 4 {
             return Err(CmdError::Arity(ctx.command_name().into()));
         }
-        set(&mut limits, option, &mut Options::from(args, 3)).map_err(CmdError::fixed)?;
-        state::<Catalog>(ctx).borrow_mut().settings = limits;
+        let words = &mut Options::from(args, 3);
+        set(&mut ctx.config.search, option, words).map_err(CmdError::fixed)?;
         ctx.reply.ok();
         return Ok(());
     }
     if !is(args.get(1), "GET") {
         return Err(CmdError::fixed("No such configuration action"));
     }
-    let mut chosen = settings(&limits).to_vec();
+    let mut chosen = settings(&ctx.config.search).to_vec();
     chosen.retain(|it| option == b"*" || is(option, it.0));
     let (is_resp3, reply) = (ctx.reply.is_resp3(), &mut ctx.reply);
     match is_resp3 {
@@ -370,32 +383,32 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn set(limits: &mut Limits, option: &[u8], words: &mut Options<'_>) -> Result<(), &'static str> {
+fn set(config: &mut Search, option: &[u8], words: &mut Options<'_>) -> Result<(), &'static str> {
     let value = words.peek().unwrap_or_default();
-    let mut from = |least| whole_number(words, least..=usize::MAX);
+    let mut from = |least| whole_number(words, least..=usize::MAX).map(|it| it as u64);
     let mut most = || match parse_i64(value) {
-        Some(..0) => Ok(usize::MAX),
-        _ => from(0),
+        Some(..0) => Ok(-1),
+        _ => from(0).map(u64::cast_signed),
     };
     match option.to_ascii_uppercase().as_slice() {
-        b"MAXSEARCHRESULTS" => limits.max_search_results = most()?,
-        b"MAXAGGREGATERESULTS" => limits.max_aggregate_results = most()?,
-        b"MINPREFIX" => limits.min_prefix = from(1)?,
-        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => limits.max_expansions = from(1)?,
-        b"TIMEOUT" => limits.timeout_ms = from(0)?,
+        b"MAXSEARCHRESULTS" => config.max_search_results = most()?,
+        b"MAXAGGREGATERESULTS" => config.max_aggregate_results = most()?,
+        b"MINPREFIX" => config.min_prefix = from(1)?,
+        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = from(1)?,
+        b"TIMEOUT" => config.timeout_ms = from(0)?,
         b"ON_TIMEOUT" => {
-            let policy = ["return", "fail"].into_iter().find(|it| is(value, it));
-            limits.on_timeout = policy.ok_or("Invalid ON_TIMEOUT value")?;
+            let mut policies = OnSearchTimeout::VALUES.iter();
+            let policy = policies.find(|it| is(value, it.word()));
+            config.on_timeout = *policy.ok_or("Invalid ON_TIMEOUT value")?;
         }
         b"DEFAULT_DIALECT" => {
-            let dialect = u8::try_from(from(1)?).ok().filter(|it| *it <= 4);
-            limits.default_dialect =
+            let dialect = u32::try_from(from(1)?).ok().filter(|it| *it <= 4);
+            config.default_dialect =
                 dialect.ok_or("Default dialect version cannot be higher than 4")?;
         }
-        b"DEFAULT_SCORER" if Scorer::named(value).is_some() => {
-            limits.default_scorer = value.to_vec()
+        b"DEFAULT_SCORER" => {
+            config.default_scorer = Scorer::named(value).ok_or("Invalid default scorer value")?;
         }
-        b"DEFAULT_SCORER" => return Err("Invalid default scorer value"),
         _ => return Err("Invalid option"),
     }
     Ok(())

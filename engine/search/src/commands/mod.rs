@@ -3,22 +3,30 @@
 //! | module | commands |
 //! | --- | --- |
 //! | `define` | CREATE, ALTER, DROPINDEX, ALIAS*, SYN*, and the forms in which primaries send them |
-//! | `inspect` | INFO, _LIST, TAGVALS, CONFIG |
+//! | `inspect` | INFO, _LIST, CONFIG, and the row of TAGVALS |
+//! | `tags` | TAGVALS |
 //! | `search` | SEARCH, EXPLAIN, EXPLAINCLI |
 //! | `aggregate` | AGGREGATE, CURSOR |
+//! | `batches` | the rows of AGGREGATE on their way from the shards of a cluster |
 //! | `profile` | PROFILE |
 //! | `spelling` | SPELLCHECK, DICT* |
 //! | `suggest` | SUG* |
+//! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
+//! | `figures` | the counters of INFO |
 //! | `common` | what the handlers share |
 
 mod aggregate;
+mod batches;
+mod cluster;
 mod common;
 mod define;
+mod figures;
 mod inspect;
 mod profile;
 mod search;
 mod spelling;
 mod suggest;
+mod tags;
 
 use dovetail_context::command::Spec;
 
@@ -31,4 +39,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     profile::SPECS,
     spelling::SPECS,
     suggest::SPECS,
+    cluster::SPECS,
+    cluster::CHANGE_SPECS,
+    cluster::COPY_SPECS,
 ];

@@ -2,7 +2,7 @@
 
 use super::aggregate::Running;
 use super::common::SINCE;
-use super::search;
+use super::{cluster, search};
 use crate::matching::{Search, named};
 use dovetail_context::command::options::is;
 use dovetail_context::command::rows::VARIES;
@@ -36,6 +36,14 @@ fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     if query_at == args.len() {
         return Err(CmdError::fixed("No query string provided"));
+    }
+    if cluster::is_spread(ctx) {
+        return Err(CmdError::fixed(
+            "ERR FT.PROFILE is not supported in a cluster with several shards",
+        ));
+    }
+    if cluster::is_behind(ctx) {
+        return Ok(());
     }
     if !is_search {
         return aggregate(ctx, args, query_at, is_limited);

@@ -1,5 +1,6 @@
 //! The commands for spelling: FT.SPELLCHECK, and those for its dictionaries.
 
+use super::cluster::{self, Answers, BAD_ANSWER, Kept, Step};
 use super::common::{self, SINCE};
 use crate::catalog::{Catalog, Index, SharedIndex};
 use crate::matching::SLICE;
@@ -9,7 +10,7 @@ use dovetail_context::command::options::integer_within;
 use dovetail_context::command::rows::GROW;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
-use dovetail_resp::{Args, Reply};
+use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::{Condition, DocSet, Pattern, Progress, Resume, Steps, TextFields, Word};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -26,11 +27,11 @@ pub(super) const SPECS: &[Spec] = &[
             "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] ... [FULLSCOREINFO] [DIALECT dialect]",
             "Suggests corrections for the words of a query that the index does not have.",
         ),
-    Spec::new("ft.dictadd", -3, add)
+    Spec::new("ft.dictadd", -3, cluster::change)
         .of(Group::Search, SINCE, PER_WORD)
         .flags(GROW)
         .doc("dictionary word [word ...]", "Adds words to a dictionary."),
-    Spec::new("ft.dictdel", -3, remove)
+    Spec::new("ft.dictdel", -3, cluster::change)
         .of(Group::Search, SINCE, PER_WORD)
         .flags(Flags::WRITE)
         .doc("dictionary word [word ...]", "Removes words from a dictionary."),
@@ -45,7 +46,6 @@ type Dictionary = BTreeSet<Vec<u8>>;
 
 /// Calls `change` with each word of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
     let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
     let mut words = state
         .borrow_mut()
@@ -60,24 +60,38 @@ fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -
         state.borrow_mut().dictionaries.insert(name.to_vec(), words);
     }
     if count > 0 {
+        ctx.propagate_as(&args.iter_from(0).collect::<Vec<_>>());
         common::definitions_changed(ctx);
     }
     ctx.reply.count(count);
     Ok(())
 }
 
-fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+/// FT.DICTADD on this node.
+pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     edit(ctx, args, |words, word| {
         !word.is_empty() && words.insert(word.to_vec())
     })
 }
 
-fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+/// FT.DICTDEL on this node.
+pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     edit(ctx, args, |words, word| words.remove(word))
 }
 
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    common::refuse_in_cluster(ctx)?;
+    match cluster::is_spread(ctx) {
+        true => cluster::reply_union(ctx, "DICTDUMP", args, None),
+        false => dump_part(ctx, args, &mut None).map(drop),
+    }
+}
+
+/// `DICTDUMP dictionary`: the words on this node.
+pub(super) fn dump_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    _: &mut Kept,
+) -> Result<Step, CmdError> {
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
     let words = catalog.dictionaries.get(args.get(1));
@@ -86,7 +100,7 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .into_iter()
         .flatten()
         .for_each(|word| ctx.reply.bulk(word));
-    Ok(())
+    Ok(Step::Done)
 }
 
 /// The options of FT.SPELLCHECK.
@@ -146,6 +160,8 @@ impl<'a> Options<'a> {
 
 /// A word of the query that the index does not have.
 struct Unknown {
+    /// Its position among the nodes of the query.
+    position: i64,
     word: Vec<u8>,
     fields: TextFields,
     /// Similar words, each with the number of its documents.
@@ -156,6 +172,12 @@ struct Unknown {
 #[derive(Default)]
 struct Check {
     words: Vec<Unknown>,
+    /// The number of nodes of the query so far.
+    seen: i64,
+    /// The dictionaries of the request that do not exist.
+    missing: Vec<Vec<u8>>,
+    /// The number of documents.
+    total: u64,
     /// The number of words that are done, and how far the next one is.
     done: usize,
     from: Resume,
@@ -164,6 +186,7 @@ struct Check {
 impl Check {
     /// Adds the words in `node` that are not `known`.
     fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
+        self.seen += 1;
         match &node.test {
             Test::Word {
                 pattern: Pattern::Exact(word),
@@ -171,6 +194,7 @@ impl Check {
             } if !is_known(word) => {
                 let (word, fields, similar) = (word.clone(), *fields, BTreeMap::new());
                 self.words.push(Unknown {
+                    position: self.seen,
                     word,
                     fields,
                     similar,
@@ -190,6 +214,7 @@ impl Check {
             word,
             fields,
             similar,
+            ..
         }) = self.words.get_mut(self.done)
         {
             let pattern = Pattern::Fuzzy(word.clone(), distance);
@@ -210,8 +235,75 @@ impl Check {
         Progress::Done
     }
 
-    /// Replies with the similar words, the most frequent first. `total` is the number of documents.
-    fn reply(self, reply: &mut Reply<'_>, total: u64, shows_counts: bool) {
+    /// Writes the answer of a shard: its total, the missing dictionaries, and for each word an array.
+    fn answer(&self, reply: &mut Reply<'_>) {
+        reply.array(2 + self.words.len());
+        reply.unsigned(self.total);
+        reply.bulks(&self.missing);
+        for unknown in &self.words {
+            reply.array(2 + 2 * unknown.similar.len());
+            reply.integer(unknown.position);
+            reply.bulk(&unknown.word);
+            for (word, count) in &unknown.similar {
+                reply.bulk(word);
+                reply.unsigned(*count);
+            }
+        }
+    }
+
+    /// The check of a cluster. A word is unknown, and a dictionary missing, if all shards say so.
+    fn merged(answers: Answers) -> Option<Self> {
+        let (mut check, shards) = (Self::default(), answers.len());
+        let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
+        let mut missing = BTreeMap::<_, BTreeSet<_>>::new();
+        for (shard, answer) in &answers {
+            let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
+            else {
+                return None;
+            };
+            check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
+            for name in names {
+                let Value::Bulk(name) = name else { return None };
+                missing.entry(name).or_default().insert(shard);
+            }
+            for one in unknown {
+                let [Value::Integer(position), Value::Bulk(word), pairs @ ..] = elements(one)?
+                else {
+                    return None;
+                };
+                let (votes, similar) = words.entry((*position, word)).or_default();
+                *votes += 1;
+                for pair in pairs.chunks(2) {
+                    let [Value::Bulk(word), Value::Integer(count)] = pair else {
+                        return None;
+                    };
+                    let sum = similar.entry(word.clone()).or_default();
+                    *sum = sum.checked_add(u64::try_from(*count).ok()?)?;
+                }
+            }
+        }
+        missing.retain(|_, lacking| lacking.len() == shards);
+        check.missing = missing.into_keys().cloned().collect();
+        words.retain(|_, it| it.0 == shards);
+        let words = words
+            .into_iter()
+            .map(|((position, word), (_, similar))| Unknown {
+                position,
+                word: word.clone(),
+                fields: TextFields::MAX,
+                similar,
+            });
+        check.words = words.collect();
+        Some(check)
+    }
+
+    /// Replies with the similar words, the most frequent first.
+    fn reply(self, reply: &mut Reply<'_>, shows_counts: bool) -> Outcome {
+        if let Some(name) = self.missing.first() {
+            let text = format!("Dict does not exist: {}", name.escape_ascii());
+            return Err(CmdError::text(text));
+        }
+        let total = self.total;
         let is_resp3 = reply.is_resp3();
         if is_resp3 {
             reply.map(1 + usize::from(shows_counts));
@@ -248,6 +340,14 @@ impl Check {
                 }
             }
         }
+        Ok(())
+    }
+}
+
+fn elements(value: &Value) -> Option<&[Value]> {
+    match value {
+        Value::Array(elements) => Some(elements),
+        _ => None,
     }
 }
 
@@ -277,10 +377,11 @@ fn begin(
     index: &Index,
     query: &[u8],
     options: &Options<'_>,
+    default_dialect: u8,
 ) -> Result<Check, String> {
     let reading = Reading {
         schema: index.schema(),
-        dialect: options.dialect.unwrap_or(catalog.settings.default_dialect),
+        dialect: options.dialect.unwrap_or(default_dialect),
         parameters: &[],
         language: index.schema().language,
         is_verbatim: true,
@@ -288,13 +389,16 @@ fn begin(
         fields: TextFields::MAX,
         proximity: Proximity::default(),
     };
-    let find = |name: &&[u8]| {
-        let missing = || format!("Dict does not exist: {}", name.escape_ascii());
-        catalog.dictionaries.get(*name).ok_or_else(missing)
-    };
-    let all = |names: &[&[u8]]| names.iter().map(find).collect::<Result<Vec<_>, _>>();
-    let (included, excluded) = (all(&options.included)?, all(&options.excluded)?);
     let mut check = Check::default();
+    let mut existing = |names: &[&[u8]]| {
+        let found = names.iter().filter_map(|&name| {
+            let found = catalog.dictionaries.get(name);
+            check.missing.extend(found.is_none().then(|| name.to_vec()));
+            found
+        });
+        found.collect::<Vec<_>>()
+    };
+    let (included, excluded) = (existing(&options.included), existing(&options.excluded));
     check.add(&query::parse(query, &reading)?.root, &|word| {
         index.text().estimate(&Condition::Word(word.to_vec())) > 0
             || excluded
@@ -316,15 +420,62 @@ fn begin(
     Ok(check)
 }
 
+const fn unknown_index() -> CmdError {
+    CmdError::fixed("Unknown Index name")
+}
+
 fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let shared = common::open(ctx, args.get(1), || CmdError::text("Unknown Index name"))?;
+    let done = if cluster::is_spread(ctx) {
+        let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(unknown_index()))?;
+        let merged = gathered.map(|(answers, _)| Check::merged(answers).ok_or(BAD_ANSWER));
+        merged.transpose()?
+    } else if cluster::is_behind(ctx) {
+        None
+    } else {
+        let mut kept = module::resume::<Kept>(ctx).flatten();
+        let done = check_here(ctx, args, &mut kept)?;
+        if done.is_none() {
+            module::suspend(ctx, kept);
+        }
+        done
+    };
+    done.map_or(Ok(()), |check| {
+        let options = Options::read(args).map_err(CmdError::text)?;
+        check.reply(&mut ctx.reply, options.shows_counts)
+    })
+}
+
+/// `SPELLCHECK index query ...`: see [`Check::answer`].
+pub(super) fn check_part(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    kept: &mut Kept,
+) -> Result<Step, CmdError> {
+    let Some(check) = check_here(ctx, args, kept)? else {
+        return Ok(Step::UsedUp);
+    };
+    check.answer(&mut ctx.reply);
+    Ok(Step::Done)
+}
+
+/// Does a slice of the check with the documents of this node, and returns it when it is done.
+fn check_here(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    kept: &mut Kept,
+) -> Result<Option<Check>, CmdError> {
+    let shared = common::open(ctx, args.get(1), unknown_index)?;
     let index = shared.borrow();
     let options = Options::read(args).map_err(CmdError::text)?;
-    let mut check = match module::resume::<(SharedIndex, Check)>(ctx) {
-        Some((earlier, check)) if Rc::ptr_eq(&earlier, &shared) => check,
+    let earlier = kept
+        .take()
+        .and_then(|it| it.downcast::<(SharedIndex, Check)>().ok());
+    let mut check = match earlier {
+        Some(earlier) if Rc::ptr_eq(&earlier.0, &shared) => earlier.1,
         _ => {
             let state = module::state::<Catalog>(ctx);
-            begin(&state.borrow(), &index, args.get(2), &options).map_err(CmdError::text)?
+            let (query, dialect) = (args.get(2), common::limits(ctx).default_dialect);
+            begin(&state.borrow(), &index, query, &options, dialect).map_err(CmdError::text)?
         }
     };
     let steps = if module::may_suspend(ctx) {
@@ -332,9 +483,10 @@ fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     } else {
         Steps::ALL
     };
-    match check.advance(&index, options.distance, steps) {
-        Progress::More => module::suspend(ctx, (Rc::clone(&shared), check)),
-        Progress::Done => check.reply(&mut ctx.reply, index.all_docs().len(), options.shows_counts),
+    if check.advance(&index, options.distance, steps) == Progress::More {
+        *kept = Some(Box::new((Rc::clone(&shared), check)));
+        return Ok(None);
     }
-    Ok(())
+    check.total = index.counted_docs();
+    Ok(Some(check))
 }

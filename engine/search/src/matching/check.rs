@@ -2,8 +2,9 @@
 
 use super::nearness;
 use super::plan::{Intersection, Kind, LOOKUP, Part, Precision, Term, Union, words_of};
-use super::scores::{Scorer, Scoring};
+use super::scores::Scoring;
 use crate::catalog::Index;
+use dovetail_config::Scorer;
 use dovetail_seam::index::{Condition, DocId, Occurrences, Pattern, Steps};
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;

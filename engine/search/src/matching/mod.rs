@@ -29,7 +29,6 @@ mod sets;
 
 pub(crate) use request::{Request, counted, word};
 pub(crate) use results::{Results, end_row, named};
-pub(crate) use scores::Scorer;
 pub(crate) use search::{Hit, Search};
 
 use dovetail_seam::index::Steps;

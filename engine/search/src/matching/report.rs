@@ -2,7 +2,7 @@
 
 use super::check::{Check, Needs};
 use super::plan::{Kind, Part};
-use super::scores::Scorer;
+use dovetail_config::Scorer;
 use dovetail_resp::Reply;
 use dovetail_seam::index::Condition;
 

@@ -3,7 +3,7 @@
 use super::check::Places;
 use super::judge::Judge;
 use super::plan::{Bounds, text_fields};
-use super::scores::{Scorer, Scoring};
+use super::scores::Scoring;
 use super::search::Search;
 use crate::catalog::{Limits, SharedIndex};
 use crate::query::{self, Node, Proximity, Query, Reading, Test};
@@ -11,6 +11,7 @@ use crate::schema::{FieldKind, Schema};
 use crate::text::Language;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
+use dovetail_config::Scorer;
 use dovetail_context::command::options::is;
 use dovetail_resp::Args;
 use dovetail_seam::index::{Condition, Point, TextFields};
@@ -229,12 +230,9 @@ impl<'a> Request<'a> {
         let index = shared.borrow();
         index.note_dialect(self.dialect(limits));
         let query = self.query(index.schema(), text, limits)?;
-        let scorer = self
-            .scorer
-            .or_else(|| Scorer::named(&limits.default_scorer));
         let scoring = Scoring {
-            scorer: scorer.unwrap_or_default(),
-            documents: index.all_docs().len(),
+            scorer: self.scorer.unwrap_or(limits.default_scorer),
+            documents: index.counted_docs(),
             mean_length: index.mean_length(),
             payload: self.payload.to_vec(),
             tanh_factor: self.tanh_factor.unwrap_or(TANH_FACTOR_DEFAULT) as f64,

@@ -1,5 +1,6 @@
 //! The form that the replies of FT.SEARCH and FT.AGGREGATE share: a total, and rows.
 
+use crate::catalog::Claim;
 use dovetail_context::command::{CmdError, Outcome};
 use dovetail_resp::{Reply, ReplyBuf};
 
@@ -40,13 +41,13 @@ impl Results<'_> {
 
 /// Must be called after each row. Puts the rows in `buf` aside when they are many, so that neither a growing buffer nor the
 /// reply copies them in one turn.
-pub(crate) fn end_row(buf: &mut ReplyBuf) -> Outcome {
+pub(crate) fn end_row(buf: &mut ReplyBuf, claim: &mut Claim) -> Outcome {
     if buf.is_cut() || buf.len() > buf.most() {
         return Err(CmdError::RESULT_TOO_LARGE);
     }
     if buf.len() - buf.spliced() >= PIECE_BYTES {
         let piece = std::mem::take(buf.tail());
-        buf.splice(piece.into());
+        buf.splice(claim.piece_of(piece)?);
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The formulas of the scorers. They round where Redis does, so that scores agree in all digits.
 
 use crate::catalog::Document;
+use dovetail_config::Scorer;
 
 /// BM25: how soon more occurrences of a word cease to count.
 const K1: f64 = 1.2_f32 as f64;
@@ -8,55 +9,8 @@ const K1_PLUS_ONE: f64 = 2.2_f32 as f64;
 /// BM25: how much the length of a document counts.
 const B: f64 = 0.5;
 
-/// The value of SCORER.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Scorer {
-    #[default]
-    Standard,
-    /// `Standard`, divided by the highest score of the search.
-    Normalized,
-    /// `Standard`, mapped into the range from 0 to 1.
-    Tanh,
-    /// The older form of BM25, in which the length of a document does not count.
-    Bm25,
-    TfIdf,
-    /// `TfIdf`, divided by the length of the document instead of its highest frequency.
-    TfIdfByLength,
-    DisMax,
-    DocScore,
-    Hamming,
-}
-
-impl Scorer {
-    /// The scorer with this name, in upper case.
-    pub(crate) fn named(name: &[u8]) -> Option<Self> {
-        Some(match name {
-            b"BM25STD" => Self::Standard,
-            b"BM25STD.NORM" => Self::Normalized,
-            b"BM25STD.TANH" => Self::Tanh,
-            b"BM25" => Self::Bm25,
-            b"TFIDF" => Self::TfIdf,
-            b"TFIDF.DOCNORM" => Self::TfIdfByLength,
-            b"DISMAX" => Self::DisMax,
-            b"DOCSCORE" => Self::DocScore,
-            b"HAMMING" => Self::Hamming,
-            _ => return None,
-        })
-    }
-
-    /// Whether it is BM25STD, or derived from it.
-    pub(super) const fn is_standard(self) -> bool {
-        matches!(self, Self::Standard | Self::Normalized | Self::Tanh)
-    }
-
-    /// Whether words that are far apart lower the score.
-    pub(super) const fn uses_slop(self) -> bool {
-        matches!(self, Self::Bm25 | Self::TfIdf | Self::TfIdfByLength)
-    }
-}
-
 /// A scorer, with what it knows about the index and the request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Scoring {
     pub(super) scorer: Scorer,
     /// The number of documents when the search began.

@@ -6,10 +6,10 @@
 use super::judge::{Distances, Judge, Known, distance};
 use super::plan::{Bounds, Expansion, Part, Precision, Rest, comparison, each_test};
 use super::report;
-use super::scores::Scorer;
 use super::sets::Finder;
 use crate::catalog::{Index, SharedIndex};
 use crate::query::{Query, Test};
+use dovetail_config::Scorer;
 use dovetail_resp::Reply;
 use dovetail_seam::index::{DocId, DocSet, Nearest, Progress, Resume, Steps};
 use std::cell::RefCell;
@@ -61,6 +61,8 @@ struct Run {
     /// The documents that have changed since this pass began, without those that had their turn before.
     changed: DocSet,
     has_seen_changes: bool,
+    /// KNN: whether the index has had hidden documents, so that even `*` is a filter.
+    has_seen_hidden: bool,
     /// The documents with lower numbers had their turn in the first pass.
     turn: DocId,
     /// KNN: the documents that pass the filter, and the nearest of them.
@@ -118,6 +120,7 @@ impl Run {
             postponed: DocSet::new(),
             changed: DocSet::new(),
             has_seen_changes: false,
+            has_seen_hidden: false,
             turn: 0,
             among: DocSet::new(),
             nearest: Vec::new(),
@@ -314,6 +317,7 @@ impl Search {
                 candidates & named
             };
         }
+        candidates -= index.hidden();
         if precision == Precision::Exact && self.query.knn.is_some() {
             self.run.among = candidates;
             return Stage::Nearest(None);
@@ -388,7 +392,10 @@ impl Search {
         else {
             return Progress::Done;
         };
-        let has_filter = self.query.root.test != Test::All || self.judge.keys.is_some();
+        self.run.has_seen_hidden |= !index.hidden().is_empty();
+        let has_filter = self.query.root.test != Test::All
+            || self.judge.keys.is_some()
+            || self.run.has_seen_hidden;
         let search = Nearest {
             vector: &knn.vector,
             count: knn.count,

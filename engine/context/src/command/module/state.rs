@@ -29,7 +29,7 @@ pub trait ModuleState: Any + Debug {
 
     /// All keys of database 0 were replaced, and perhaps the blocks too. A snapshot has brought its own blocks, after
     /// a flush those of this state are gone, and SWAPDB leaves them as they were.
-    fn dataset_replaced(&mut self, keyspace: &Keyspace, is_in_cluster: bool);
+    fn dataset_replaced(&mut self, keyspace: &Keyspace);
 
     /// Whether the state reads the blocks with this type and version. The server only carries all others.
     fn reads_block(&self, id: ModuleId) -> bool;
@@ -37,6 +37,12 @@ pub trait ModuleState: Any + Debug {
     /// Gives `out` the commands that build what the blocks of this state say, for a log that is rewritten without a
     /// snapshot. They run in database 0, before it has keys.
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+
+    /// In a cluster: the request for a node that has got slots from this one, if it should know what this state knows.
+    /// The node may have got it before. An error goes to the server's log.
+    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+        None
+    }
 
     /// When [`Self::work`] has something to do, in monotonic time: `Micros(0)` for at once, or [`Micros::NEVER`].
     fn due(&self) -> Micros;
@@ -177,7 +183,7 @@ pub fn propagate(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
 pub fn dataset_replaced(ctx: &mut Ctx<'_>) {
     for state in ctx.modules.iter() {
         let mut state = state.borrow_mut();
-        state.dataset_replaced(ctx.keyspace, ctx.cluster.is_some());
+        state.dataset_replaced(ctx.keyspace);
     }
     ctx.modules.update_following(ctx.keyspace);
 }

@@ -10,7 +10,7 @@ pub fn may_suspend(ctx: &mut Ctx<'_>) -> bool {
     !ctx.replays_records() && ctx.may_block()
 }
 
-/// Lets other clients go on. The handler must return `Ok` without a reply and without any change. Its request soon runs
+/// Lets other clients go on. The handler must return `Ok` without a reply; a change is recorded at once. Its request soon runs
 /// again from the start, and gets `progress` from [`resume`]. If it cannot run, `progress` is dropped.
 pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     keep(ctx, progress);
@@ -18,7 +18,7 @@ pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
 }
 
 /// Like [`suspend`], for a request that runs again because [`await_values`](crate::command::cold::await_values) has
-/// returned true.
+/// returned true, or after [`ask`](super::shards::ask).
 pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let progress = Progress {

@@ -7,11 +7,9 @@
 //! certain that the target has not taken over.
 
 use super::changes::{ChangeFeed, end_slot_feed};
-use super::jobs::{
-    ACK_PERIOD, address_of_node, enter_stage, fail_move, hide_arriving_keys, write_sync,
-};
+use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
 use crate::memory_keeping::{HeldValue, fetch_soon};
-use crate::outbound::Purpose;
+use crate::outbound::{Purpose, address_of_node};
 use crate::world::{Pace, Slice, World};
 use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
@@ -505,6 +503,7 @@ fn give_queue(world: &mut World, export: &mut Export) {
 /// Marks an export as successful and logs it, now that the target owns the slots.
 fn complete_export(world: &mut World, export: &mut Export) {
     export.is_over = true;
+    world.orders.heirs.push(export.target);
     let pause = export
         .paused_at
         .map_or(Micros(0), |since| world.now.monotonic.minus(since));

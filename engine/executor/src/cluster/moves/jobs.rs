@@ -1,16 +1,11 @@
 //! Helpers that the exports, imports and import requests of hash slots share.
 
-use crate::outbound::server_login;
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_cluster::{NodeId, SlotSet};
-use dovetail_config::Config;
 use dovetail_context::slot_migration::{self, Operation, Stage};
 use dovetail_seam::log_event;
-use dovetail_seam::outbound::Target;
-use dovetail_seam::poller::Endpoint;
-use std::net::SocketAddr;
 
 /// The time between two checks of the timers of all moves.
 pub(crate) const TICK: Micros = Micros::from_millis(100);
@@ -77,38 +72,10 @@ fn note_copied_slots(world: &mut World, mut copied: SlotSet) {
     }
 }
 
-/// The address at which node `id` accepts commands.
-pub(super) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
-    let uses_tls = world.config.tls.tls_replication;
-    let view = world.cluster.as_deref()?.present_view();
-    let node = view.nodes.iter().find(|node| node.id == id)?;
-    let ip = node.address.ip?;
-    Some(Target {
-        peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),
-        tls_host: uses_tls.then(|| ip.to_string()),
-    })
-}
-
 /// Writes `CLUSTER SYNCSLOTS` with these words.
 pub(super) fn write_sync(out: &mut Vec<u8>, words: &[&[u8]]) {
     let name: [&[u8]; 2] = [b"CLUSTER", b"SYNCSLOTS"];
     command(out, [&name, words].concat());
-}
-
-/// Writes AUTH if this node has a password for other nodes. Returns whether it has written it.
-pub(super) fn write_login(out: &mut Vec<u8>, config: &Config) -> bool {
-    let login = server_login(config);
-    if !login.is_empty() {
-        let words = login.iter().map(Vec::as_slice);
-        command(
-            out,
-            [b"AUTH".as_slice()]
-                .into_iter()
-                .chain(words)
-                .collect::<Vec<_>>(),
-        );
-    }
-    !login.is_empty()
 }
 
 /// The first and the last slot of each range, as words of a command.

@@ -3,8 +3,8 @@
 //! Shape: this node sends the owner the command that a client would send, `CLUSTER MIGRATESLOTS`. The owner then connects
 //! to this node, and the job goes on as if a client had asked there.
 
-use super::jobs::{address_of_node, fail_move, range_words, write_login};
-use crate::outbound::{ConnectionEvent, Purpose};
+use super::jobs::{fail_move, range_words};
+use crate::outbound::{ConnectionEvent, Purpose, address_of_node, write_login};
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;

@@ -1,8 +1,8 @@
 //! The messages that the source of a move of hash slots exchanges with the target node.
 
 use super::export::{Export, Settling};
-use super::jobs::{enter_stage, fail_move, note_ack, write_establish, write_login};
-use crate::outbound::ConnectionEvent;
+use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
+use crate::outbound::{ConnectionEvent, write_login};
 use crate::world::World;
 use dovetail_context::slot_migration::Stage;
 use dovetail_resp::Value;

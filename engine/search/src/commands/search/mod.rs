@@ -6,12 +6,15 @@
 //! | `columns` | the values of a document that the reply shows, or by which it is sorted |
 //! | `ranking` | keeps the best hits, and sorts them |
 //! | `page` | writes the reply |
+//! | `merge` | in a cluster: merges the rows of all shards |
 
 mod columns;
+mod merge;
 mod options;
 mod page;
 mod ranking;
 
+use super::cluster::{self, Kept, Step};
 use super::common::{self, SINCE};
 use crate::catalog::SharedIndex;
 use crate::matching::{SLICE, Search};
@@ -19,7 +22,7 @@ use crate::query;
 use columns::Columns;
 use dovetail_context::command::cold::await_values;
 use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Protocol};
 use dovetail_seam::index::{Progress, Steps};
 use options::Options;
 use page::Page;
@@ -51,7 +54,37 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, 2, false).map(drop)
+    if cluster::is_spread(ctx) {
+        merge::search(ctx, args)?;
+    } else if !cluster::is_behind(ctx) {
+        run(ctx, args, 2, false)?;
+    }
+    Ok(())
+}
+
+/// `SEARCH index protocol query ...`: the rows of this shard, as [`merge`] needs them.
+pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Result<Step, CmdError> {
+    let mut job = match kept.take().and_then(|it| it.downcast::<Job>().ok()) {
+        Some(job) => job,
+        None => {
+            let is_resp3 = args.get(2) == b"3";
+            let protocol = if is_resp3 {
+                Protocol::Resp3
+            } else {
+                Protocol::Resp2
+            };
+            Box::new(Job::begin(ctx, args, 3, Some(protocol))?)
+        }
+    };
+    let step = job.advance(ctx, &mut { SLICE })?;
+    match step {
+        Step::Done => job.page.answer(&job.search, &mut ctx.reply),
+        Step::UsedUp | Step::AwaitsValues => {
+            job.search.before_pause();
+            *kept = Some(job);
+        }
+    }
+    Ok(step)
 }
 
 /// Runs or continues the search whose query is the word at `query_at`, and returns it when it has replied. If it
@@ -64,7 +97,7 @@ pub(super) fn run(
 ) -> Result<Option<Search>, CmdError> {
     let mut job = match module::resume::<Job>(ctx) {
         Some(job) => job,
-        None => Job::begin(ctx, args, query_at)?,
+        None => Job::begin(ctx, args, query_at, None)?,
     };
     let mut steps = if module::may_suspend(ctx) {
         SLICE
@@ -72,13 +105,13 @@ pub(super) fn run(
         Steps::ALL
     };
     let pause = match job.advance(ctx, &mut steps)? {
-        Turn::Done => {
+        Step::Done => {
             job.page
                 .finish(job.search.hits(), is_profiled, &mut ctx.reply);
             return Ok(Some(job.search));
         }
-        Turn::UsedUp => module::suspend::<Job>,
-        Turn::AwaitsValues => module::keep::<Job>,
+        Step::UsedUp => module::suspend::<Job>,
+        Step::AwaitsValues => module::keep::<Job>,
     };
     job.search.before_pause();
     pause(ctx, job);
@@ -93,17 +126,16 @@ struct Job {
     page: Page,
 }
 
-/// How a turn of a job has ended.
-enum Turn {
-    Done,
-    UsedUp,
-    AwaitsValues,
-}
-
 impl Job {
-    fn begin(ctx: &mut Ctx<'_>, args: &Args<'_>, query_at: usize) -> Result<Self, CmdError> {
+    /// The job is the part of a shard if it has the protocol `of_client` of a coordinator.
+    fn begin(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        query_at: usize,
+        of_client: Option<Protocol>,
+    ) -> Result<Self, CmdError> {
         let limits = common::limits(ctx);
-        let options = Options::read(args, query_at, &limits).map_err(CmdError::text)?;
+        let mut options = Options::read(args, query_at, &limits).map_err(CmdError::text)?;
         let index = open(ctx, args)?;
         let needs_scores =
             options.count > 0 && (options.extras.has_scores || options.sort.is_none());
@@ -113,6 +145,10 @@ impl Job {
         let mut search = search.map_err(CmdError::text)?;
         if options.count == 0 {
             search.only_count();
+        } else if of_client.is_some() {
+            let best = options.offset.saturating_add(options.count);
+            let neighbours = search.query().knn.as_ref().map(|it| it.count);
+            (options.offset, options.count) = (0, neighbours.unwrap_or(best));
         }
         let dialect = options.request.dialect(&limits);
         let ranking = Ranking::new(&options);
@@ -123,7 +159,7 @@ impl Job {
             search.distance_names(),
             dialect,
         );
-        let page = Page::new(columns.map_err(CmdError::text)?, extras, &ctx.reply);
+        let page = Page::new(columns.map_err(CmdError::text)?, extras, of_client, ctx);
         Ok(Self {
             index,
             search,
@@ -132,7 +168,7 @@ impl Job {
         })
     }
 
-    fn advance(&mut self, ctx: &mut Ctx<'_>, steps: &mut Steps) -> Result<Turn, CmdError> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>, steps: &mut Steps) -> Result<Step, CmdError> {
         let Self {
             search,
             ranking,
@@ -149,10 +185,11 @@ impl Job {
                 })
         });
         failure.map_or(Ok(()), Err)?;
-        if progress.map_err(CmdError::text)? == Progress::More
-            || ranking.sort(steps) == Progress::More
-        {
-            return Ok(Turn::UsedUp);
+        let has_more = progress.map_err(CmdError::text)? == Progress::More
+            || ranking.sort(steps) == Progress::More;
+        page.claim.resize(ranking.bytes())?;
+        if has_more {
+            return Ok(Step::UsedUp);
         }
         let index = self.index.borrow();
         loop {
@@ -160,13 +197,13 @@ impl Job {
                 && page.columns().reads_values()
                 && await_values(ctx, ranking.keys_to_fetch(&index))
             {
-                return Ok(Turn::AwaitsValues);
+                return Ok(Step::AwaitsValues);
             }
             let Some(row) = ranking.take_best() else {
-                return Ok(Turn::Done);
+                return Ok(Step::Done);
             };
             if !steps.spend(page.add(&row, &index, ctx.keyspace, search)?) && !ranking.is_empty() {
-                return Ok(Turn::UsedUp);
+                return Ok(Step::UsedUp);
             }
         }
     }

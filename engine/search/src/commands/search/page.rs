@@ -3,13 +3,13 @@
 use super::columns::{self, Columns};
 use super::options::Extras;
 use super::ranking::Row;
-use crate::catalog::Index;
+use crate::catalog::{Claim, Index};
 use crate::expression::Value;
 use crate::matching::{Results, Search, end_row, named};
 use dovetail_base::DbIndex;
 use dovetail_base::double::DoubleText;
-use dovetail_context::command::CmdError;
 use dovetail_context::command::cold::with_value;
+use dovetail_context::command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
@@ -19,21 +19,37 @@ pub(super) struct Page {
     extras: Extras,
     protocol: Protocol,
     rows: ReplyBuf,
+    /// The memory of the whole search.
+    pub(super) claim: Claim,
+    /// On a shard: the row that is being written, which then becomes a string in `rows`.
+    wrapped: Option<ReplyBuf>,
     shown: usize,
     /// Hits that have expired, or were removed or changed after they were found.
     left_out: u64,
 }
 
 impl Page {
-    /// A page without rows that will become a part of `reply`.
-    pub(super) fn new(columns: Columns, extras: Extras, reply: &Reply<'_>) -> Self {
-        let mut rows = ReplyBuf::new();
-        rows.limit(reply.buf.most().max(1));
+    /// A page without rows that will become a part of the reply.
+    /// If it is for the client of a coordinator, it has the protocol `of_client`.
+    pub(super) fn new(
+        columns: Columns,
+        extras: Extras,
+        of_client: Option<Protocol>,
+        ctx: &Ctx<'_>,
+    ) -> Self {
+        let reply = &ctx.reply;
+        let limited = || {
+            let mut buf = ReplyBuf::new();
+            buf.limit(reply.buf.most().max(1));
+            buf
+        };
         Self {
             columns,
             extras,
-            protocol: reply.protocol,
-            rows,
+            protocol: of_client.unwrap_or(reply.protocol),
+            wrapped: of_client.map(|_| limited()),
+            rows: limited(),
+            claim: Claim::new(ctx),
             shown: 0,
             left_out: 0,
         }
@@ -70,7 +86,7 @@ impl Page {
             columns::LOAD
         };
         let reply = &mut Reply {
-            buf: &mut self.rows,
+            buf: self.wrapped.as_mut().unwrap_or(&mut self.rows),
             protocol: self.protocol,
         };
         if reply.is_resp3() {
@@ -108,9 +124,38 @@ impl Page {
         if reply.is_resp3() {
             named("values", reply).array(0);
         }
-        self.shown += 1;
-        end_row(&mut self.rows)?;
+        self.end(document.key, row)?;
         Ok(steps + self.columns.writing(self.rows.len().saturating_sub(before)))
+    }
+
+    /// Ends the row of `key`.
+    fn end(&mut self, key: &[u8], row: &Row) -> Outcome {
+        if let Some(wrapped) = &mut self.wrapped {
+            end_row(wrapped, &mut self.claim)?;
+            let mut reply = Reply {
+                buf: &mut self.rows,
+                protocol: Protocol::Resp2,
+            };
+            for string in [key, &row.places(), &wrapped.to_vec()] {
+                reply.bulk(string);
+            }
+            wrapped.clear(usize::MAX);
+            wrapped.limit(self.rows.most());
+        }
+        self.shown += 1;
+        end_row(&mut self.rows, &mut self.claim)
+    }
+
+    /// Writes the answer of a shard; see [`super::merge`].
+    pub(super) fn answer(&mut self, search: &Search, reply: &mut Reply<'_>) {
+        reply.array(3 + 3 * self.shown);
+        reply.unsigned(search.hits() - self.left_out);
+        match &search.query().knn {
+            Some(knn) => reply.count(knn.count),
+            None => reply.integer(-1),
+        }
+        reply.count(self.parts());
+        reply.buf.append(&mut self.rows);
     }
 
     /// The number of elements that a row has in RESP2.

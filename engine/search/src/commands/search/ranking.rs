@@ -52,6 +52,33 @@ impl Rank {
     }
 }
 
+/// Where a row belongs among those of all shards. The number decides ties.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place(Rank, u64);
+
+impl Place {
+    /// Reads [`Row::places`]: the place in the asked order, and that in the order of the distances.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<(Self, Self)> {
+        let (tie, bytes) = bytes.split_first_chunk()?;
+        let (distance, bytes) = bytes.split_first_chunk()?;
+        let rank = match bytes.split_first()? {
+            (b'#', bits) => Rank::Number(i64::from_le_bytes(bits.try_into().ok()?)),
+            (b'<', text) => Rank::Ascending(text.into()),
+            (b'>', text) => Rank::Descending(Reverse(text.into())),
+            _ => Rank::Missing,
+        };
+        let tie = u64::from_le_bytes(*tie);
+        let near = Rank::number(f64::from_le_bytes(*distance), false);
+        Some((Self(rank, tie), Self(near, tie)))
+    }
+}
+
+/// Whether a page without SORTBY has the order of the distances. One that cannot show all `neighbours` of KNN would lose
+/// the nearest ones in the order of the scores.
+pub(super) const fn is_by_distance(neighbours: usize, offset: usize, count: usize) -> bool {
+    neighbours > count || neighbours > 0 && offset > 0
+}
+
 /// A hit that may be in the reply.
 pub(super) struct Row {
     /// The second number decides ties.
@@ -66,6 +93,38 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// What a coordinator needs to know to find the [`Place`] of the row.
+    pub(super) fn places(&self) -> Vec<u8> {
+        let (kind, rank): (_, &[u8]) = match &self.order.0 {
+            Rank::Number(bits) => (b"#", &bits.to_le_bytes()),
+            Rank::Ascending(text) => (b"<", text),
+            Rank::Descending(Reverse(text)) => (b">", text),
+            Rank::Missing => (b"-", &[]),
+        };
+        let distance = self
+            .distances
+            .first()
+            .copied()
+            .flatten()
+            .unwrap_or(f64::NAN);
+        [
+            &self.order.1.to_le_bytes()[..],
+            &distance.to_le_bytes(),
+            kind,
+            rank,
+        ]
+        .concat()
+    }
+
+    /// About how much memory it points to.
+    fn boxed_bytes(&self) -> usize {
+        size_of_val(&*self.distances)
+            + match &self.order.0 {
+                Rank::Ascending(text) | Rank::Descending(Reverse(text)) => 24 + text.len(),
+                Rank::Number(_) | Rank::Missing => 0,
+            }
+    }
+
     /// The document, unless it was removed since it was found.
     pub(super) fn document<'i>(&self, index: &'i Index) -> Option<Document<'i>> {
         let document = index.document(self.doc);
@@ -106,6 +165,8 @@ pub(super) struct Ranking {
     sorted: Vec<Row>,
     /// How many of the next rows were given by [`Self::keys_to_fetch`].
     fetched: usize,
+    /// The bytes of the rows outside of these two.
+    boxed: usize,
 }
 
 impl Ranking {
@@ -118,6 +179,7 @@ impl Ranking {
             best: BinaryHeap::new(),
             sorted: Vec::new(),
             fetched: 0,
+            boxed: 0,
         }
     }
 
@@ -138,8 +200,7 @@ impl Ranking {
             let value =
                 columns.sort_value(index, keyspace, (hit.doc, hit.distances), &mut steps)?;
             Rank::of(value, self.is_descending)
-        } else if hit.neighbours > self.count || hit.neighbours > 0 && self.offset > 0 {
-            // A page that cannot show all hits of KNN would lose the nearest ones in the order of the scores.
+        } else if is_by_distance(hit.neighbours, self.offset, self.count) {
             Rank::of(
                 hit.distances.first().copied().flatten().map(Value::Number),
                 false,
@@ -161,13 +222,13 @@ impl Ranking {
             if self.best.peek().is_some_and(|worst| worst.order <= order) {
                 return Ok(steps);
             }
-            self.best.pop();
+            self.boxed -= self.best.pop().map_or(0, |it| it.boxed_bytes());
         } else if self.best.len() == GROWN_MAX {
             let documents = usize::try_from(index.all_docs().len()).unwrap_or(usize::MAX);
             self.best
                 .reserve_exact(wanted.min(documents).saturating_sub(GROWN_MAX));
         }
-        self.best.push(Row {
+        let row = Row {
             order,
             doc: hit.doc,
             sequence,
@@ -176,7 +237,9 @@ impl Ranking {
                 .map_or(0, |it| crc64::checksum(it.key)),
             score: hit.score,
             distances: hit.distances.into(),
-        });
+        };
+        self.boxed += row.boxed_bytes();
+        self.best.push(row);
         Ok(steps + self.heap_steps())
     }
 
@@ -216,6 +279,11 @@ impl Ranking {
     pub(super) fn take_best(&mut self) -> Option<Row> {
         self.fetched = self.fetched.saturating_sub(1);
         self.sorted.pop()
+    }
+
+    /// About how much memory it has taken.
+    pub(super) fn bytes(&self) -> usize {
+        (self.best.capacity() + self.sorted.capacity()) * size_of::<Row>() + self.boxed
     }
 
     /// Whether all rows are taken.

@@ -1,12 +1,20 @@
-//! The connections that the engine opens to other servers, for replication, MIGRATE and moves of hash slots.
+//! The connections that the engine opens to other servers, for replication, MIGRATE, moves of hash slots and inquiries.
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
 
+mod idle;
+
+pub(crate) use idle::IdleConnections;
+
 use crate::world::World;
+use dovetail_aof::write::command;
+use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
-use dovetail_seam::poller::{Close, Event, SystemError};
+use dovetail_seam::outbound::Target;
+use dovetail_seam::poller::{Close, Endpoint, Event, SystemError};
+use std::net::SocketAddr;
 
 /// The purpose of a connection, which decides the part that gets its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +25,8 @@ pub(crate) enum Purpose {
     Primary,
     /// A move of hash slots. The connection leads to the target, or to the owner that this node asks for its slots.
     SlotMove,
+    /// The requests of handlers to another node.
+    Inquiry,
 }
 
 /// An event of a connection.
@@ -71,6 +81,34 @@ pub(crate) fn outbound_event<'a>(
         }
         _ => None,
     }
+}
+
+/// The address at which node `id` accepts commands.
+pub(crate) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
+    let uses_tls = world.config.tls.tls_replication;
+    let view = world.cluster.as_deref()?.present_view();
+    let node = view.nodes.iter().find(|node| node.id == id)?;
+    let ip = node.address.ip?;
+    Some(Target {
+        peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),
+        tls_host: uses_tls.then(|| ip.to_string()),
+    })
+}
+
+/// Writes AUTH if this node has a password for other nodes. Returns whether it has written it.
+pub(crate) fn write_login(out: &mut Vec<u8>, config: &Config) -> bool {
+    let login = server_login(config);
+    if !login.is_empty() {
+        let words = login.iter().map(Vec::as_slice);
+        command(
+            out,
+            [b"AUTH".as_slice()]
+                .into_iter()
+                .chain(words)
+                .collect::<Vec<_>>(),
+        );
+    }
+    !login.is_empty()
 }
 
 /// The arguments of AUTH for a primary or another node: `masteruser` and `masterauth`. Empty without a password.

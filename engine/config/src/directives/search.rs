@@ -1,0 +1,66 @@
+//! Directives for search. `FT.CONFIG` sets them too, under their older names.
+
+use super::{LONG, int};
+use crate::choice::{Choice, OnSearchTimeout, Scorer, choice};
+use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::setting::Setting;
+
+const NEVER_CUT: &str = "long queries run in slices, and are never cut short";
+
+group! {
+    /// The defaults and limits of search.
+    Search at search {
+        /// The dialect of a query without the option DIALECT.
+        default_dialect: u32 = 1,
+        "search-default-dialect", int(1, 4), Mutable, Live;
+
+        /// The scorer of a query without the option SCORER.
+        default_scorer: Scorer = Scorer::Standard,
+        "search-default-scorer", choice::<Scorer>(), Mutable, Live;
+
+        /// A prefix in a query, such as `fo*`, must have at least this many bytes.
+        min_prefix: u64 = 2,
+        "search-min-prefix", int(1, i64::MAX), Mutable, Live;
+
+        /// A prefix, a pattern or a fuzzy word in a query stands for at most this many words.
+        max_prefix_expansions: u64 = 200,
+        "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
+
+        /// The most results that LIMIT of FT.SEARCH may ask for; -1 is no limit.
+        max_search_results: i64 = 1_000_000,
+        "search-max-search-results", int(-1, i64::MAX), Mutable, Live;
+
+        /// The most rows that LIMIT of FT.AGGREGATE may ask for; -1 is no limit.
+        max_aggregate_results: i64 = -1,
+        "search-max-aggregate-results", int(-1, i64::MAX), Mutable, Live;
+
+        /// The milliseconds after which Redis stops a query.
+        timeout_ms: u64 = 500,
+        "search-timeout", LONG, Mutable, Later(NEVER_CUT);
+
+        /// What Redis replies when it stops a query.
+        on_timeout: OnSearchTimeout = OnSearchTimeout::Return,
+        "search-on-timeout", choice::<OnSearchTimeout>(), Mutable, Later(NEVER_CUT);
+    }
+}
+
+impl Scorer {
+    /// The scorer with this name, in upper case.
+    #[must_use]
+    pub fn named(name: &[u8]) -> Option<Self> {
+        let mut all = Self::VALUES.iter().copied();
+        all.find(|it| it.word().as_bytes() == name)
+    }
+
+    /// Whether it is BM25STD, or derived from it.
+    #[must_use]
+    pub const fn is_standard(self) -> bool {
+        matches!(self, Self::Standard | Self::Normalized | Self::Tanh)
+    }
+
+    /// Whether words that are far apart lower the score.
+    #[must_use]
+    pub const fn uses_slop(self) -> bool {
+        matches!(self, Self::Bm25 | Self::TfIdf | Self::TfIdfByLength)
+    }
+}

@@ -1,0 +1,121 @@
+//! The form in which a shard sends rows: as bytes, with the exact types and bits of their values.
+
+use super::row::Row;
+use crate::expression::Value;
+use std::rc::Rc;
+
+/// The first byte of a value.
+const MISSING: u8 = 0;
+const NULL: u8 = 1;
+const NUMBER: u8 = 2;
+const TEXT: u8 = 3;
+const LIST: u8 = 4;
+const SHOWN: u8 = 5;
+/// No value of a document is nested so deeply.
+const DEPTH_MAX: usize = 8;
+
+/// Appends `row` to `out`.
+pub(super) fn pack(row: &Row, out: &mut Vec<u8>) {
+    pack_count(row.sequence, out);
+    pack_count(row.values.len() as u64, out);
+    for value in &row.values {
+        match value {
+            Some(value) => pack_value(value, out),
+            None => out.push(MISSING),
+        }
+    }
+    pack_count(row.fields.len() as u64, out);
+    for (name, value) in &row.fields {
+        pack_text(name, out);
+        pack_value(value, out);
+    }
+}
+
+/// Seven bits in each byte, the lowest first.
+fn pack_count(mut count: u64, out: &mut Vec<u8>) {
+    while count >= 0x80 {
+        out.push(count.to_le_bytes()[0] | 0x80);
+        count >>= 7;
+    }
+    out.push(count.to_le_bytes()[0]);
+}
+
+fn pack_text(text: &[u8], out: &mut Vec<u8>) {
+    pack_count(text.len() as u64, out);
+    out.extend_from_slice(text);
+}
+
+fn pack_value(value: &Value, out: &mut Vec<u8>) {
+    match value {
+        Value::Null => out.push(NULL),
+        Value::Number(number) => {
+            out.push(NUMBER);
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        Value::Text(text) => {
+            out.push(TEXT);
+            pack_text(text, out);
+        }
+        Value::List(items) => {
+            out.push(LIST);
+            pack_count(items.len() as u64, out);
+            items.iter().for_each(|item| pack_value(item, out));
+        }
+        Value::Shown(both) => {
+            out.push(SHOWN);
+            pack_value(&both.0, out);
+            pack_value(&both.1, out);
+        }
+    }
+}
+
+/// Takes a row from the front of `rest`, unless that is damaged.
+pub(super) fn unpack(rest: &mut &[u8], row: &mut Row) -> Option<()> {
+    row.reset(0, unpack_count(rest)?);
+    for _ in 0..unpack_count(rest)? {
+        row.values.push(match rest.first()? {
+            &MISSING => rest.split_off_first().and(None),
+            _ => Some(unpack_value(rest, DEPTH_MAX)?),
+        });
+    }
+    for _ in 0..unpack_count(rest)? {
+        let name = unpack_text(rest)?.into();
+        row.fields.push((name, unpack_value(rest, DEPTH_MAX)?));
+    }
+    Some(())
+}
+
+fn unpack_count(rest: &mut &[u8]) -> Option<u64> {
+    let mut count = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        count |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(count);
+        }
+    }
+    None
+}
+
+fn unpack_text<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
+    let len = usize::try_from(unpack_count(rest)?).ok()?;
+    rest.split_off(..len)
+}
+
+fn unpack_value(rest: &mut &[u8], depth: usize) -> Option<Value> {
+    let depth = depth.checked_sub(1)?;
+    Some(match *rest.split_off_first()? {
+        NULL => Value::Null,
+        NUMBER => Value::Number(f64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?)),
+        TEXT => Value::text(unpack_text(rest)?),
+        LIST => {
+            let items = (0..unpack_count(rest)?).map(|_| unpack_value(rest, depth));
+            Value::List(items.collect::<Option<Vec<_>>>()?.into())
+        }
+        SHOWN => {
+            let plain = unpack_value(rest, depth)?;
+            Value::Shown(Rc::new((plain, unpack_value(rest, depth)?)))
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,245 @@
+//! Gets one answer from each shard, so that the answers cover each slot once.
+
+use super::part::{self, Kept, Step};
+use dovetail_base::Micros;
+use dovetail_context::command::module::shards::{self, NodeId, Shard};
+use dovetail_context::command::{CmdError, Ctx, module};
+use dovetail_resp::{OwnedArgs, Protocol, ReplyBuf, Value, ValueReader};
+use std::any::Any;
+use std::io::IoSlice;
+use std::mem::{replace, swap};
+
+/// While slots change their owner, the shards are asked again for so long, with this time in between.
+const PATIENCE: Micros = Micros::from_secs(10);
+const RETRY: Micros = Micros::from_millis(50);
+/// So many bytes of the own answer are parsed in one turn.
+const PARSED_BYTES: usize = 32 << 10;
+
+/// The error for an answer that has another form than expected.
+pub(in super::super) const BAD_ANSWER: CmdError =
+    CmdError::fixed("ERR a shard has sent an answer that this node does not understand");
+
+/// What each shard has answered, in the order of their ids.
+pub(in super::super) type Answers = Vec<(NodeId, Value)>;
+
+/// How a turn of the coordinator has ended.
+pub(in super::super) enum Turn<T = Answers> {
+    Pause(Pause),
+    Done(T),
+}
+
+/// Why a request has no reply yet.
+pub(in super::super) enum Pause {
+    UsedUp,
+    /// For cold values, or for other nodes.
+    Waits,
+}
+
+impl Pause {
+    /// Lets the request run again with `progress`. The handler must return `Ok` without a reply.
+    pub(in super::super) fn keep<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) {
+        match self {
+            Self::UsedUp => module::suspend(ctx, progress),
+            Self::Waits => module::keep(ctx, progress),
+        }
+    }
+}
+
+/// The shards, for a request that can wait for them.
+pub(in super::super) fn reachable(ctx: &mut Ctx<'_>) -> Result<Vec<Shard>, CmdError> {
+    if !module::may_suspend(ctx) {
+        return Err(CmdError::fixed(
+            "ERR this command needs other nodes of the cluster, so it cannot run in a transaction or a script",
+        ));
+    }
+    shards::list(ctx)
+}
+
+/// The answers to the last call of `ask`.
+pub(super) fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
+    let answers = shards::take_answers(ctx).into_iter();
+    let silent = |id, why| CmdError::text(format!("ERR the shard {id} has not answered: {why}"));
+    let checked = answers.map(|(id, it)| match it {
+        // The client would take this error for one about its own login.
+        Ok(answer) if is_error(&answer, "NOAUTH") => {
+            Err(silent(id, "it wants a login; set masterauth".to_owned()))
+        }
+        Ok(answer) => Ok((id, answer)),
+        Err(why) => Err(silent(id, why)),
+    });
+    checked.collect()
+}
+
+/// Whether `answer` is an error that begins with `code`.
+pub(super) fn is_error(answer: &Value, code: &str) -> bool {
+    matches!(answer, Value::Error(line) if line.starts_with(code.as_bytes()))
+}
+
+/// `answers`, or the first error among them.
+pub(super) fn without_errors(answers: Answers) -> Result<Answers, CmdError> {
+    let checked = answers.into_iter().map(|it| match it {
+        (_, Value::Error(line)) => Err(CmdError::Bytes(line.into())),
+        answer => Ok(answer),
+    });
+    checked.collect()
+}
+
+/// Runs `write` with `buf` in the place of the client's reply.
+pub(super) fn aside<T>(
+    ctx: &mut Ctx<'_>,
+    buf: &mut ReplyBuf,
+    write: impl FnOnce(&mut Ctx<'_>) -> T,
+) -> T {
+    buf.limit(ctx.reply.buf.most().max(1));
+    swap(ctx.reply.buf, buf);
+    let protocol = replace(&mut ctx.reply.protocol, Protocol::Resp2);
+    let result = write(ctx);
+    ctx.reply.protocol = protocol;
+    swap(ctx.reply.buf, buf);
+    result
+}
+
+/// One request to the shards, which is repeated while they answer TRYAGAIN.
+pub(super) struct Exchange {
+    words: Vec<Vec<u8>>,
+    /// The shards to ask, unless all are.
+    only: Option<Vec<NodeId>>,
+    /// When the repetitions end, once they have begun.
+    deadline: Option<Micros>,
+    stage: Stage,
+    answers: Answers,
+    /// This node, if it is asked and has not answered yet.
+    own: Option<Own>,
+}
+
+enum Stage {
+    Ask,
+    Receive,
+    Own,
+}
+
+/// The part of the coordinator itself.
+struct Own {
+    shard: Shard,
+    words: OwnedArgs,
+    kept: Kept,
+    reply: ReplyBuf,
+    /// The bytes of `reply` that `reader` has got.
+    parsed: usize,
+    reader: ValueReader,
+}
+
+impl Own {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Turn<Value>, CmdError> {
+        if self.reply.is_empty() {
+            let (args, kept) = (self.words.args(), &mut self.kept);
+            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.shard.slots, &args, kept);
+            match aside(ctx, &mut self.reply, slice) {
+                Ok(Step::Done) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE),
+                Ok(Step::Done) => {}
+                Ok(Step::UsedUp) => return Ok(Turn::Pause(Pause::UsedUp)),
+                Ok(Step::AwaitsValues) => return Ok(Turn::Pause(Pause::Waits)),
+                Err(error) => return Ok(Turn::Done(Value::Error(error.line().into_owned()))),
+            }
+        }
+        let mut next = [IoSlice::new(&[])];
+        self.reply.slices(self.parsed, &mut next);
+        let bytes = &next[0][..next[0].len().min(PARSED_BYTES)];
+        self.parsed += bytes.len();
+        self.reader.push(bytes);
+        match self.reader.pull() {
+            Ok(Some(answer)) => Ok(Turn::Done(answer)),
+            Ok(None) if !bytes.is_empty() => Ok(Turn::Pause(Pause::UsedUp)),
+            _ => Err(BAD_ANSWER),
+        }
+    }
+}
+
+impl Exchange {
+    /// An exchange with `only` these shards, or with all. The `words` are those of a [`part`].
+    pub(super) const fn new(words: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
+        Self {
+            words,
+            only,
+            deadline: None,
+            stage: Stage::Ask,
+            answers: Vec::new(),
+            own: None,
+        }
+    }
+
+    /// The name that the request is about.
+    pub(super) fn subject(&self) -> &[u8] {
+        &self.words[1]
+    }
+
+    /// Makes the further requests about `name`.
+    pub(super) fn set_subject(&mut self, name: &[u8]) {
+        self.words[1] = name.to_vec();
+    }
+
+    /// Continues. The answers may be errors. A further call after them asks again.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Turn, CmdError> {
+        match self.stage {
+            Stage::Ask => {
+                if self.send(ctx)? {
+                    self.stage = Stage::Receive;
+                    return Ok(Turn::Pause(Pause::Waits));
+                }
+            }
+            Stage::Receive => self.answers = received(ctx)?,
+            Stage::Own => {}
+        }
+        self.stage = Stage::Own;
+        if let Some(own) = &mut self.own {
+            match own.advance(ctx)? {
+                Turn::Pause(pause) => return Ok(Turn::Pause(pause)),
+                Turn::Done(answer) => self.answers.push((own.shard.id, answer)),
+            }
+        }
+        let mut answers = std::mem::take(&mut self.answers);
+        (self.stage, self.own) = (Stage::Ask, None);
+        let now = ctx.now.monotonic;
+        if answers.iter().any(|it| is_error(&it.1, "TRYAGAIN"))
+            && now < *self.deadline.get_or_insert(now.plus(PATIENCE))
+        {
+            shards::ask(ctx, Vec::new(), RETRY);
+            return Ok(Turn::Pause(Pause::Waits));
+        }
+        answers.sort_by_key(|it| it.0);
+        Ok(Turn::Done(answers))
+    }
+
+    /// Begins an attempt. Returns whether it has asked other nodes.
+    fn send(&mut self, ctx: &mut Ctx<'_>) -> Result<bool, CmdError> {
+        let mut asked = reachable(ctx)?;
+        if let Some(only) = &self.only {
+            asked.retain(|it| only.contains(&it.id));
+            if asked.len() < only.len() {
+                return Err(CmdError::fixed(part::OTHER_SLOTS));
+            }
+        }
+        let mut requests = Vec::new();
+        for shard in asked {
+            if shard.is_myself {
+                let words: Vec<_> = self.words.iter().map(Vec::as_slice).collect();
+                self.own = Some(Own {
+                    shard,
+                    words: OwnedArgs::from_words(&words),
+                    kept: None,
+                    reply: ReplyBuf::new(),
+                    parsed: 0,
+                    reader: ValueReader::new(usize::MAX),
+                });
+            } else {
+                let head = [b"FT._SHARD".to_vec(), shard.slots.to_string().into_bytes()];
+                requests.push((shard.id, [&head[..], &self.words].concat()));
+            }
+        }
+        let asks = !requests.is_empty();
+        if asks {
+            shards::ask(ctx, requests, Micros(0));
+        }
+        Ok(asks)
+    }
+}

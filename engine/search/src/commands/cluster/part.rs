@@ -1,0 +1,146 @@
+//! `FT._SHARD`, by which a shard does its part of a query.
+
+use super::super::common::SINCE;
+use super::super::{batches, inspect, search, spelling, tags};
+use super::lookup;
+use crate::catalog::Catalog;
+use dovetail_base::number::parse_u64;
+use dovetail_context::command::module::{self, shards, state};
+use dovetail_context::command::options::is;
+use dovetail_context::command::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::index::Progress;
+use std::any::Any;
+
+/// The categories of the commands that only nodes send.
+pub(super) const INTERNAL: Categories = Categories::ADMIN.union(Categories::DANGEROUS);
+/// The answer of a shard whose slots are not those that the coordinator expects.
+pub(super) const OTHER_SLOTS: &str = "TRYAGAIN the nodes do not agree yet on who has which slots";
+/// The answer of a shard that lacks the index.
+pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
+/// The answer of a shard whose index waits for memory.
+const NO_ROOM: &str = "OOM a shard cannot build the index within 'maxmemory'";
+
+/// The row of the command.
+pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
+    .of(Group::Search, SINCE, "That of the query")
+    .flags(Flags::READONLY)
+    .categories(INTERNAL)
+    .doc(
+        "slots subcommand name [argument ...]",
+        "Internal: does the part of one node of a cluster in a query.",
+    )];
+
+/// What a part keeps from one slice to the next.
+pub(in super::super) type Kept = Option<Box<dyn Any>>;
+
+/// How a slice has ended. Only a part that is done has written to the reply.
+pub(in super::super) enum Step {
+    Done,
+    UsedUp,
+    AwaitsValues,
+}
+
+/// Does a slice. The words are the subcommand, a name, and perhaps more.
+type Part = fn(&mut Ctx<'_>, &Args<'_>, &mut Kept) -> Result<Step, CmdError>;
+
+/// The subcommands, each with its least number of words, and whether its name is that of an index that must exist.
+const PARTS: &[(&str, usize, bool, Part)] = &[
+    ("SEARCH", 4, true, search::part),
+    ("AGGREGATE", 5, true, batches::first_part),
+    ("ROWS", 4, false, batches::next_part),
+    ("INFO", 2, true, inspect::info_part),
+    ("TAGVALS", 3, true, tags::part),
+    ("SPELLCHECK", 3, true, spelling::check_part),
+    ("LIST", 2, false, inspect::list_part),
+    ("DICTDUMP", 2, false, spelling::dump_part),
+    ("DEFINITION", 2, false, lookup::definition_part),
+    ("COPY", 2, false, lookup::copy_part),
+];
+
+/// Whether `subcommand` needs the index that it names.
+pub(super) fn needs_index(subcommand: &[u8]) -> bool {
+    PARTS.iter().any(|it| it.2 && is(subcommand, it.0))
+}
+
+fn shard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    refuse_all_but_nodes(ctx)?;
+    let slots = parse_u64(args.get(1)).ok_or(CmdError::NotInteger)?;
+    let (words, mut kept) = module::resume::<(OwnedArgs, Kept)>(ctx).unwrap_or_else(|| {
+        let words: Vec<_> = args.iter_from(2).collect();
+        (OwnedArgs::from_words(&words), None)
+    });
+    match slice(ctx, slots, &words.args(), &mut kept)? {
+        Step::Done => {}
+        Step::UsedUp => module::suspend(ctx, (words, kept)),
+        Step::AwaitsValues => module::keep(ctx, (words, kept)),
+    }
+    Ok(())
+}
+
+/// Refuses an internal command that cannot be from another node. A node has checked the rights of its own client. So the
+/// caller must be trusted like a replica, which may read all data.
+pub(super) fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
+    if ctx.cluster.is_none() || !module::may_suspend(ctx) {
+        return Err(CmdError::fixed(
+            "ERR only the nodes of a cluster send this command",
+        ));
+    }
+    let psync = ctx.commands.find_full(b"psync");
+    let is_trusted = (ctx.user()).is_none_or(|user| psync.is_some_and(|it| user.may_run(it)));
+    is_trusted.then_some(()).ok_or(CmdError::fixed(
+        "NOPERM only a user who may run PSYNC can act as a node of the cluster; see masteruser",
+    ))
+}
+
+/// Does a slice of the part `args`, if this node has the `slots` with this checksum.
+pub(super) fn slice(
+    ctx: &mut Ctx<'_>,
+    slots: u64,
+    args: &Args<'_>,
+    kept: &mut Kept,
+) -> Result<Step, CmdError> {
+    let mut parts = PARTS.iter();
+    let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
+    let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
+    if slots != shards::own_slots(ctx) || ctx.replication.is_replica() {
+        return Err(CmdError::fixed(OTHER_SLOTS));
+    }
+    if needs_index && kept.is_none() {
+        let catalog = state::<Catalog>(ctx);
+        let index = catalog.borrow().find(args.get(1));
+        // The coordinator has resolved any alias.
+        let index = index.filter(|it| it.borrow().schema().name == args.get(1));
+        let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
+        // INFO shows how far the scan has come.
+        if !is(args.get(0), "INFO") && catalog.borrow_mut().copies.is_incomplete(&index.borrow()) {
+            return match catalog.borrow().room.holds_up_scans(ctx.now.monotonic) {
+                true => Err(CmdError::fixed(NO_ROOM)),
+                false => Ok(Step::UsedUp),
+            };
+        }
+    }
+    match follow_slots(ctx) {
+        Progress::More => Ok(Step::UsedUp),
+        Progress::Done => part(ctx, args, kept),
+    }
+}
+
+fn follow_slots(ctx: &Ctx<'_>) -> Progress {
+    let served = shards::served_slots(ctx);
+    state::<Catalog>(ctx)
+        .borrow_mut()
+        .follow_slots(ctx.keyspace, &served)
+}
+
+/// For the only shard of a cluster: whether its indexes have yet to follow a change of its slots. Then the handler must
+/// return at once. Its request runs again, and still has the progress of earlier runs.
+pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
+    while ctx.cluster.is_some() && follow_slots(ctx) == Progress::More {
+        if module::may_suspend(ctx) {
+            ctx.effects().goes_on_later = true;
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,140 @@
+//! Large indexes: building one keeps to `maxmemory`, and work on all its documents is done in slices.
+
+use crate::life::{CREATE, OK, documents, fill, must};
+use crate::{await_index, named};
+use anyhow::{Result, ensure};
+use dovetail_tests::durable::{field, log_folder, manifest, start_in_dir};
+use dovetail_tests::replicas::{
+    await_replication, await_same_offset, quick_replication, replicate_from,
+};
+use dovetail_tests::{Client, Setup, Value, one_poller, until};
+
+one_poller! {
+    a_scan_waits_while_memory_is_full,
+    an_index_that_waits_for_memory_can_be_dropped_with_all_documents,
+    keys_are_evicted_for_a_scan,
+    a_replica_that_ignores_maxmemory_does_not_wait,
+    documents_are_deleted_in_slices_on_replicas_and_in_the_log_too,
+    many_tags_are_listed_once_each,
+}
+
+/// Their index takes several megabytes.
+const DOCUMENTS: u16 = 40_000;
+
+fn used_memory(client: &mut Client) -> Result<u64> {
+    Ok(field(client, "used_memory")?.parse()?)
+}
+
+/// Writes the documents, and leaves little more memory than they take. Returns the limit.
+fn fill_memory(client: &mut Client, policy: &str) -> Result<u64> {
+    fill(client, 0..DOCUMENTS.into())?;
+    client.expect(&format!("CONFIG SET maxmemory-policy {policy}"), OK)?;
+    let limit = used_memory(client)? + 500_000;
+    client.expect(&format!("CONFIG SET maxmemory {limit}"), OK)?;
+    Ok(limit)
+}
+
+fn scan_status(client: &mut Client) -> Result<Option<String>> {
+    let errors = named(&client.say("FT.INFO i")?, "Index Errors")?;
+    let status = named(&errors, "background indexing status");
+    Ok(status.ok().map(|it| it.text()))
+}
+
+/// Creates an index for which there is no room. Returns the limit.
+fn hold_up_scan(client: &mut Client) -> Result<u64> {
+    let limit = fill_memory(client, "noeviction")?;
+    client.expect(CREATE, OK)?;
+    ensure!(until("the scan waits", || scan_status(client))? == "OOM failure");
+    Ok(limit)
+}
+
+fn a_scan_waits_while_memory_is_full(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let limit = hold_up_scan(&mut client)?;
+    ensure!(used_memory(&mut client)? < limit + (2 << 20));
+    ensure!(documents(&mut client)? < DOCUMENTS.into());
+    client.expect("CONFIG SET maxmemory 1gb", OK)?;
+    await_index(&mut client, "i")?;
+    ensure!(documents(&mut client)? == i64::from(DOCUMENTS));
+    ensure!(scan_status(&mut client)?.is_none());
+    Ok(())
+}
+
+fn an_index_that_waits_for_memory_can_be_dropped_with_all_documents(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    hold_up_scan(&mut client)?;
+    must(
+        &mut client,
+        &["CONFIG SET maxmemory 1", "FT.DROPINDEX i DD"],
+    )?;
+    client.expect("DBSIZE", ":0\r\n")
+}
+
+fn keys_are_evicted_for_a_scan(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    fill_memory(&mut client, "allkeys-random")?;
+    client.expect(CREATE, OK)?;
+    await_index(&mut client, "i")?;
+    ensure!(field(&mut client, "evicted_keys")? != "0");
+    client.expect("CONFIG SET maxmemory 0", OK)?;
+    ensure!(Value::Integer(documents(&mut client)?) == client.say("DBSIZE")?);
+    Ok(())
+}
+
+fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    let mut client = primary.client()?;
+    fill(&mut client, 0..1000)?;
+    client.expect(CREATE, OK)?;
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    let mut reader = replica.client()?;
+    reader.expect("CONFIG SET maxmemory 1", OK)?;
+    fill(&mut client, 1000..DOCUMENTS.into())?;
+    client.expect("FT.ALTER i SCHEMA ADD more TAG", OK)?;
+    await_same_offset(&[&primary, &replica])?;
+    await_index(&mut reader, "i")
+}
+
+fn documents_are_deleted_in_slices_on_replicas_and_in_the_log_too(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("appendonly", "yes");
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    let mut client = primary.client()?;
+    must(&mut client, &[CREATE, "SET other 1"])?;
+    fill(&mut client, 0..5000)?;
+    client.expect("FT.DROPINDEX i DD", OK)?;
+    ensure!(field(&mut client, "cmdstat_ft.dropindex")?.starts_with("calls=1,"));
+    await_same_offset(&[&primary, &replica])?;
+    // Each slice is recorded as a transaction.
+    let log = log_folder(primary.dir()).join(&manifest(primary.dir())?[1].0);
+    ensure!(std::fs::read_to_string(log)?.matches("EXEC").count() > 10);
+    for server in [replica, start_in_dir(&launch, primary.into_dir())?] {
+        server.client()?.expect("FT._LIST", "*0\r\n")?;
+        server.client()?.expect("DBSIZE", ":1\r\n")?;
+    }
+    Ok(())
+}
+
+fn many_tags_are_listed_once_each(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    client.expect("FT.CREATE i SCHEMA n TAG", OK)?;
+    fill(&mut client, 0..DOCUMENTS.into())?;
+    let mut expected: Vec<_> = (0..DOCUMENTS).map(|n| n.to_string()).collect();
+    expected.sort_unstable();
+    let tags = client.say("FT.TAGVALS i n")?;
+    ensure!(
+        tags.items()
+            .unwrap_or_default()
+            .iter()
+            .map(Value::text)
+            .eq(expected)
+    );
+    Ok(())
+}
