@@ -140,7 +140,7 @@ impl Running {
             (Err(error), None)
                 if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
             {
-                let round = Wish::End.round(&mut self.aggregation, ctx.now.monotonic);
+                let round = Wish::End.to_round(&mut self.aggregation, ctx.now.monotonic);
                 (self.round, self.failure) = (Some((Wish::End, round)), Some(error));
                 module::suspend(ctx, self);
             }
@@ -170,7 +170,7 @@ impl Running {
         let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
         let (has_ended, now) = (is_done && !self.page.is_full(), ctx.now.monotonic);
         let wish = Wish::of(&self.aggregation, has_ended, now);
-        self.round = wish.map(|wish| (wish, wish.round(&mut self.aggregation, now)));
+        self.round = wish.map(|wish| (wish, wish.to_round(&mut self.aggregation, now)));
         match wish {
             Some(_) if !module::may_suspend(ctx) => self.turn(ctx),
             _ => Ok((wish.is_some() || !is_done).then_some(Pause::UsedUp)),

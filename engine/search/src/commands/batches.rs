@@ -59,7 +59,7 @@ impl Wish {
     }
 
     /// The round that tells the shards.
-    pub(super) fn round(self, aggregation: &mut Aggregation, now: Micros) -> Round {
+    pub(super) fn to_round(self, aggregation: &mut Aggregation, now: Micros) -> Round {
         let name = aggregation.index.borrow().schema().name.clone();
         let token = aggregation.token.to_string().into_bytes();
         (aggregation.token, aggregation.asked_at) = (aggregation.token.wrapping_add(1), now);
