@@ -252,7 +252,7 @@ fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Re
         for key in client.say(&list)?.items().unwrap_or_default() {
             let (port, key) = (target.port, key.text());
             source.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 20000"))?;
-            // Nobody asks a node without slots, so its keys cannot be found yet.
+            // The coordinator asks only nodes with slots, so the source refuses the search until the target has one.
             ensure!(finds_all(&cluster.members[0])? == is_shard);
         }
         for member in [target, source] {

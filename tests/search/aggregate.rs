@@ -269,7 +269,7 @@ fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()
     check(client, &delete, "OK")?;
     ensure!(!client.say(large)?.is_error(), "the room is free again");
 
-    // Replies that nobody reads.
+    // These clients do not read their replies, so the server must keep the rows.
     let mut readers = Vec::new();
     for _ in 0..8 {
         readers.push(server.client()?);
